@@ -15,6 +15,12 @@ const ENTRIES_MAX: usize = 16_384;
 pub(super) type Key = (Name, RecordType);
 pub(super) type Answer = Result<Vec<RData>, LookupError>;
 
+/// An answer in the cache.
+pub(super) enum Cached {
+    Valid(Answer),
+    Expired(Answer),
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Cache(Mutex<Content>);
 
@@ -26,10 +32,11 @@ struct Content {
 }
 
 impl Cache {
-    pub(super) fn get(&self, servers: &[SocketAddr], key: &Key) -> Option<Answer> {
+    pub(super) fn get(&self, servers: &[SocketAddr], key: &Key) -> Option<Cached> {
         let content = self.content_of(servers);
         let (until, answer) = content.answers.get(key)?;
-        (Instant::now() < *until).then(|| answer.clone())
+        let answer = answer.clone();
+        Some(if Instant::now() < *until { Cached::Valid(answer) } else { Cached::Expired(answer) })
     }
 
     pub(super) fn insert(&self, servers: &[SocketAddr], key: Key, answer: Answer, ttl: Duration) {

@@ -25,7 +25,7 @@ use crate::system::random::random_u64;
 use crate::telemetry::metrics::METRICS;
 
 use answer::ttl;
-use cache::Cache;
+use cache::{Cache, Cached, Key};
 use servers::{Failure, Servers};
 use system::Hosts;
 use watched::Watched;
@@ -42,6 +42,8 @@ const FAILED_FOR: Duration = Duration::from_secs(1);
 /// The same if the lookup took long because of this name: mail to a healthy server must not wait
 /// each time for the name of a spare one.
 const FAILED_SLOWLY_FOR: Duration = Duration::from_secs(60);
+/// How long to wait for such a name after that. The lookup continues in the background.
+const RETRY_TIMEOUT: Duration = Duration::from_millis(300);
 /// Time for a question that shows whether name servers answer at all.
 const ROOT_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long records count as absent after name servers did not answer for them: IPv6 addresses of a
@@ -58,6 +60,8 @@ pub struct LookupError {
     pub why: String,
     /// Whether no name server has replied at all.
     pub is_silence: bool,
+    /// Whether the lookup took long because of this name.
+    pub is_slow_name: bool,
 }
 
 /// A DNS resolver.
@@ -220,13 +224,31 @@ impl Dns {
 
     /// The records of this type, and the aliases that lead to them. Empty if there are none.
     async fn records(&self, name: &str, kind: RecordType) -> Result<Vec<RData>, LookupError> {
-        let failed =
-            |why: String, is_silence| LookupError { name: name.to_owned(), why, is_silence };
-        let key = (name::parse(name).map_err(|error| failed(error.to_string(), false))?, kind);
-        let servers = self.servers.list();
-        if let Some(known) = self.cache.as_ref().and_then(|cache| cache.get(&servers, &key)) {
-            return known;
+        let parsed = name::parse(name).map_err(|error| LookupError {
+            name: name.to_owned(),
+            why: error.to_string(),
+            is_silence: false,
+            is_slow_name: false,
+        })?;
+        let key = (parsed, kind);
+        match self.cache.as_ref().and_then(|cache| cache.get(&self.servers.list(), &key)) {
+            Some(Cached::Valid(answer)) => answer,
+            Some(Cached::Expired(Err(error))) if error.is_slow_name => {
+                let (dns, name) = (self.clone(), name.to_owned());
+                let lookup = tokio::spawn(async move { dns.look_up(&name, key).await });
+                match tokio::time::timeout(RETRY_TIMEOUT, lookup).await {
+                    Ok(Ok(answer)) => answer,
+                    Ok(Err(_)) | Err(_) => Err(error),
+                }
+            }
+            // In a box, because this large future would be copied for each cached answer, too.
+            Some(Cached::Expired(_)) | None => Box::pin(self.look_up(name, key)).await,
         }
+    }
+
+    /// Ask the name servers, and cache the result.
+    async fn look_up(&self, name: &str, key: Key) -> Result<Vec<RData>, LookupError> {
+        let (servers, kind) = (self.servers.list(), key.1);
         let asked = Instant::now();
         let found = self.ask(key.clone()).await;
         let result = match &found {
@@ -247,9 +269,10 @@ impl Dns {
             Err(why) => {
                 let is_address = matches!(kind, RecordType::A | RecordType::AAAA);
                 let is_slow = is_address && asked.elapsed() > self.timeout / 4;
-                let is_blamed = is_slow && (!why.is_silence() || self.answers_others().await);
-                let valid_for = if is_blamed { FAILED_SLOWLY_FOR } else { FAILED_FOR };
-                (Err(failed(why.to_string(), why.is_silence())), valid_for)
+                let (name, is_silence) = (name.to_owned(), why.is_silence());
+                let is_slow_name = is_slow && (!is_silence || self.answers_others().await);
+                let error = LookupError { name, why: why.to_string(), is_silence, is_slow_name };
+                (Err(error), if is_slow_name { FAILED_SLOWLY_FOR } else { FAILED_FOR })
             }
         };
         if let Some(cache) = &self.cache {
@@ -266,7 +289,7 @@ impl Dns {
     }
 
     /// Ask the name servers, also for the target of an alias if they return only the alias.
-    async fn ask(&self, key: (Name, RecordType)) -> Result<(Vec<RData>, Duration), Failure> {
+    async fn ask(&self, key: Key) -> Result<(Vec<RData>, Duration), Failure> {
         let deadline = Instant::now() + self.timeout;
         let (mut name, kind) = key;
         let (mut found, mut valid) = (Vec::new(), Duration::MAX);

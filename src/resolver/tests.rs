@@ -205,3 +205,24 @@ async fn an_outage_of_the_name_servers_is_forgotten_soon() {
     dns.addresses("mail_1.acme.test").await.unwrap_err();
     assert!(asked.load(Ordering::Relaxed) > before);
 }
+
+#[tokio::test]
+async fn a_name_that_timed_out_before_is_looked_up_in_the_background() {
+    let mut zones = zones();
+    zones.insert("dead.acme.test".to_owned(), Zone::Silent);
+    let (server, asked) = serve(zones).await;
+    let dns = dns(&[server], Duration::from_secs(10));
+    let timed_out_before = |name: &str| {
+        let key = (name::parse(name).unwrap(), RecordType::A);
+        let (name, why) = (name.to_owned(), "an earlier timeout".to_owned());
+        let error = LookupError { name, why, is_silence: true, is_slow_name: true };
+        dns.cache.as_ref().unwrap().insert(&[server], key, Err(error.clone()), Duration::ZERO);
+        error
+    };
+    let earlier = timed_out_before("dead.acme.test");
+    assert_eq!(dns.records("dead.acme.test", RecordType::A).await, Err(earlier));
+    timed_out_before("mail_1.acme.test");
+    let recovery = async { while dns.records("mail_1.acme.test", RecordType::A).await.is_err() {} };
+    tokio::time::timeout(Duration::from_secs(30), recovery).await.unwrap();
+    assert!(asked.load(Ordering::Relaxed) >= 2, "both names are looked up again");
+}

@@ -83,7 +83,7 @@ fn located(preference: u16, host: &str, addresses: &[&str]) -> Located {
 
 fn failed(host: &str) -> Located {
     let (name, why) = (host.to_owned(), "SERVFAIL".to_owned());
-    let error = LookupError { name, why, is_silence: false };
+    let error = LookupError { name, why, is_silence: false, is_slow_name: false };
     Located { addresses: Err(error.into()), ..located(10, host, &[]) }
 }
 

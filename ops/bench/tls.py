@@ -1,7 +1,10 @@
 """Throughput of receiving and delivering mail over TLS."""
 import json
 import sys
+from types import SimpleNamespace
 
+from processes import TICK, stat
+from servers import SINK
 from table import alternate, rows
 from traffic import load, measure, refuse, sink, source, tls_sink
 
@@ -11,6 +14,15 @@ def single(server, count, **options):
     with sink(count) as receiver:
         return measure(server, lambda: load(
             "single", server, to="user@acme.test", count=count, **options), receiver)
+
+
+def discard(certificate, count, **options):
+    """The same with a server that checks, stores and delivers nothing. It has the same libraries
+    as mxfleet, so it shows what TCP and TLS cost on this machine."""
+    with tls_sink(0, certificate) as process:
+        server = SimpleNamespace(port=SINK, cpu=lambda: stat(process.pid)[1] / TICK)
+        return measure(server, lambda: load(
+            "single", server, to="user@acme.test", count=count, **options))
 
 
 def deliver(server, count, has_tls):
@@ -33,9 +45,15 @@ def bench_tls(servers, rounds):
         "new TLS sessions, the client prefers P-384": {"tls": "new", "groups": "p384"},
     }.items():
         chosen = ["mxfleet"] if options.get("groups") == "hybrid" else counts
-        results = alternate(
-            rounds, chosen, lambda name: single(servers[name], counts[name], **options))
+
+        def accept(name):
+            if name == "discard":
+                return discard(servers["mxfleet"].certificate, counts["mxfleet"], **options)
+            return single(servers[name], counts[name], **options)
+        results = alternate(rounds, ["discard", *chosen], accept)
+        lower_bound = {"mxfleet": results.pop("discard")}
         rows(f"4 KiB, one connection each: {what}", results, rate="/s", cpu_ms="CPU ms")
+        rows("the same with a server that discards mail", lower_bound, cpu_ms="CPU ms")
     results = alternate(rounds, counts, lambda name: refuse(servers[name], tls="new"))
     rows("rejected recipients, one connection each: new TLS sessions", results,
          rate="/s", cpu_ms="CPU ms")

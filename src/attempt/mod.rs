@@ -79,6 +79,11 @@ impl RecipientResult {
         matches!(self.verdict, Verdict::Retry { scope: Scope::Unconfirmed, .. })
     }
 
+    /// The server deferred this recipient, and may accept others.
+    fn is_deferred(&self) -> bool {
+        matches!(self.verdict, Verdict::Retry { scope: Scope::Recipient, .. })
+    }
+
     /// The last attempt failed: there will not be another one.
     pub fn expire(&mut self) {
         if let Verdict::Retry { text, .. } = &self.verdict {
@@ -107,6 +112,9 @@ pub struct Unavailable {
 pub enum NextStep {
     /// Offer the message to the same server for the other recipients.
     SameServer,
+    /// The same, but not for the recipients that it has deferred: they would again use up the
+    /// rejections that one connection may have.
+    SkipDeferred,
     /// Offer it to the next server for the recipients that this one did not accept.
     NextServer,
     /// Nothing: another server cannot help, or could deliver the message twice.
@@ -163,6 +171,9 @@ impl Replies {
         {
             return NextStep::Finish;
         }
+        if !self.untried.is_empty() && self.results.iter().all(RecipientResult::is_deferred) {
+            return NextStep::SkipDeferred;
+        }
         let made_progress = !self.results.iter().all(is_left);
         let is_limited = !self.untried.is_empty() || self.recipients_max().is_some();
         if made_progress && is_limited { NextStep::SameServer } else { NextStep::NextServer }
@@ -171,11 +182,9 @@ impl Replies {
     /// How many recipients the server seems to accept in one transaction: it accepted some, and
     /// deferred all others after them. Some servers reply `451` instead of `452 4.5.3` for that.
     pub fn recipients_max(&self) -> Option<usize> {
-        let is_deferred = |result: &RecipientResult| {
-            matches!(result.verdict, Verdict::Retry { scope: Scope::Recipient, .. })
-        };
         let accepted = self.results.iter().filter(|result| result.is_delivered()).count();
-        (accepted > 0 && self.results.last().is_some_and(is_deferred)).then_some(accepted)
+        (accepted > 0 && self.results.last().is_some_and(RecipientResult::is_deferred))
+            .then_some(accepted)
     }
 
     /// The recipients without a final outcome.
@@ -262,7 +271,7 @@ mod tests {
 
     #[test]
     fn the_replies_determine_who_gets_the_message_next() {
-        use NextStep::{Finish, NextServer, SameServer};
+        use NextStep::{Finish, NextServer, SameServer, SkipDeferred};
         let cases: [(&[u16], &[u32], NextStep); 8] = [
             (&[250], &[], Finish),
             (&[250, 552], &[], Finish),
@@ -271,7 +280,7 @@ mod tests {
             (&[250, 451, 451], &[], SameServer),
             (&[250], &[1, 2], SameServer),
             (&[552], &[1, 2], SameServer),
-            (&[451], &[1, 2], NextServer),
+            (&[451], &[1, 2], SkipDeferred),
         ];
         for (codes, untried, expected) in cases {
             assert_eq!(replies(codes, untried).next_step(), expected, "{codes:?} {untried:?}");

@@ -90,7 +90,7 @@ impl Engine {
         let mut left = job.ticket.recipients.as_slice().to_vec();
         // How many recipients the server accepts in one transaction, as far as its replies show.
         let mut recipients_max = usize::MAX;
-        let mut rejections = 0;
+        let (mut rejections, mut skips_deferred) = (0, false);
         let mut last: Option<(Attempt, Replies)> = None;
         while let Some(server) = servers.next(self, permit, &mut tried).await {
             let (now, later) = left.split_at(left.len().min(recipients_max));
@@ -110,16 +110,21 @@ impl Engine {
             let goes_on = match replies.next_step() {
                 NextStep::Finish => false,
                 NextStep::SameServer => true,
+                NextStep::SkipDeferred => {
+                    skips_deferred = true;
+                    true
+                }
                 NextStep::NextServer => {
-                    recipients_max = usize::MAX;
+                    (recipients_max, skips_deferred) = (usize::MAX, false);
                     rejections < REJECTIONS_MAX && servers.leave(&mut tried).await
                 }
             };
+            let untried = replies.untried.clone();
             if let Some((_, earlier)) = last.take() {
                 replies.merge(earlier);
             }
             let goes_on = goes_on && self.settle(&attempt, &mut replies).await;
-            left = replies.left();
+            left = if skips_deferred && !untried.is_empty() { untried } else { replies.left() };
             last = Some((attempt, replies));
             if !goes_on {
                 break;

@@ -106,3 +106,18 @@ async fn a_421_for_one_message_delays_no_other() {
     wait_until("all are deferred", || world.log_lines("status=deferred") == 30).await;
     assert_eq!(world.deliveries.summary().destinations[0].state, "ok");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn many_deferred_recipients_do_not_block_those_after_them() {
+    let rcpt = BTreeMap::from([("full", "452 4.2.2 mailbox full")]);
+    let first = CustomerServer::start(Manners { rcpt, ..Manners::default() }).await;
+    let second = CustomerServer::start(Manners::default()).await;
+    let world = world(&first, &second).await;
+    let full: Vec<String> = (0..21).map(|number| format!("full{number}@acme.test")).collect();
+    let mut to: Vec<&str> = full.iter().map(String::as_str).collect();
+    to.insert(20, "jane@acme.test");
+    world.send(&to, "text\r\n").await;
+    world.empty().await;
+    assert_eq!(first.recipients(), ["jane@acme.test"]);
+    assert_eq!(second.recipients().len(), full.len());
+}

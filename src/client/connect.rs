@@ -227,8 +227,10 @@ impl Client {
                 return Err(Failure::Final(Response::reply(Stage::Helo, hello)));
             }
         }
+        // Some servers hang up after they have rejected EHLO (RFC 1869 section 4.7).
+        let failure = if without.contains(Ehlo) { Failure::Final } else { Failure::Ehlo };
         let helo = format!("HELO {}\r\n", self.hostname);
-        let hello = self.ask(wire, &helo, Stage::Helo, observer).await?;
+        let hello = self.ask(wire, &helo, Stage::Helo, observer).await.map_err(failure)?;
         if hello.is_positive() {
             return Ok(Capabilities::default());
         }

@@ -159,8 +159,10 @@ async fn a_message_that_a_new_connection_does_not_help_shows_no_limit() {
 #[tokio::test]
 async fn a_server_that_hangs_up_at_ehlo_gets_helo() {
     let helo = format!("> 220 mx\n< HELO client.example.test\n> 250 mx\n{TAKE}");
-    let got = deliver(&["> 220 mx\n< EHLO\nreset", &helo], 1).await;
-    assert_eq!(got, delivered(1, "without ehlo"));
+    for end in ["reset", "> 502 what?"] {
+        let got = deliver(&[&format!("> 220 mx\n< EHLO\n{end}"), &helo], 1).await;
+        assert_eq!(got, delivered(1, "without ehlo"), "{end}");
+    }
 }
 
 #[tokio::test]

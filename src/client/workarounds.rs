@@ -144,9 +144,13 @@ pub(crate) fn suggest(tried: &Tried<'_>) -> Option<Workarounds> {
         Answer::Broken(_) => tried.was_grouped.then(|| now.without(Extension::Pipelining)),
         Answer::Reply(reply) if reply.is_positive() => None,
         Answer::Reply(reply) if needs_tls(reply) => {
-            let without = now.without.except(Extension::StartTls);
-            (now.lacks(Extension::StartTls) && !tried.did_tls_fail)
+            let without = now.without.except(Extension::StartTls).except(Extension::Ehlo);
+            (without != now.without && !tried.did_tls_fail)
                 .then_some(Workarounds { without, ..now })
+        }
+        // EHLO may have failed only once, and the server may have the missing extension.
+        Answer::Unsupported { .. } if now.lacks(Extension::Ehlo) => {
+            Some(Workarounds { without: now.without.except(Extension::Ehlo), ..now })
         }
         Answer::Reply(reply) if tried.was_grouped && is_about_order(*stage, reply) => {
             Some(now.without(Extension::Pipelining))
@@ -164,14 +168,27 @@ pub(crate) fn suggest(tried: &Tried<'_>) -> Option<Workarounds> {
 
 /// Whether a server accepts no mail without TLS (RFC 3207 section 4, RFC 5248 for X.7.10).
 pub(crate) fn needs_tls(reply: &Reply) -> bool {
-    reply.code == 530 || matches!(reply.enhanced, Some(Enhanced(5, 7, 10)))
+    const PHRASES: [&str; 5] = [
+        "issue a starttls",
+        "tls required",
+        "tls is required",
+        "encryption required",
+        "encryption is required",
+    ];
+    reply.code == 530
+        || matches!(reply.enhanced, Some(Enhanced(5, 7, 10)))
+        || (reply.code >= 400 && mentions(reply, &PHRASES))
+}
+
+/// Whether a reply contains one of these phrases, which are in lower case.
+fn mentions(reply: &Reply, phrases: &[&str]) -> bool {
+    let text = reply.text().to_ascii_lowercase();
+    phrases.iter().any(|phrase| text.contains(phrase))
 }
 
 /// Whether a server that received several commands at once lost some, or objects to it.
 fn is_about_order(stage: Stage, reply: &Reply) -> bool {
-    let text = reply.text().to_ascii_lowercase();
-    (reply.code == 503 && stage >= Stage::Rcpt)
-        || ["pipelin", "synchroni"].iter().any(|word| text.contains(word))
+    (reply.code == 503 && stage >= Stage::Rcpt) || mentions(reply, &["pipelin", "synchroni"])
 }
 
 /// Whether a rejection may be about the parameters of MAIL or RCPT. One that is about an address
@@ -181,10 +198,7 @@ pub(crate) fn is_about_parameters(reply: &Reply) -> bool {
     match reply.code {
         555 => true,
         500..=504 => !is_address,
-        505..600 => {
-            let text = reply.text().to_ascii_lowercase();
-            !is_address && ["parameter", "option"].iter().any(|word| text.contains(word))
-        }
+        505..600 => !is_address && mentions(reply, &["parameter", "option"]),
         _ => false,
     }
 }

@@ -200,7 +200,9 @@ impl Connection {
         }
         let helped = |response: &Response| match &response.answer {
             Answer::Reply(reply) => {
-                response.stage >= Stage::Rcpt && !matches!(reply.code, 421 | 500..=504 | 555)
+                response.stage >= Stage::Rcpt
+                    && !matches!(reply.code, 421 | 500..=504 | 555)
+                    && !needs_tls(reply)
             }
             _ => false,
         };

@@ -1,6 +1,6 @@
 //! Answers of servers that do not work as they announce.
 
-use mxfleet_cluster::Extension::{Dsn, EightBitMime, Pipelining, Size, StartTls};
+use mxfleet_cluster::Extension::{Dsn, Ehlo, EightBitMime, Pipelining, Size, StartTls};
 use mxfleet_cluster::{SmtpOptions, TlsPolicy};
 
 use super::*;
@@ -111,4 +111,20 @@ fn workarounds_are_remembered_for_a_limited_number_of_servers_and_time() {
     }
     assert_eq!(known.lock().len(), SERVERS_MAX);
     assert_eq!(known.get(&hop(1), later), None, "the first to expire was forgotten");
+}
+
+#[test]
+fn a_workaround_ends_if_it_prevents_a_delivery() {
+    let no_smtputf8 = Response::unsupported(Stage::Mail, Enhanced(5, 6, 7), "no".to_owned());
+    for (extension, response) in [
+        (StartTls, reply(Stage::Rcpt, "451 5.7.3 STARTTLS is required to send mail")),
+        (StartTls, reply(Stage::Rcpt, "450 4.7.1 Session encryption is required")),
+        (StartTls, reply(Stage::Rcpt, "550 TLS required")),
+        (Ehlo, reply(Stage::Rcpt, "530 5.7.0 Must issue a STARTTLS command first")),
+        (Ehlo, no_smtputf8),
+    ] {
+        let used = |tried: &mut Tried<'_>| tried.workarounds = tried.workarounds.without(extension);
+        assert_eq!(suggested(&response, used), Some(String::new()), "{response:?}");
+        assert_eq!(suggested(&response, |_| ()), None, "{response:?}");
+    }
 }

@@ -141,12 +141,16 @@ pub(crate) fn suggest(tried: &Tried<'_>) -> Option<Workarounds> {
         Answer::Broken(_) if *stage == Stage::Mail && tried.may_drop_tls => {
             Some(now.without(Extension::StartTls))
         }
-        Answer::Broken(_) => tried.was_grouped.then(|| now.without(Extension::Pipelining)),
+        Answer::Broken(_) if tried.was_grouped => Some(now.without(Extension::Pipelining)),
+        Answer::Broken(_) => tried.may_drop_tls.then(|| now.without(Extension::StartTls)),
         Answer::Reply(reply) if reply.is_positive() => None,
         Answer::Reply(reply) if needs_tls(reply) => {
             let without = now.without.except(Extension::StartTls).except(Extension::Ehlo);
             (without != now.without && !tried.did_tls_fail)
                 .then_some(Workarounds { without, ..now })
+        }
+        Answer::Reply(reply) if tried.may_drop_tls && is_tls_failure(*stage, reply) => {
+            Some(now.without(Extension::StartTls))
         }
         // EHLO may have failed only once, and the server may have the missing extension.
         Answer::Unsupported { .. } if now.lacks(Extension::Ehlo) => {
@@ -178,6 +182,12 @@ pub(crate) fn needs_tls(reply: &Reply) -> bool {
     reply.code == 530
         || matches!(reply.enhanced, Some(Enhanced(5, 7, 10)))
         || (reply.code >= 400 && mentions(reply, &PHRASES))
+}
+
+/// Whether a server reports after the handshake that TLS has failed, as Sendmail and Exim do.
+fn is_tls_failure(stage: Stage, reply: &Reply) -> bool {
+    stage == Stage::Mail
+        && mentions(reply, &["tls handshake", "tls not available", "security failure"])
 }
 
 /// Whether a reply contains one of these phrases, which are in lower case.

@@ -128,13 +128,16 @@ impl Connection {
             _ => {}
         }
         let response = responses.iter().find(|response| response.answer != Answer::NotTried)?;
+        // The other recipients must not lose encryption because the server hangs up at one.
+        let may_be_recipient = response.stage == Stage::Rcpt && request.recipients.len() > 1;
         suggest(&Tried {
             response,
             parameters: commands::parameters(&request, &self.capabilities, response.stage),
             was_grouped: self.capabilities.pipelining,
             is_first: self.transactions <= 1,
             may_drop_tls: self.wire.socket().tls_version().is_some()
-                && self.hop.tls == TlsPolicy::Opportunistic,
+                && self.hop.tls == TlsPolicy::Opportunistic
+                && !may_be_recipient,
             did_tls_fail: self.no_tls.is_some(),
             workarounds: self.workarounds,
         })
@@ -162,7 +165,7 @@ impl Connection {
         // One lost connection is no reason to do without TLS for longer.
         self.is_trial |= was_trial || (is_new && !loses_tls);
         if loses_tls {
-            self.no_tls = Some("lost connection after the TLS handshake".to_owned());
+            self.no_tls = Some("the session failed after the TLS handshake".to_owned());
         } else if next.lacks(StartTls) && self.no_tls.is_none() {
             self.no_tls = no_tls;
         }

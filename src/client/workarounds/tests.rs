@@ -128,3 +128,23 @@ fn a_workaround_ends_if_it_prevents_a_delivery() {
         assert_eq!(suggested(&response, |_| ()), None, "{response:?}");
     }
 }
+
+#[test]
+fn tls_that_fails_later_in_the_dialog_is_given_up_last() {
+    let encrypted = |tried: &mut Tried<'_>| tried.may_drop_tls = true;
+    let died = Response::broken(Stage::Data, "lost connection");
+    assert_eq!(suggested(&died, encrypted), Some("without pipelining".to_owned()));
+    for response in [
+        died,
+        Response::broken(Stage::Rcpt, "lost connection"),
+        reply(Stage::Mail, "403 4.7.0 TLS handshake failed."),
+        reply(Stage::Mail, "554 Security failure"),
+    ] {
+        for is_optional in [true, false] {
+            let found = suggested(&response, |tried| {
+                (tried.was_grouped, tried.may_drop_tls) = (false, is_optional);
+            });
+            assert_eq!(found.as_deref(), is_optional.then_some("without starttls"), "{response:?}");
+        }
+    }
+}

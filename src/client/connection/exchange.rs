@@ -136,6 +136,8 @@ impl Connection {
         let mut text = text.unwrap_or(Text::Whole(Bytes::new()));
         let mut block = text.next().await?.unwrap_or_default();
         let mut tail = Tail::default();
+        // A reply that arrived before the text does not confirm it.
+        self.wire.skip_surplus();
         loop {
             let following = text.next().await?;
             while block.len() > BLOCK_BYTES {

@@ -216,3 +216,10 @@ async fn the_proxy_protocol_announces_the_original_client() {
     let smtp = SmtpOptions { proxy_protocol: true, ..SmtpOptions::default() };
     assert_eq!(deliver_for_client(&[own, &client], smtp).await, ["final-dot 250"; 2]);
 }
+
+#[tokio::test]
+async fn a_positive_reply_before_the_text_is_no_delivery() {
+    let early = "< MAIL\n> 250 m\n< RCPT\n> 250 r\n< DATA\n>> 354 go\\r\\n250 ok\\r\\n\n";
+    let (answers, _) = deliver(&[&format!("{HELLO}{early}<.\n> 451 later")], 1).await;
+    assert_eq!(answers, ["final-dot 451"]);
+}

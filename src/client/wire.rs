@@ -19,6 +19,8 @@ use crate::smtp::{Garbage, Reply, ReplyParser};
 const READ_BYTES: usize = 4096;
 /// Longest pause before the rest of a reply that is odd or whose code is known.
 const REST_TIMEOUT: Duration = Duration::from_secs(10);
+/// The same after the final dot if the result is still open: the server may be scanning the text.
+const RESULT_TIMEOUT: Duration = Duration::from_mins(2);
 
 /// Why a read or write failed.
 #[derive(Debug, thiserror::Error)]
@@ -101,8 +103,7 @@ impl Wire {
         }
     }
 
-    /// Read the reply to the end of a text. Once its code is known, the rest of the reply is not
-    /// worth a long wait: nothing else follows.
+    /// Read the reply to the end of a text. An incomplete one has a shorter timeout.
     pub(crate) async fn read_final_reply(&mut self, within: Duration) -> Result<Reply, WireError> {
         self.read(within, true).await
     }
@@ -116,8 +117,8 @@ impl Wire {
                 Err(garbage) if is_final => break garbage.into(),
                 Err(garbage) => return Err(garbage.into()),
             }
-            let is_odd = self.parser.noise().is_some() || (is_final && self.parser.has_code());
-            let until = if is_odd { end.min(Instant::now() + REST_TIMEOUT) } else { end };
+            let pause = rest_timeout(&self.parser, is_final);
+            let until = pause.map_or(end, |pause| end.min(Instant::now() + pause));
             self.inbox.reserve(READ_BYTES);
             if std::mem::take(&mut self.is_unacknowledged) {
                 self.socket.acknowledge();
@@ -237,5 +238,34 @@ impl Wire {
         let (taken, reply) = self.parser.push(&self.inbox)?;
         self.inbox.advance(taken);
         Ok(reply)
+    }
+}
+
+/// How long to wait for the rest of an incomplete reply; `None` for the whole timeout.
+fn rest_timeout(parser: &ReplyParser, is_final: bool) -> Option<Duration> {
+    let is_warning = parser.noise().is_some_and(|text| reply_without_code(text).is_none());
+    if is_final && (parser.expects_line() || (is_warning && !parser.has_code())) {
+        return Some(RESULT_TIMEOUT);
+    }
+    (parser.noise().is_some() || (is_final && parser.has_code())).then_some(REST_TIMEOUT)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_client_waits_longer_while_the_result_of_a_delivery_is_open() {
+        for (received, expected) in [
+            ("", None),
+            ("250-scanning\r\n", Some(RESULT_TIMEOUT)),
+            ("WARNING: the virus database is old\r\n", Some(RESULT_TIMEOUT)),
+            ("250 ok", Some(REST_TIMEOUT)),
+            ("Ok: queued\r\n", Some(REST_TIMEOUT)),
+        ] {
+            let mut parser = ReplyParser::new(1000, 10);
+            parser.push(received.as_bytes()).unwrap();
+            assert_eq!(rest_timeout(&parser, true), expected, "{received:?}");
+        }
     }
 }

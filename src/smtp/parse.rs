@@ -84,6 +84,11 @@ impl ReplyParser {
         self.unfinished.is_some() || matches!(split_line(&self.line), Some((_, _, [_, ..])))
     }
 
+    /// Whether the server has announced another line of the reply, and has not begun it.
+    pub fn expects_line(&self) -> bool {
+        self.unfinished.is_some() && self.line.is_empty()
+    }
+
     /// The first line without a reply code, if the server sent one instead of a reply.
     pub fn noise(&self) -> Option<&str> {
         self.noise.as_deref()

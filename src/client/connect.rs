@@ -216,6 +216,7 @@ impl Client {
         without: Extensions,
         observer: Observer<'_>,
     ) -> Result<Capabilities, Failure> {
+        let mut failure: fn(Response) -> Failure = Failure::Final;
         if !without.contains(Ehlo) {
             let ehlo = format!("EHLO {}\r\n", self.hostname);
             let hello =
@@ -226,9 +227,11 @@ impl Client {
             if hello.code == 421 {
                 return Err(Failure::Final(Response::reply(Stage::Helo, hello)));
             }
+            // Some servers hang up after they have rejected EHLO (RFC 1869 section 4.7).
+            if hello.is_permanent() {
+                failure = Failure::Ehlo;
+            }
         }
-        // Some servers hang up after they have rejected EHLO (RFC 1869 section 4.7).
-        let failure = if without.contains(Ehlo) { Failure::Final } else { Failure::Ehlo };
         let helo = format!("HELO {}\r\n", self.hostname);
         let hello = self.ask(wire, &helo, Stage::Helo, observer).await.map_err(failure)?;
         if hello.is_positive() {

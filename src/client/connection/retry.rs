@@ -129,7 +129,7 @@ impl Connection {
         }
         let response = responses.iter().find(|response| response.answer != Answer::NotTried)?;
         // The other recipients must not lose encryption because the server hangs up at one.
-        let may_be_recipient = response.stage == Stage::Rcpt && request.recipients.len() > 1;
+        let may_be_recipient = response.stage >= Stage::Rcpt && request.recipients.len() > 1;
         suggest(&Tried {
             response,
             parameters: commands::parameters(&request, &self.capabilities, response.stage),
@@ -163,7 +163,7 @@ impl Connection {
         *self = Self::new(client, hop, opened);
         self.introduced = introduced.filter(|_| self.hop.smtp.proxy_protocol);
         // One lost connection is no reason to do without TLS for longer.
-        self.is_trial |= was_trial || (is_new && !loses_tls);
+        self.is_trial |= !loses_tls && (was_trial || is_new);
         if loses_tls {
             self.no_tls = Some("the session failed after the TLS handshake".to_owned());
         } else if next.lacks(StartTls) && self.no_tls.is_none() {

@@ -179,6 +179,17 @@ impl Replies {
         if made_progress && is_limited { NextStep::SameServer } else { NextStep::NextServer }
     }
 
+    /// The same after [`NextStep::SkipDeferred`]: the next server may accept skipped recipients.
+    pub fn next_step_after(&self, earlier: &Self) -> NextStep {
+        let is_skipped =
+            |one: &RecipientResult| self.results.iter().all(|r| r.recipient != one.recipient);
+        match self.next_step() {
+            step if self.results.iter().any(RecipientResult::is_unconfirmed) => step,
+            NextStep::Finish if earlier.results.iter().any(is_skipped) => NextStep::NextServer,
+            step => step,
+        }
+    }
+
     /// How many recipients the server seems to accept in one transaction: it accepted some, and
     /// deferred all others after them. Some servers reply `451` instead of `452 4.5.3` for that.
     pub fn recipients_max(&self) -> Option<usize> {

@@ -107,7 +107,11 @@ impl Engine {
             replies.error = self.parts.results.interpret(&attempt, &mut replies.results);
             recipients_max = replies.recipients_max().unwrap_or(recipients_max);
             rejections += u32::from(replies.rejects_relay());
-            let goes_on = match replies.next_step() {
+            let step = match &last {
+                Some((_, earlier)) if skips_deferred => replies.next_step_after(earlier),
+                _ => replies.next_step(),
+            };
+            let goes_on = match step {
                 NextStep::Finish => false,
                 NextStep::SameServer => true,
                 NextStep::SkipDeferred => {

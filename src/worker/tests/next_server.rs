@@ -113,9 +113,9 @@ async fn many_deferred_recipients_do_not_block_those_after_them() {
     let first = CustomerServer::start(Manners { rcpt, ..Manners::default() }).await;
     let second = CustomerServer::start(Manners::default()).await;
     let world = world(&first, &second).await;
-    let full: Vec<String> = (0..21).map(|number| format!("full{number}@acme.test")).collect();
+    let full: Vec<String> = (0..20).map(|number| format!("full{number}@acme.test")).collect();
     let mut to: Vec<&str> = full.iter().map(String::as_str).collect();
-    to.insert(20, "jane@acme.test");
+    to.push("jane@acme.test");
     world.send(&to, "text\r\n").await;
     world.empty().await;
     assert_eq!(first.recipients(), ["jane@acme.test"]);

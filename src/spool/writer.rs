@@ -362,6 +362,7 @@ impl Writer {
 
     /// All written records are on stable storage.
     fn synced(&mut self) {
+        let (mut copies, mut flushes) = (Vec::new(), Vec::new());
         for record in std::mem::take(&mut self.unsynced) {
             match record {
                 Unsynced::Commit { id, entry, parts, answer } => {
@@ -375,17 +376,22 @@ impl Writer {
                 }
                 Unsynced::Copy { copy, moved, parts, at, answer } => {
                     self.copied(copy, &moved, &parts, at);
-                    let _ = answer.send(true);
+                    copies.push(answer);
                 }
-                Unsynced::Flush(answer) => {
-                    let _ = answer.send(Ok(()));
-                }
+                Unsynced::Flush(answer) => flushes.push(answer),
                 Unsynced::Change { .. } | Unsynced::Chunk { .. } => {}
             }
         }
         // Changes that must be written again are not durable yet.
         if self.redo.is_empty() {
             self.shared.index().segments.synced();
+        }
+        // Only now can these callers remove the segments that the sync has made obsolete.
+        for answer in copies {
+            let _ = answer.send(true);
+        }
+        for answer in flushes {
+            let _ = answer.send(Ok(()));
         }
     }
 

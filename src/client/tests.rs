@@ -191,6 +191,8 @@ async fn an_odd_reply_to_the_final_dot_counts_as_an_administrator_reads_it() {
         ("> 354 go\n< .\n> 500 what?", "final-dot unclear 354 go"),
         ("> 354 go", "final-dot unclear 354 go"),
         ("> what is this?\nsilence", "final-dot unclear what is this?"),
+        ("> 221 closing connection", "final-dot unclear 221 closing connection"),
+        ("> 354 go\n> 221 bye", "final-dot unclear 354 go"),
         ("> 999 what?", "final-dot unclear 999 what?"),
     ] {
         assert_eq!(answers(&script(&format!("{dialog}{reply}"))).await, [expected; 2], "{reply}");

@@ -109,6 +109,10 @@ impl Connection {
         let within = self.limits.final_reply_timeout;
         let reply = match self.wire.read_final_reply(within).await {
             Ok(reply) if reply.code / 100 == 3 => reply,
+            // A server that stops, or takes the text for commands, has not stored the message.
+            Ok(reply) if reply.code == 221 => {
+                return Err(Garbage::NotAReply(reply.to_string()).into());
+            }
             result => return result,
         };
         // A repeated 354. Either the reply to the final dot follows, or the server still waits for
@@ -121,7 +125,7 @@ impl Connection {
             next => next,
         };
         match next {
-            Ok(next) if next.code / 100 != 3 && !matches!(next.code, 500..=504) => Ok(next),
+            Ok(next) if next.code / 100 != 3 && !matches!(next.code, 221 | 500..=504) => Ok(next),
             _ => Err(Garbage::NotAReply(reply.to_string()).into()),
         }
     }

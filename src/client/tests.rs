@@ -380,3 +380,25 @@ async fn a_rejection_during_the_text_is_read() {
     assert!(["final-dot 552", "data broken"].contains(&short(&responses)[0].as_str()));
     assert!(!connection.is_usable());
 }
+
+/// A text that takes a while to read.
+struct Slow(Option<Bytes>);
+
+impl TextSource for Slow {
+    fn next_piece(&mut self) -> BoxFuture<'_, Result<Option<Bytes>, TextError>> {
+        Box::pin(async {
+            tokio::time::sleep(Duration::from_millis(200)).await;
+            Ok(self.0.take())
+        })
+    }
+}
+
+#[tokio::test]
+async fn a_positive_reply_during_the_text_is_no_delivery() {
+    let server = Server::start(&[&script(&format!("{ACCEPTING}~ 250 ok\n<.\n> 451 later"))]).await;
+    let mut connection = client().connect(&server.hop(Opportunistic)).await.unwrap();
+    let envelope = envelope(&["a@example.test"]);
+    let text = Text::Pieces(Box::new(Slow(Some(Bytes::from("x\r\n")))));
+    let outgoing = Outgoing { envelope: &envelope, recipients: &[0], bytes: 1, text };
+    assert_eq!(short(&connection.deliver(outgoing).await), ["final-dot 451"]);
+}

@@ -169,17 +169,22 @@ impl Wire {
             if !self.inbox.is_empty() || self.parser.is_midway() {
                 return false;
             }
-            let mut room = [0; 64];
-            let mut room = ReadBuf::new(&mut room);
-            let mut context = Context::from_waker(Waker::noop());
-            match Pin::new(&mut self.socket).poll_read(&mut context, &mut room) {
+            match self.receive_now() {
                 Poll::Pending => return true,
-                Poll::Ready(Ok(())) if !room.filled().is_empty() => {
-                    self.inbox.extend_from_slice(room.filled());
-                }
-                Poll::Ready(_) => return false,
+                Poll::Ready(true) => {}
+                Poll::Ready(false) => return false,
             }
         }
+    }
+
+    /// Add data that has arrived to the inbox, without waiting. `false` if the connection is closed.
+    fn receive_now(&mut self) -> Poll<bool> {
+        let mut room = [0; 256];
+        let mut room = ReadBuf::new(&mut room);
+        let mut context = Context::from_waker(Waker::noop());
+        let read = Pin::new(&mut self.socket).poll_read(&mut context, &mut room);
+        self.inbox.extend_from_slice(room.filled());
+        read.map(|read| read.is_ok() && !room.filled().is_empty())
     }
 
     /// A further reply that was received already. Some servers mark each line as the last one.
@@ -189,6 +194,7 @@ impl Wire {
 
     /// Drop positive replies that belong to no command. Returns whether there was one.
     pub(crate) fn skip_surplus(&mut self) -> bool {
+        while self.inbox.len() < READ_BYTES && self.receive_now() == Poll::Ready(true) {}
         let mut has_surplus = false;
         while self.inbox.first() == Some(&b'2') && self.received().is_some() {
             has_surplus = true;

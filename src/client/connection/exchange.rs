@@ -140,8 +140,6 @@ impl Connection {
         let mut text = text.unwrap_or(Text::Whole(Bytes::new()));
         let mut block = text.next().await?.unwrap_or_default();
         let mut tail = Tail::default();
-        // A reply that arrived before the text does not confirm it.
-        self.wire.skip_surplus();
         loop {
             let following = text.next().await?;
             while block.len() > BLOCK_BYTES {
@@ -151,6 +149,8 @@ impl Connection {
             }
             tail.see(&block);
             let Some(following) = following else {
+                // A reply that arrives before the final dot does not confirm the message.
+                self.wire.skip_surplus();
                 return Ok(self.send_block(block, tail.end()).await?);
             };
             self.send_block(block, b"").await?;

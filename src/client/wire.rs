@@ -75,9 +75,9 @@ impl Wire {
     }
 
     /// The socket, for the upgrade to TLS. Data that arrived before the handshake is not protected
-    /// by it, so it means an attack or a broken server (CVE-2011-0411).
+    /// by it, so it means an attack or a broken server (CVE-2011-0411). Empty lines are dropped.
     pub(crate) fn into_socket(self) -> Result<Socket, &'static str> {
-        if self.inbox.is_empty() && !self.parser.is_midway() {
+        if self.inbox.trim_ascii().is_empty() && !self.parser.is_midway() {
             Ok(self.socket)
         } else {
             Err("the server sent data between its reply to STARTTLS and the handshake")

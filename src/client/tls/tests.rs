@@ -121,6 +121,14 @@ async fn opportunistic_tls_accepts_any_certificate() {
     }
 }
 
+#[tokio::test]
+async fn empty_lines_after_the_reply_to_starttls_do_not_prevent_tls() {
+    let ca = Authority::new();
+    let script = encrypted().replace("> 220 go", ">> 220 go\\r\\n\\r\\n");
+    let got = deliver(Require, &ca.roots(), &[&script], ca.acceptor("mx.example.test")).await;
+    assert_eq!(got, delivered(true));
+}
+
 /// TLS as an old server has it: a certificate of X.509 version 1 that expired, with a short key.
 fn outdated(version: SslVersion, cipher: &str) -> Acceptor {
     let key = PKey::from_rsa(Rsa::generate(1024).unwrap()).unwrap();

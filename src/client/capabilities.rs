@@ -27,6 +27,8 @@ pub(crate) struct Capabilities {
     pub(crate) recipients_max: Option<usize>,
     /// RFC 9422, MAILMAX: transactions on one connection.
     pub(crate) transactions_max: Option<u32>,
+    /// The server deferred EHLO and accepted HELO, so it may have extensions at other times.
+    pub(crate) are_unknown: bool,
 }
 
 impl Capabilities {
@@ -121,6 +123,7 @@ mod tests {
                 xclient: Some("ADDR HELO".to_owned()),
                 recipients_max: Some(7),
                 transactions_max: None,
+                are_unknown: false,
             }
         );
     }

@@ -29,7 +29,7 @@ pub(crate) fn check_fit(request: &Request<'_>, server: &Capabilities) -> Result<
         |enhanced, text: &str| Err(Response::unsupported(Stage::Mail, enhanced, text));
     let envelope = request.envelope;
     if !server.smtputf8 && (envelope.smtputf8 || recipients(request).all(is_utf8)) {
-        return Err(needs_smtputf8());
+        return Err(needs_smtputf8(server));
     }
     match server.size {
         Some(limit) if limit > 0 && request.bytes > limit => unsupported(
@@ -47,9 +47,12 @@ pub(crate) fn is_unspeakable(envelope: &Envelope, index: u32, server: &Capabilit
 }
 
 /// The response for messages and recipients that need SMTPUTF8.
-pub(crate) fn needs_smtputf8() -> Response {
-    let text = "the server does not offer SMTPUTF8";
-    Response::unsupported(Stage::Mail, Enhanced(5, 6, 7), text)
+pub(crate) fn needs_smtputf8(server: &Capabilities) -> Response {
+    let (class, text) = match server.are_unknown {
+        true => (4, "the message needs SMTPUTF8, and the server deferred EHLO"),
+        false => (5, "the server does not offer SMTPUTF8"),
+    };
+    Response::unsupported(Stage::Mail, Enhanced(class, 6, 7), text)
 }
 
 /// The address with the domain as A-label.

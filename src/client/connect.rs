@@ -217,6 +217,7 @@ impl Client {
         observer: Observer<'_>,
     ) -> Result<Capabilities, Failure> {
         let mut failure: fn(Response) -> Failure = Failure::Final;
+        let mut are_unknown = false;
         if !without.contains(Ehlo) {
             let ehlo = format!("EHLO {}\r\n", self.hostname);
             let hello =
@@ -231,11 +232,12 @@ impl Client {
             if hello.is_permanent() {
                 failure = Failure::Ehlo;
             }
+            are_unknown = hello.is_transient();
         }
         let helo = format!("HELO {}\r\n", self.hostname);
         let hello = self.ask(wire, &helo, Stage::Helo, observer).await.map_err(failure)?;
         if hello.is_positive() {
-            return Ok(Capabilities::default());
+            return Ok(Capabilities { are_unknown, ..Capabilities::default() });
         }
         Err(Failure::Final(Response::reply(Stage::Helo, hello)))
     }

@@ -136,7 +136,7 @@ impl<'a> Transaction<'a> {
         let (mut answers, mut stages) = (vec![None; count], vec![Stage::Rcpt; count]);
         for (at, index) in request.recipients.iter().enumerate().take(taken) {
             if commands::is_unspeakable(request.envelope, *index, capabilities) {
-                let unsupported = commands::needs_smtputf8();
+                let unsupported = commands::needs_smtputf8(capabilities);
                 (answers[at], stages[at]) = (Some(unsupported.answer), unsupported.stage);
             } else {
                 script.push_back(Command::Rcpt(at));

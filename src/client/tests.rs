@@ -303,6 +303,17 @@ async fn an_unsupported_message_is_not_sent() {
 }
 
 #[tokio::test]
+async fn a_message_that_needs_smtputf8_waits_while_the_server_defers_ehlo() {
+    let server = Server::start(&["> 220 mx\n< EHLO\n> 451 later\n< HELO\n> 250 mx\n< QUIT"]).await;
+    let mut connection = client().connect(&server.hop(Opportunistic)).await.unwrap();
+    let envelope = envelope(&["é@example.test"]);
+    let responses = connection.deliver(outgoing(&envelope, &[0], "x\r\n")).await;
+    assert_eq!(short(&responses), ["mail unsupported 4.6.7"]);
+    connection.quit().await;
+    server.seen().await;
+}
+
+#[tokio::test]
 async fn a_recipient_that_needs_smtputf8_does_not_affect_others() {
     let server = Server::start(&[&script(
         "< MAIL FROM:<sender@example.test>\n< RCPT TO:<a@example.test>\n< DATA\n\

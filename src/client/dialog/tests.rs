@@ -16,6 +16,7 @@ const PIPELINING: Capabilities = Capabilities {
     xclient: None,
     recipients_max: None,
     transactions_max: None,
+    are_unknown: false,
 };
 
 /// Run a transaction for `count` recipients with `replies` in order. Returns the commands and

@@ -202,15 +202,17 @@ impl Router {
         let mut exchangers: Vec<Exchanger> = servers.iter().map(exchanger).collect();
         plan::sort(&mut exchangers, random_u64());
         let located = self.locate(exchangers, Lookup::Configured).await;
-        plan::targets(located, self.us(fleet), self.bounds).map_err(|failure| match failure {
-            RouteFailure::LoopsBack => RouteFailure::RouteLoopsBack(domain.to_owned()),
-            other => other,
+        plan::targets(located, self.us(fleet), self.bounds, random_u64()).map_err(|failure| {
+            match failure {
+                RouteFailure::LoopsBack => RouteFailure::RouteLoopsBack(domain.to_owned()),
+                other => other,
+            }
         })
     }
 
     async fn by_mx(&self, domain: &str, fleet: &State) -> Result<Vec<Target>, RouteFailure> {
         let us = self.us(fleet);
-        plan::targets(self.located_by_mx(domain, us).await?, us, self.bounds)
+        plan::targets(self.located_by_mx(domain, us).await?, us, self.bounds, random_u64())
     }
 
     /// The MX hosts that are better than this fleet, by name and address, in order.

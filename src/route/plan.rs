@@ -1,5 +1,6 @@
 //! Sorts and filters the servers of a domain (RFC 5321 section 5.1, RFC 7505). Pure.
 
+use std::collections::HashSet;
 use std::hash::{DefaultHasher, Hash, Hasher as _};
 use std::net::{IpAddr, SocketAddr};
 
@@ -75,10 +76,15 @@ pub(super) fn better_than_us<T>(
 /// Sort by preference. `entropy` decides the order of equal ones.
 pub(super) fn sort(exchangers: &mut [Exchanger], entropy: u64) {
     exchangers.sort_by_cached_key(|exchanger| {
-        let mut hasher = DefaultHasher::new();
-        (entropy, &exchanger.host, exchanger.port).hash(&mut hasher);
-        (exchanger.preference, hasher.finish())
+        (exchanger.preference, rank(entropy, (&exchanger.host, exchanger.port)))
     });
+}
+
+/// The position of a value in a random order.
+fn rank(entropy: u64, value: impl Hash) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    (entropy, value).hash(&mut hasher);
+    hasher.finish()
 }
 
 /// Whether one of its addresses belongs to the fleet.
@@ -107,17 +113,19 @@ pub(super) fn routable(
     located
 }
 
-/// The addresses to try, in order. If there are none, the most specific error.
+/// The addresses to try, in order. If there are none, the most specific error. Of a host with too
+/// many addresses, `entropy` selects some, so that each is tried in some attempt.
 pub(super) fn targets(
     located: Vec<Located>,
     us: FleetIdentity<'_>,
     bounds: PlanBounds,
+    entropy: u64,
 ) -> Result<Vec<Target>, RouteFailure> {
     let mut targets = Vec::new();
     let mut failure = None;
     let mut leads_back = false;
     for Located { exchanger, addresses } in located {
-        let addresses = match addresses {
+        let mut addresses = match addresses {
             Ok(addresses) => addresses,
             Err(why) => {
                 failure = failure.or(Some(why));
@@ -126,6 +134,9 @@ pub(super) fn targets(
         };
         let before = targets.len();
         let lowest = addresses.iter().map(IpAddr::to_canonical).min();
+        if addresses.iter().collect::<HashSet<_>>().len() > bounds.addresses_per_host_max {
+            addresses.sort_by_cached_key(|ip| rank(entropy, ip));
+        }
         for ip in interleave(&addresses, bounds.addresses_per_host_max) {
             let address = SocketAddr::new(ip, exchanger.port);
             leads_back |= us.is_reached_by(address);
@@ -138,7 +149,7 @@ pub(super) fn targets(
             failure = failure.or(Some(RouteFailure::NoAddress(exchanger.host)));
         }
     }
-    targets.truncate(bounds.targets_max);
+    shorten(&mut targets, bounds.targets_max, entropy);
     if !targets.is_empty() {
         return Ok(targets);
     }
@@ -146,6 +157,18 @@ pub(super) fn targets(
         return Err(RouteFailure::LoopsBack);
     }
     Err(failure.unwrap_or(RouteFailure::LoopsBack))
+}
+
+/// Keep at most `most` targets. Further addresses of a host are dropped before any host is, so that
+/// they do not displace a backup server. `entropy` selects which one, since a family may be broken.
+fn shorten(targets: &mut Vec<Target>, most: usize, entropy: u64) {
+    let is_further = |pair: &[Target]| pair[0].server == pair[1].server;
+    while targets.len() > most
+        && let Some(at) = targets.windows(2).rposition(is_further)
+    {
+        targets.remove(at + usize::from(entropy % 2 == 1));
+    }
+    targets.truncate(most);
 }
 
 /// Alternate between IPv6 and IPv4, so that a broken family costs only one attempt.

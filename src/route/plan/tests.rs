@@ -1,7 +1,5 @@
 //! Lookup results and the resulting plans.
 
-use std::collections::HashSet;
-
 use mxfleet_cluster::State;
 
 use super::*;
@@ -88,7 +86,7 @@ fn failed(host: &str) -> Located {
 }
 
 fn plan(list: Vec<Located>) -> Result<Vec<Target>, RouteFailure> {
-    targets(list, FleetIdentity { own: &own(), fleet: &State::default() }, BOUNDS)
+    targets(list, FleetIdentity { own: &own(), fleet: &State::default() }, BOUNDS, 1)
 }
 
 fn addresses(list: Vec<Located>) -> Result<Vec<String>, RouteFailure> {
@@ -143,6 +141,28 @@ fn the_plan_has_a_maximum_size() {
     let list = (0..20).map(|n| located(n, &format!("h{n}.test"), &many)).collect();
     assert_eq!(plan(list).unwrap().len(), 10);
     assert_eq!(plan(vec![located(1, "a.test", &many)]).unwrap().len(), 4);
+}
+
+#[test]
+fn each_address_of_a_host_is_tried_in_some_attempt() {
+    let six: Vec<String> = (1..=6).map(|n| format!("198.51.100.{n}")).collect();
+    let host = located(10, "a.test", &six.iter().map(String::as_str).collect::<Vec<_>>());
+    let us = FleetIdentity { own: &own(), fleet: &State::default() };
+    let plans = (0..20).flat_map(|entropy| targets(vec![host.clone()], us, BOUNDS, entropy));
+    let tried: HashSet<SocketAddr> = plans.flatten().map(|target| target.address).collect();
+    assert_eq!(tried.len(), six.len());
+}
+
+#[test]
+fn hosts_with_many_addresses_do_not_displace_the_last_one() {
+    let host = |number: u16| {
+        let four: Vec<String> = (1..=4).map(|n| format!("198.51.100.{number}{n}")).collect();
+        let four: Vec<&str> = four.iter().map(String::as_str).collect();
+        located(number, &format!("h{number}.test"), &four)
+    };
+    let planned = plan((1..=4).map(host).collect()).unwrap();
+    let hosts: String = planned.iter().map(|target| &target.host[1..2]).collect();
+    assert_eq!(hosts, "1111222234");
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! An attempt to deliver a message to one server, and what its replies mean for each recipient.
 
 mod message;
+mod progress;
 mod send;
 
 use std::sync::Arc;
@@ -14,6 +15,7 @@ use crate::telemetry::delivery_log::Delays;
 use crate::verdict::{Reason, Scope, Verdict};
 
 pub use message::LoadedMessage;
+pub use progress::{NextStep, Progress};
 pub use send::{ReturnPaths, send, send_separately};
 
 /// RFC 3463 section 3.5: delivery time expired.
@@ -107,20 +109,6 @@ pub struct Unavailable {
     pub text: String,
 }
 
-/// What follows a transaction in the same attempt.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum NextStep {
-    /// Offer the message to the same server for the other recipients.
-    SameServer,
-    /// The same, but not for the recipients that it has deferred: they would again use up the
-    /// rejections that one connection may have.
-    SkipDeferred,
-    /// Offer it to the next server for the recipients that this one did not accept.
-    NextServer,
-    /// Nothing: another server cannot help, or could deliver the message twice.
-    Finish,
-}
-
 /// The replies to one attempt.
 pub struct Replies {
     /// The recipients that the server replied to.
@@ -163,49 +151,6 @@ impl Replies {
         }
     }
 
-    /// What follows in the same attempt.
-    pub fn next_step(&self) -> NextStep {
-        let is_left = |result: &RecipientResult| result.verdict.may_try_next_server();
-        if self.results.iter().any(RecipientResult::is_unconfirmed)
-            || (self.untried.is_empty() && !self.results.iter().any(is_left))
-        {
-            return NextStep::Finish;
-        }
-        if !self.untried.is_empty() && self.results.iter().all(RecipientResult::is_deferred) {
-            return NextStep::SkipDeferred;
-        }
-        let made_progress = !self.results.iter().all(is_left);
-        let is_limited = !self.untried.is_empty() || self.recipients_max().is_some();
-        if made_progress && is_limited { NextStep::SameServer } else { NextStep::NextServer }
-    }
-
-    /// The same after [`NextStep::SkipDeferred`]: the next server may accept skipped recipients.
-    pub fn next_step_after(&self, earlier: &Self) -> NextStep {
-        let is_skipped =
-            |one: &RecipientResult| self.results.iter().all(|r| r.recipient != one.recipient);
-        match self.next_step() {
-            step if self.results.iter().any(RecipientResult::is_unconfirmed) => step,
-            NextStep::Finish if earlier.results.iter().any(is_skipped) => NextStep::NextServer,
-            step => step,
-        }
-    }
-
-    /// How many recipients the server seems to accept in one transaction: it accepted some, and
-    /// deferred all others after them. Some servers reply `451` instead of `452 4.5.3` for that.
-    pub fn recipients_max(&self) -> Option<usize> {
-        let accepted = self.results.iter().filter(|result| result.is_delivered()).count();
-        (accepted > 0 && self.results.last().is_some_and(RecipientResult::is_deferred))
-            .then_some(accepted)
-    }
-
-    /// The recipients without a final outcome.
-    pub fn left(&self) -> Vec<u32> {
-        let deferred = self.results.iter().map(|result| result.recipient);
-        let mut left: Vec<u32> = deferred.chain(self.untried.iter().copied()).collect();
-        left.sort_unstable();
-        left
-    }
-
     /// Add what earlier servers replied about recipients that have no result here. `earlier` has no
     /// final results.
     pub fn merge(&mut self, earlier: Replies) {
@@ -222,7 +167,7 @@ impl Replies {
     }
 
     /// Whether the server rejects this relay instead of the message.
-    pub fn rejects_relay(&self) -> bool {
+    fn rejects_relay(&self) -> bool {
         self.results.iter().any(|result| {
             matches!(
                 result.verdict,
@@ -270,7 +215,7 @@ mod tests {
 
     /// Rejections at RCPT, and positive replies to the final dot. `untried`: the recipients that
     /// the server was not asked about.
-    fn replies(codes: &[u16], untried: &[u32]) -> Replies {
+    pub(super) fn replies(codes: &[u16], untried: &[u32]) -> Replies {
         let mut replies = Replies::none(untried);
         for (recipient, code) in (0..).zip(codes) {
             let reply = Reply { code: *code, enhanced: None, lines: vec!["text".to_owned()] };
@@ -278,35 +223,6 @@ mod tests {
             replies.add(recipient, &Response::reply(stage, reply));
         }
         replies
-    }
-
-    #[test]
-    fn the_replies_determine_who_gets_the_message_next() {
-        use NextStep::{Finish, NextServer, SameServer, SkipDeferred};
-        let cases: [(&[u16], &[u32], NextStep); 8] = [
-            (&[250], &[], Finish),
-            (&[250, 552], &[], Finish),
-            (&[451], &[], NextServer),
-            (&[451, 250], &[], NextServer),
-            (&[250, 451, 451], &[], SameServer),
-            (&[250], &[1, 2], SameServer),
-            (&[552], &[1, 2], SameServer),
-            (&[451], &[1, 2], SkipDeferred),
-        ];
-        for (codes, untried, expected) in cases {
-            assert_eq!(replies(codes, untried).next_step(), expected, "{codes:?} {untried:?}");
-        }
-        let mut lost = replies(&[451], &[]);
-        lost.add(1, &Response::broken(Stage::FinalDot, "lost connection"));
-        assert_eq!(lost.next_step(), Finish, "it could arrive twice");
-    }
-
-    #[test]
-    fn the_number_of_recipients_in_a_transaction_is_learned_from_deferrals() {
-        let learned = |codes: &[u16]| replies(codes, &[]).recipients_max();
-        assert_eq!(learned(&[250, 250, 452, 452]), Some(2));
-        assert_eq!(learned(&[250, 451, 250]), None, "one mailbox is busy");
-        assert_eq!(learned(&[451, 451]), None);
     }
 
     #[test]

@@ -15,7 +15,7 @@ use super::Engine;
 use super::maintenance::maintenance;
 use super::servers::{Open, Servers, Tried};
 use super::state::{Job, Next};
-use crate::attempt::{self, Attempt, LoadedMessage, NextStep, Replies, Unavailable};
+use crate::attempt::{self, Attempt, LoadedMessage, NextStep, Progress, Replies, Unavailable};
 use crate::client::Hop;
 use crate::route::RouteFailure;
 use crate::schedule::{Cause, Permit, Rest};
@@ -27,9 +27,6 @@ use crate::verdict::{Reason, Scope, Verdict};
 
 /// The relay in the delivery log for mail that is not sent by SMTP.
 const LOCAL_RELAY: &str = "local";
-
-/// Servers of a route that may reject this relay in one attempt.
-const REJECTIONS_MAX: u32 = 2;
 
 /// Why a message cannot be loaded.
 pub(super) enum LoadError {
@@ -87,13 +84,10 @@ impl Engine {
                 return self.skip(permit, job, &error, sent);
             }
         };
-        let mut left = job.ticket.recipients.as_slice().to_vec();
-        // How many recipients the server accepts in one transaction, as far as its replies show.
-        let mut recipients_max = usize::MAX;
-        let (mut rejections, mut skips_deferred) = (0, false);
+        let mut progress = Progress::new(job.ticket.recipients.as_slice());
         let mut last: Option<(Attempt, Replies)> = None;
         while let Some(server) = servers.next(self, permit, &mut tried).await {
-            let (now, later) = left.split_at(left.len().min(recipients_max));
+            let (now, later) = progress.recipients();
             let mut replies = self.send(server, job.ticket.id, &message, now).await;
             if replies.results.is_empty() {
                 servers.reopen(&mut tried).await;
@@ -105,30 +99,16 @@ impl Engine {
             attempt.offers_dsn = server.connection.offers_dsn();
             replies.consider_last(&message);
             replies.error = self.parts.results.interpret(&attempt, &mut replies.results);
-            recipients_max = replies.recipients_max().unwrap_or(recipients_max);
-            rejections += u32::from(replies.rejects_relay());
-            let step = match &last {
-                Some((_, earlier)) if skips_deferred => replies.next_step_after(earlier),
-                _ => replies.next_step(),
-            };
-            let goes_on = match step {
+            let earlier = last.take().map(|(_, earlier)| earlier);
+            let goes_on = match progress.advance(&replies, earlier.as_ref()) {
                 NextStep::Finish => false,
                 NextStep::SameServer => true,
-                NextStep::SkipDeferred => {
-                    skips_deferred = true;
-                    true
-                }
-                NextStep::NextServer => {
-                    (recipients_max, skips_deferred) = (usize::MAX, false);
-                    rejections < REJECTIONS_MAX && servers.leave(&mut tried).await
-                }
+                NextStep::NextServer => servers.leave(&mut tried).await,
             };
-            let untried = replies.untried.clone();
-            if let Some((_, earlier)) = last.take() {
+            if let Some(earlier) = earlier {
                 replies.merge(earlier);
             }
             let goes_on = goes_on && self.settle(&attempt, &mut replies).await;
-            left = if skips_deferred && !untried.is_empty() { untried } else { replies.left() };
             last = Some((attempt, replies));
             if !goes_on {
                 break;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::client::{Answer, Response};
-use crate::smtp::Enhanced;
+use crate::smtp::{Enhanced, Stage};
 use crate::spool::{EntryId, Outcome, Queued};
 use crate::system::clock::micros;
 use crate::telemetry::delivery_log::Delays;
@@ -118,6 +118,8 @@ pub struct Replies {
     /// Some reply shows that the server works. A deferral of the whole message does not: the cause
     /// may be the message or the server.
     pub shows_working_server: bool,
+    /// The server closed the connection at a recipient, and may accept others on a new one.
+    pub has_hung_up: bool,
     /// The reply of a server that rejects everybody: other messages need not be offered now.
     pub error: Option<String>,
     /// Messages that a local delivery wrote, to be queued once the results are recorded.
@@ -131,6 +133,7 @@ impl Replies {
             results: Vec::new(),
             untried: recipients.to_vec(),
             shows_working_server: false,
+            has_hung_up: false,
             error: None,
             generated: Vec::new(),
         }
@@ -190,6 +193,8 @@ impl Replies {
     fn add(&mut self, recipient: u32, response: &Response) {
         let verdict = Verdict::from(response);
         self.shows_working_server |= shows_working_server(response, &verdict);
+        self.has_hung_up |= response.stage == Stage::Rcpt
+            && matches!(verdict, Verdict::Retry { scope: Scope::Envelope, .. });
         self.results.push(RecipientResult::new(recipient, verdict));
     }
 
@@ -211,7 +216,7 @@ fn shows_working_server(response: &Response, verdict: &Verdict) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::smtp::{Reply, Stage};
+    use crate::smtp::Reply;
 
     /// Rejections at RCPT, and positive replies to the final dot. `untried`: the recipients that
     /// the server was not asked about.

@@ -1,9 +1,14 @@
 //! Decides which recipients are offered to which server during one attempt. Pure.
 
+use std::collections::HashSet;
+
 use super::{RecipientResult, Replies};
 
 /// Servers of a route that may reject this relay in one attempt.
 const REJECTIONS_MAX: u32 = 2;
+/// Recipients in a row at which a server may close the connection in one attempt. If it does so at
+/// more, it is probably overloaded.
+const HANG_UPS_MAX: u32 = 5;
 
 /// What follows a transaction in the same attempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -19,6 +24,8 @@ pub enum NextStep {
 /// How far an attempt has come.
 #[derive(Debug)]
 pub struct Progress {
+    /// All recipients, in the order in which servers are asked about them.
+    order: Vec<u32>,
     /// The recipients that the current server is asked about next.
     left: Vec<u32>,
     /// Servers that have rejected this relay.
@@ -34,12 +41,17 @@ struct Observed {
     /// It has deferred recipients before it was asked about all. They are not offered again,
     /// because they would again use up the rejections that one connection may have.
     has_skipped: bool,
+    /// Recipients at which it has closed the connection since its last final reply.
+    hang_ups: u32,
 }
 
 impl Progress {
-    /// An attempt for these recipients.
-    pub fn new(recipients: &[u32]) -> Self {
-        Self { left: recipients.to_vec(), rejections: 0, server: Observed::default() }
+    /// An attempt for these recipients. Those with the fewest `attempts` come first, because the
+    /// last attempt may have ended before them.
+    pub fn new(recipients: &[u32], attempts: impl Fn(u32) -> u32) -> Self {
+        let mut order = recipients.to_vec();
+        order.sort_by_key(|recipient| attempts(*recipient));
+        Self { left: order.clone(), order, rejections: 0, server: Observed::default() }
     }
 
     /// The recipients of the next transaction, and those that follow later.
@@ -62,9 +74,9 @@ impl Progress {
         self.left.clone_from(&replies.untried);
         if step != NextStep::Finish && (!self.server.has_skipped || self.left.is_empty()) {
             let open = replies.results.iter().filter(|result| result.verdict.may_try_next_server());
-            self.left.extend(open.map(|result| result.recipient).chain(skipped));
-            self.left.sort_unstable();
-            self.left.dedup();
+            let open = open.map(|result| result.recipient).chain(skipped);
+            let open: HashSet<u32> = open.chain(self.left.drain(..)).collect();
+            self.left.extend(self.order.iter().filter(|recipient| open.contains(recipient)));
         }
         step
     }
@@ -78,12 +90,19 @@ impl Progress {
         {
             return NextStep::Finish;
         }
-        if !untried.is_empty() && results.iter().all(RecipientResult::is_deferred) {
+        let has_final = !results.iter().all(is_open);
+        let before = if has_final { 0 } else { self.server.hang_ups };
+        self.server.hang_ups = before + u32::from(replies.has_hung_up);
+        let is_about_recipients = match replies.has_hung_up {
+            true => self.server.hang_ups < HANG_UPS_MAX,
+            false => results.iter().all(RecipientResult::is_deferred),
+        };
+        if !untried.is_empty() && is_about_recipients {
             self.server.has_skipped = true;
             return NextStep::SameServer;
         }
         let is_limited = !untried.is_empty() || recipients_max(replies).is_some();
-        if is_limited && !results.iter().all(is_open) {
+        if is_limited && has_final {
             return NextStep::SameServer;
         }
         if self.rejections < REJECTIONS_MAX { NextStep::NextServer } else { NextStep::Finish }
@@ -108,7 +127,7 @@ mod tests {
     #[test]
     fn the_replies_determine_who_gets_the_message_next() {
         let after = |codes: &[u16], untried: &[u32]| {
-            let mut progress = Progress::new(&[0, 1, 2]);
+            let mut progress = Progress::new(&[0, 1, 2], |_| 0);
             let step = progress.advance(&replies(codes, untried), None);
             (step, progress.recipients().0.to_vec())
         };
@@ -123,9 +142,19 @@ mod tests {
     }
 
     #[test]
+    fn a_server_that_hangs_up_at_each_recipient_is_not_asked_about_all() {
+        let mut progress = Progress::new(&[0, 1, 2, 3, 4, 5, 6], |_| 0);
+        let steps = [(); 5].map(|()| {
+            let untried = progress.recipients().0[1..].to_vec();
+            progress.advance(&replies(&[421], &untried), None)
+        });
+        assert_eq!(steps, [SameServer, SameServer, SameServer, SameServer, NextServer]);
+    }
+
+    #[test]
     fn an_attempt_ends_if_the_message_could_arrive_twice() {
         let mut lost = replies(&[451], &[]);
         lost.add(1, &Response::broken(Stage::FinalDot, "lost connection"));
-        assert_eq!(Progress::new(&[0, 1]).advance(&lost, None), Finish);
+        assert_eq!(Progress::new(&[0, 1], |_| 0).advance(&lost, None), Finish);
     }
 }

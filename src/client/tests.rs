@@ -131,7 +131,7 @@ async fn replies_at_every_stage_apply_to_their_recipients() {
         ("> 250 m\n> 250 a\n> 550 b\n> 451 d", ["data 451", "rcpt 550"]),
         ("> 250 m\n> 250 a\n> 250 b\n> 354 go\n<.\n> 451 f", ["final-dot 451", "final-dot 451"]),
         ("> 250 m\n> 250 a\n> 250 b\n> 354 go\n<.\n> 554 f", ["final-dot 554", "final-dot 554"]),
-        ("> 250 m\n> 421 a", ["rcpt 421", "rcpt 421"]),
+        ("> 250 m\n> 421 a", ["rcpt 421", "untried"]),
         ("> 250 m\n> 550 a\n> nonsense", ["rcpt broken", "rcpt broken"]),
         ("> 250 m\n> 250 a\n> 250 b\nsilence", ["data broken", "data broken"]),
         ("> 250 m\n> 250 a\n> 250 b\n> 354 go\n<.", ["final-dot broken", "final-dot broken"]),

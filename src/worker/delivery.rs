@@ -84,7 +84,8 @@ impl Engine {
                 return self.skip(permit, job, &error, sent);
             }
         };
-        let mut progress = Progress::new(job.ticket.recipients.as_slice());
+        let mut progress =
+            Progress::new(job.ticket.recipients.as_slice(), |one| message.attempts(one));
         let mut last: Option<(Attempt, Replies)> = None;
         while let Some(server) = servers.next(self, permit, &mut tried).await {
             let (now, later) = progress.recipients();

@@ -16,25 +16,16 @@ use crate::smtp::{Answer, Enhanced, Response, Stage};
 /// The most attempts to send one message in other ways.
 const TRIES_MAX: u32 = 4;
 
-/// What is known from earlier attempts to send one message.
-#[derive(Default)]
-struct Earlier {
-    /// The response for the first recipient, if it was left out.
-    first: Option<Response>,
-    /// The number of transactions before the server refused one on the last connection.
-    transactions: Option<u32>,
-}
-
 impl Connection {
     /// Run a transaction. Without a text it is a callout. If the server may accept the message in
     /// another way, and cannot have received the text, try that at once.
     pub(super) async fn transact(
         &mut self,
-        mut request: Request<'_>,
+        request: Request<'_>,
         mut text: Option<Text>,
     ) -> Vec<Response> {
         let (is_callout, count) = (text.is_none(), request.recipients.len());
-        let (mut tries, mut earlier) = (0, Earlier::default());
+        let (mut tries, mut transactions) = (0, None);
         loop {
             tries += 1;
             if let Err(response) = self.introduce(&request.envelope.origin).await {
@@ -46,12 +37,15 @@ impl Connection {
             if was_sent {
                 self.postpone_rejected_parameters(request, &mut responses);
             } else if tries < TRIES_MAX
-                && self.try_again(&mut request, &responses, &mut earlier).await
+                && self.try_again(request, &responses, &mut transactions).await
             {
                 continue;
             }
-            self.learn(&responses, earlier.transactions);
-            responses.splice(0..0, earlier.first);
+            self.learn(&responses, transactions);
+            if self.ending == Ending::ClosedAt(0) {
+                // The cause may be this recipient, which must not stop the mail for the others.
+                responses.iter_mut().skip(1).for_each(|other| other.answer = Answer::NotTried);
+            }
             return match &self.no_tls {
                 Some(why) => responses.into_iter().map(|one| over_tls(one, why)).collect(),
                 None => responses,
@@ -59,14 +53,15 @@ impl Connection {
         }
     }
 
-    /// Open a new connection if the server may accept the message in another way.
+    /// Open a new connection if the server may accept the message in another way. If it may limit
+    /// the messages on one connection, `transactions` is set to the number that it has accepted.
     async fn try_again(
         &mut self,
-        request: &mut Request<'_>,
+        request: Request<'_>,
         responses: &[Response],
-        earlier: &mut Earlier,
+        transactions: &mut Option<u32>,
     ) -> bool {
-        earlier.transactions = None;
+        *transactions = None;
         if let Ending::ClosedAt(accepted @ 1..) = self.ending {
             // Some servers hang up at one recipient too many. The others follow in the next
             // transaction.
@@ -76,23 +71,14 @@ impl Connection {
             self.capabilities.recipients_max = Some(half.clamp(1, accepted));
             return is_open;
         }
-        if let Some(next) = self.suggestion(*request, responses) {
+        if let Some(next) = self.suggestion(request, responses) {
             return self.reopen(next).await;
         }
-        if self.may_be_worn(responses) {
-            let before = self.transactions - 1;
-            let is_open = self.reopen(self.workarounds).await;
-            earlier.transactions = Some(before);
-            return is_open;
-        }
-        // Or they hang up at a certain recipient, which must not stop the mail for the others.
-        let is_first = self.ending == Ending::ClosedAt(0) && earlier.first.is_none();
-        let [_, others @ ..] = request.recipients else { return false };
-        if !is_first || others.is_empty() || !self.reopen(self.workarounds).await {
+        if !self.may_be_worn(responses) {
             return false;
         }
-        (request.recipients, earlier.first) = (others, responses.first().cloned());
-        true
+        *transactions = Some(self.transactions - 1);
+        self.reopen(self.workarounds).await
     }
 
     /// Whether a refusal may be about this connection instead of the message. Servers limit the

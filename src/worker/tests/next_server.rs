@@ -121,3 +121,22 @@ async fn many_deferred_recipients_do_not_block_those_after_them() {
     assert_eq!(first.recipients(), ["jane@acme.test"]);
     assert_eq!(second.recipients().len(), full.len());
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn recipients_at_which_a_server_hangs_up_do_not_block_those_after_them() {
+    let rcpt = BTreeMap::from([("bad", "421 4.7.0 goodbye")]);
+    // The second message needs several attempts.
+    for (count, retry) in [(3, "1h"), (12, "100ms")] {
+        let server = CustomerServer::start(Manners { rcpt: rcpt.clone(), ..Manners::default() });
+        let server = server.await;
+        let mut world = World::new(&[("acme.test", server.address.to_string())]).await;
+        world.set("queue.retry_min", retry).await;
+        let bad: Vec<String> = (0..count).map(|number| format!("bad{number}@acme.test")).collect();
+        let mut to: Vec<&str> = bad.iter().map(String::as_str).collect();
+        to.insert(1, "jane@acme.test");
+        to.push("joe@acme.test");
+        world.send(&to, "text\r\n").await;
+        wait_until("both have it", || server.recipients().len() == 2).await;
+        assert_eq!(server.recipients(), ["jane@acme.test", "joe@acme.test"]);
+    }
+}

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 
-use crate::client::{Text, TextError, TextSource};
+use crate::client::{Text, TextError, TextSource, broke_over_tls};
 use crate::smtp::Envelope;
 use crate::spool::{Message, ReadError, RecipientState, TextReader};
 
@@ -98,6 +98,12 @@ impl LoadedMessage {
     /// The number of attempts for a recipient.
     pub fn attempts(&self, recipient: u32) -> u32 {
         self.state(recipient).map_or(0, |state| state.attempts)
+    }
+
+    /// Whether TLS may have prevented the last attempt for one of these recipients.
+    pub fn broke_over_tls(&self, recipients: &[u32]) -> bool {
+        let mut last = recipients.iter().filter_map(|one| self.state(*one)?.last_reply.as_deref());
+        last.any(broke_over_tls)
     }
 
     /// The address of a recipient; empty if the index is invalid.

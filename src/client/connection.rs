@@ -19,6 +19,7 @@ use super::{Client, Hop, Outgoing, Text};
 use crate::config::Limits;
 use crate::smtp::{Address, Answer, Envelope, Response, Stage};
 use crate::telemetry::metrics::METRICS;
+pub use retry::broke_over_tls;
 
 /// An open connection to one server.
 #[derive(Debug)]

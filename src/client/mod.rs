@@ -36,7 +36,7 @@ use crate::config::Limits;
 use crate::smtp::Envelope;
 pub use crate::smtp::{Answer, Response, Stage};
 use crate::telemetry::metrics::METRICS;
-pub use connection::Connection;
+pub use connection::{Connection, broke_over_tls};
 pub use examine::{Finding, Grade, Question, Step};
 pub(crate) use tls::verified;
 pub use transcript::{Speaker, TranscriptLine};

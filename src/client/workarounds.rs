@@ -156,6 +156,12 @@ pub(crate) fn suggest(tried: &Tried<'_>) -> Option<Workarounds> {
         Answer::Unsupported { .. } if now.lacks(Extension::Ehlo) => {
             Some(Workarounds { without: now.without.except(Extension::Ehlo), ..now })
         }
+        // The server may offer it only with TLS.
+        Answer::Unsupported { enhanced: Enhanced(5, 6, _), .. }
+            if now.lacks(Extension::StartTls) && !tried.did_tls_fail =>
+        {
+            Some(Workarounds { without: now.without.except(Extension::StartTls), ..now })
+        }
         Answer::Reply(reply) if tried.was_grouped && is_about_order(*stage, reply) => {
             Some(now.without(Extension::Pipelining))
         }

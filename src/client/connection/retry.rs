@@ -15,6 +15,15 @@ use crate::smtp::{Answer, Enhanced, Response, Stage};
 
 /// The most attempts to send one message in other ways.
 const TRIES_MAX: u32 = 4;
+/// Follows the description of a connection that broke during or after the text, if TLS may be the
+/// cause. The description is stored with the message, for the next attempt.
+const OVER_TLS: &str = " over TLS";
+
+/// Whether the text of an earlier result shows that TLS may have prevented the delivery.
+pub fn broke_over_tls(result: &str) -> bool {
+    !result.starts_with(|c: char| c.is_ascii_digit())
+        && result.contains(&format!("{OVER_TLS} (at "))
+}
 
 impl Connection {
     /// Run a transaction. Without a text it is a callout. If the server may accept the message in
@@ -36,6 +45,7 @@ impl Connection {
             let was_sent = !is_callout && text.is_none();
             if was_sent {
                 self.postpone_rejected_parameters(request, &mut responses);
+                self.suspect_tls(&mut responses);
             } else if tries < TRIES_MAX
                 && self.try_again(request, &responses, &mut transactions).await
             {
@@ -121,12 +131,38 @@ impl Connection {
             parameters: commands::parameters(&request, &self.capabilities, response.stage),
             was_grouped: self.capabilities.pipelining,
             is_first: self.transactions <= 1,
-            may_drop_tls: self.wire.socket().tls_version().is_some()
-                && self.hop.tls == TlsPolicy::Opportunistic
-                && !may_be_recipient,
+            may_drop_tls: self.may_drop_tls() && !may_be_recipient,
             did_tls_fail: self.no_tls.is_some(),
             workarounds: self.workarounds,
         })
+    }
+
+    /// Whether the connection is encrypted, and need not be.
+    fn may_drop_tls(&self) -> bool {
+        self.wire.socket().tls_version().is_some() && self.hop.tls == TlsPolicy::Opportunistic
+    }
+
+    /// Mention TLS if the connection broke after the text had begun. The message cannot be sent
+    /// again at once, because the server may have received it.
+    fn suspect_tls(&self, responses: &mut [Response]) {
+        for response in responses.iter_mut().filter(|_| self.may_drop_tls()) {
+            if let Answer::Broken(why) = &mut response.answer {
+                why.push_str(OVER_TLS);
+            }
+        }
+    }
+
+    /// Send the next message in plaintext if TLS is optional: see [`broke_over_tls`]. The client
+    /// returns to TLS at once if the server requires it.
+    pub async fn avoid_tls(&mut self) {
+        let has_worked = self.has_delivered;
+        if !self.may_drop_tls() || !self.reopen(self.workarounds.without(StartTls)).await {
+            return;
+        }
+        (self.no_tls, self.is_trial) = (None, !has_worked);
+        if has_worked {
+            self.capabilities.transactions_max = Some(1); // other mail keeps its encryption
+        }
     }
 
     /// Replace the connection by a new one with other workarounds.

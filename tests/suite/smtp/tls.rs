@@ -1,13 +1,14 @@
-//! Certificates by name, reloads, and plaintext with_fault around STARTTLS.
+//! Certificates by name, reloads, and plaintext injected around STARTTLS.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::process::{Command, Stdio};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use crate::support::ca::Ca;
 use crate::support::node::{Node, Setup};
 use crate::support::process::attempt;
-use crate::support::sink::{Sink, SinkOptions};
+use crate::support::sink::{Action, Sink, SinkOptions, Step};
 use crate::support::smtp::Smtp;
 use crate::support::{SOON, eventually, scratch};
 
@@ -292,6 +293,25 @@ fn sending_node(ca: &Ca, domain: &str, route: &str, mode: &[&str]) -> Node {
     node.admin(&words);
     assert_eq!(node.client().deliver("s@client.test", &[USER], TEXT).code, 250);
     node
+}
+
+#[test]
+fn a_message_whose_tls_session_broke_at_the_final_dot_is_repeated_in_plaintext() {
+    let folder = scratch();
+    let ca = Ca::new(folder.path());
+    for (mode, encrypted) in [(&[][..], [true, false]), (&["--tls", "require"], [true, true])] {
+        let is_first = AtomicBool::new(true);
+        let script = move |step: &Step<'_>| match step {
+            Step::Dot if is_first.swap(false, Ordering::SeqCst) => Action::Drop,
+            _ => Action::Default,
+        };
+        let (tls, script) = (Some(ca.server(&["127.0.0.1"])), Some(Box::new(script) as _));
+        let sink = Sink::with(SinkOptions { tls, script, ..SinkOptions::default() });
+        let node = sending_node(&ca, "acme.test", &sink.route(), mode);
+        node.deliver_all(SOON);
+        let used: Vec<bool> = sink.received().iter().map(|message| message.tls).collect();
+        assert_eq!(used, encrypted, "{mode:?}");
+    }
 }
 
 #[test]

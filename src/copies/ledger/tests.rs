@@ -1,0 +1,65 @@
+//! What the owner knows about its copies, and what it reports.
+
+use super::*;
+
+fn id(micros: u64) -> EntryId {
+    EntryId::new(micros, 1).unwrap()
+}
+
+#[test]
+fn a_copy_is_released_after_its_message_has_left_the_queue() {
+    let (mut ledger, now) = (Ledger::default(), Instant::now());
+    ledger.add(2, id(1), now);
+    ledger.finish(id(1));
+    ledger.finish(id(9)); // it has no copy
+    assert_eq!(ledger.released(), [(2, vec![id(1)])]);
+    assert!(!ledger.is_empty());
+    ledger.confirm(2, &[id(1)]);
+    assert!(ledger.is_empty());
+}
+
+#[test]
+fn a_message_that_is_copied_again_during_its_release_counts_as_missing() {
+    let (mut ledger, now) = (Ledger::default(), Instant::now());
+    ledger.release(2, id(1));
+    ledger.add(2, id(1), now);
+    ledger.confirm(2, &[id(1)]);
+    assert_eq!(ledger.missing(&[id(1)], &[2].into()), [id(1)]);
+}
+
+#[test]
+fn holders_learn_which_messages_are_being_delivered() {
+    let (mut ledger, start) = (Ledger::default(), Instant::now());
+    let at = |ms| start + Duration::from_millis(ms);
+    ledger.add(2, id(1), start);
+    let running = [id(1), id(7)].into(); // the second has no copy
+    assert!(ledger.note_running(&running, at(500)).is_empty(), "a new copy is active");
+    assert!(ledger.settle(at(1400)).is_empty());
+    assert_eq!(ledger.at_rest(at(1400)), [id(1)]);
+    assert_eq!(ledger.settle(at(1500)), [id(1)]);
+    assert!(ledger.at_rest(at(1500)).is_empty());
+    assert_eq!(ledger.note_running(&running, at(9000)), [(2, vec![id(1)])]);
+    assert!(ledger.note_running(&running, at(9200)).is_empty());
+    assert_eq!(ledger.settle(at(10_200)), [id(1)]);
+    ledger.note_holds([id(1), id(7)].into(), at(11_000));
+    assert_eq!(ledger.settle(at(12_000)), [id(1)]);
+}
+
+#[test]
+fn a_copy_on_a_host_that_leaves_is_kept_until_there_is_another() {
+    let (mut ledger, now) = (Ledger::default(), Instant::now());
+    ledger.add(2, id(1), now);
+    ledger.add(2, id(2), now);
+    let others = [3].into();
+    assert_eq!(ledger.missing(&[id(1), id(2)], &others), [id(1), id(2)]);
+    ledger.add(3, id(1), now);
+    ledger.release_others(&others, |_| true);
+    assert_eq!((ledger.holders(id(1)), ledger.holders(id(2))), (vec![3], vec![2]));
+    assert_eq!(ledger.released(), [(2, vec![id(1)])]);
+    ledger.release_others(&HashSet::new(), |_| false);
+    assert_eq!(ledger.holders(id(2)), [2], "it only does not answer at the moment");
+    ledger.release_others(&HashSet::new(), |holder| holder == 2);
+    assert!(ledger.holders(id(2)).is_empty(), "no other host can have it");
+    ledger.forget(|holder| holder == 2);
+    assert!(ledger.released().is_empty() && ledger.holders(id(1)) == [3]);
+}

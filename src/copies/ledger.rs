@@ -1,4 +1,4 @@
-//! Which hosts have copies of this host's messages, and what they know about them. Pure.
+//! Which hosts have copies of this host's messages, and what they have yet to learn. Pure.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::time::{Duration, Instant};
@@ -8,17 +8,14 @@ use crate::spool::EntryId;
 /// A message counts as active until it was not delivered for this long. By then the spool has
 /// recorded the results.
 pub(super) const SETTLED_AFTER: Duration = Duration::from_secs(1);
-/// Waiting messages that are reported at the same time.
-const SETTLED_MAX: usize = 500;
 
-/// The copies of this host's messages, by the ID of their holder.
+/// The copies of this host's messages.
 #[derive(Debug, Default)]
 pub(super) struct Ledger {
-    held: BTreeMap<u64, HashSet<EntryId>>,
-    /// Copies whose holders have not confirmed yet that they deleted them.
-    released: BTreeMap<u64, HashSet<EntryId>>,
-    /// Messages that may be in delivery as far as their holders know, and when they last were. If
-    /// this host is lost now, a recipient may receive them twice.
+    /// By the ID of the holder.
+    holders: BTreeMap<u64, AtHolder>,
+    /// Messages that are being delivered, or are about to be, and when they last were. If this host
+    /// is lost now, a recipient may receive them twice.
     active: HashMap<EntryId, Instant>,
     /// Messages held by an operator, as far as their holders know.
     on_hold: HashSet<EntryId>,
@@ -26,59 +23,82 @@ pub(super) struct Ledger {
     exempt: HashSet<EntryId>,
 }
 
+/// The copies on one host.
+#[derive(Debug, Default)]
+struct AtHolder {
+    held: HashSet<EntryId>,
+    /// Copies that it has yet to delete.
+    released: HashSet<EntryId>,
+    /// Active messages that it takes for waiting ones.
+    unannounced: HashSet<EntryId>,
+    /// Waiting messages whose state it lacks.
+    outdated: HashSet<EntryId>,
+}
+
+impl AtHolder {
+    /// Returns whether it had a copy.
+    fn remove(&mut self, id: EntryId) -> bool {
+        self.unannounced.remove(&id);
+        self.outdated.remove(&id);
+        self.held.remove(&id)
+    }
+
+    fn release(&mut self, id: EntryId) {
+        self.remove(id);
+        self.released.insert(id);
+    }
+}
+
 impl Ledger {
-    /// A host has a copy. The message may be in delivery.
+    /// A host has stored a copy, which it takes for active.
     pub(super) fn add(&mut self, holder: u64, id: EntryId, now: Instant) {
-        if let Some(released) = self.released.get_mut(&holder) {
-            released.remove(&id);
-        }
-        if self.held.entry(holder).or_default().insert(id) {
-            self.active.insert(id, now);
+        self.activate(id, now);
+        self.active.insert(id, now);
+        let at = self.holders.entry(holder).or_default();
+        at.released.remove(&id);
+        at.held.insert(id);
+    }
+
+    /// A host has listed a copy. If it is new to the ledger, its state there is unknown.
+    pub(super) fn add_listed(&mut self, holder: u64, id: EntryId) {
+        let at = self.holders.entry(holder).or_default();
+        at.released.remove(&id);
+        if at.held.insert(id) {
+            let is_active = self.active.contains_key(&id);
+            if is_active { &mut at.unannounced } else { &mut at.outdated }.insert(id);
         }
     }
 
-    /// Whether there is nothing to report.
+    /// Whether there are no copies.
     pub(super) fn is_empty(&self) -> bool {
-        self.held.values().chain(self.released.values()).all(HashSet::is_empty)
+        self.holders.values().all(|at| at.held.is_empty() && at.released.is_empty())
     }
 
     /// A host should delete a copy that it has, or may have.
     pub(super) fn release(&mut self, holder: u64, id: EntryId) {
-        if let Some(held) = self.held.get_mut(&holder) {
-            held.remove(&id);
-        }
-        self.released.entry(holder).or_default().insert(id);
+        self.holders.entry(holder).or_default().release(id);
     }
 
     /// A message has left the queue.
     pub(super) fn finish(&mut self, id: EntryId) {
         self.active.remove(&id);
         self.on_hold.remove(&id);
-        for (holder, held) in &mut self.held {
-            if held.remove(&id) {
-                self.released.entry(*holder).or_default().insert(id);
-            }
+        for at in self.holders.values_mut().filter(|at| at.held.contains(&id)) {
+            at.release(id);
         }
     }
 
-    /// Note which messages are being delivered now. Returns those whose holders do not know it yet,
-    /// by holder.
-    pub(super) fn note_running(
-        &mut self,
-        running: &HashSet<EntryId>,
-        now: Instant,
-    ) -> Vec<(u64, Vec<EntryId>)> {
-        let is_new = |id: &EntryId| !self.active.contains_key(id);
-        let started: HashSet<EntryId> = running.iter().copied().filter(is_new).collect();
-        let by_holder = self.held.iter().map(|(holder, held)| {
-            (*holder, started.iter().copied().filter(|id| held.contains(id)).collect::<Vec<_>>())
-        });
-        let by_holder: Vec<_> = by_holder.filter(|(_, ids)| !ids.is_empty()).collect();
-        let copied = by_holder.iter().flat_map(|(_, ids)| ids);
-        let active = copied.chain(running.iter().filter(|id| self.active.contains_key(id)));
-        let active: Vec<EntryId> = active.copied().collect();
-        self.active.extend(active.into_iter().map(|id| (id, now)));
-        by_holder
+    /// A message is being delivered, or is about to be.
+    pub(super) fn activate(&mut self, id: EntryId, now: Instant) {
+        if let Some(last) = self.active.get_mut(&id) {
+            *last = now;
+            return;
+        }
+        for at in self.holders.values_mut().filter(|at| at.held.contains(&id)) {
+            self.active.insert(id, now);
+            at.outdated.remove(&id);
+            at.unannounced.insert(id);
+        }
     }
 
     /// Active messages that are not being delivered now. They have left the queue, or will wait.
@@ -86,34 +106,36 @@ impl Ledger {
         self.active.iter().filter(|(_, at)| **at < now).map(|(id, _)| *id).collect()
     }
 
-    /// Messages that have waited for a while. Report that to their holders.
-    pub(super) fn settle(&mut self, now: Instant) -> Vec<EntryId> {
-        let is_settled = |at: &Instant| now.saturating_duration_since(*at) >= SETTLED_AFTER;
-        let settled = self.active.iter().filter(|(_, at)| is_settled(at)).map(|(id, _)| *id);
-        let settled: Vec<EntryId> = settled.take(SETTLED_MAX).collect();
-        for id in &settled {
-            self.active.remove(id);
-        }
-        settled
+    /// Messages that have waited for a while are no longer active.
+    pub(super) fn settle(&mut self, now: Instant) {
+        let is_settled = |at: Instant| now.saturating_duration_since(at) >= SETTLED_AFTER;
+        let settled = self.active.extract_if(|_, at| is_settled(*at)).map(|(id, _)| id);
+        let settled: Vec<EntryId> = settled.collect();
+        settled.into_iter().for_each(|id| self.outdate(id));
     }
 
-    /// The holders of a message do not know its state, or whether an operator holds it.
-    pub(super) fn unsettle(&mut self, id: EntryId, now: Instant) {
-        if self.held.values().any(|held| held.contains(&id)) {
-            self.active.insert(id, now);
+    /// The holders of a message lack its state. That of an active one is reported when it waits.
+    pub(super) fn outdate(&mut self, id: EntryId) {
+        if self.active.contains_key(&id) {
+            return;
+        }
+        for at in self.holders.values_mut().filter(|at| at.held.contains(&id)) {
+            at.unannounced.remove(&id);
+            at.outdated.insert(id);
         }
     }
 
-    /// The same for all copies of a host, which may have restarted.
-    pub(super) fn unsettle_all(&mut self, holder: u64, now: Instant) {
-        let held = self.held.get(&holder).into_iter().flatten();
-        self.active.extend(held.map(|id| (*id, now)));
+    /// The same for all copies on a host, which may have restarted.
+    pub(super) fn outdate_all(&mut self, holder: u64) {
+        if let Some(at) = self.holders.get_mut(&holder) {
+            at.outdated.extend(at.held.iter().filter(|id| !self.active.contains_key(id)));
+        }
     }
 
     /// Compare what an operator holds with what the holders know.
-    pub(super) fn note_holds(&mut self, on_hold: HashSet<EntryId>, now: Instant) {
+    pub(super) fn note_holds(&mut self, on_hold: HashSet<EntryId>) {
         let changed: Vec<EntryId> = on_hold.symmetric_difference(&self.on_hold).copied().collect();
-        changed.into_iter().for_each(|id| self.unsettle(id, now));
+        changed.into_iter().for_each(|id| self.outdate(id));
         self.on_hold = on_hold;
     }
 
@@ -129,26 +151,37 @@ impl Ledger {
 
     /// The hosts with a copy of a message.
     pub(super) fn holders(&self, id: EntryId) -> Vec<u64> {
-        let with_it = self.held.iter().filter(|(_, held)| held.contains(&id));
-        with_it.map(|(holder, _)| *holder).collect()
+        self.hosts_where(|at| at.held.contains(&id))
     }
 
     /// The hosts with copies.
     pub(super) fn hosts(&self) -> Vec<u64> {
-        let held = self.held.iter().filter(|(_, held)| !held.is_empty());
-        held.map(|(holder, _)| *holder).collect()
+        self.hosts_where(|at| !at.held.is_empty())
+    }
+
+    /// The hosts that have something to learn. States count only `with_states`.
+    pub(super) fn uninformed(&self, with_states: bool) -> Vec<u64> {
+        self.hosts_where(|at| {
+            !at.unannounced.is_empty()
+                || !at.released.is_empty()
+                || (with_states && !at.outdated.is_empty())
+        })
+    }
+
+    fn hosts_where(&self, is_meant: impl Fn(&AtHolder) -> bool) -> Vec<u64> {
+        self.holders.iter().filter(|(_, at)| is_meant(at)).map(|(holder, _)| *holder).collect()
     }
 
     /// All messages with copies.
     pub(super) fn copied(&self) -> HashSet<EntryId> {
-        self.held.values().flatten().copied().collect()
+        self.holders.values().flat_map(|at| &at.held).copied().collect()
     }
 
     /// Messages whose only copies are on such hosts.
     pub(super) fn held_by(&self, is_meant: impl Fn(u64) -> bool) -> Vec<EntryId> {
-        let others: HashSet<u64> = self.held.keys().copied().filter(|h| !is_meant(*h)).collect();
-        let meant = self.held.iter().filter(|(holder, _)| is_meant(**holder));
-        let ids = meant.flat_map(|(_, held)| held.iter().copied());
+        let others: HashSet<u64> = self.holders.keys().copied().filter(|h| !is_meant(*h)).collect();
+        let meant = self.holders.iter().filter(|(holder, _)| is_meant(**holder));
+        let ids = meant.flat_map(|(_, at)| at.held.iter().copied());
         ids.filter(|id| !self.is_held(*id, &others)).collect()
     }
 
@@ -159,68 +192,82 @@ impl Ledger {
     }
 
     fn is_held(&self, id: EntryId, hosts: &HashSet<u64>) -> bool {
-        hosts.iter().any(|host| self.held.get(host).is_some_and(|held| held.contains(&id)))
+        hosts.iter().any(|host| self.holders.get(host).is_some_and(|at| at.held.contains(&id)))
     }
 
     /// Release copies on other hosts than these, if these have one, too. If there are no such
     /// hosts, copies on hosts that leave service are released nevertheless.
     pub(super) fn release_others(&mut self, hosts: &HashSet<u64>, leaves: impl Fn(u64) -> bool) {
-        let others: Vec<u64> = self.held.keys().copied().filter(|h| !hosts.contains(h)).collect();
-        for holder in others {
-            let held = self.held.remove(&holder).unwrap_or_default();
+        for holder in self.hosts().into_iter().filter(|holder| !hosts.contains(holder)) {
             let is_last = hosts.is_empty() && leaves(holder);
-            let (released, kept): (HashSet<EntryId>, HashSet<EntryId>) = held
-                .into_iter()
-                .partition(|id| is_last || self.exempt.contains(id) || self.is_held(*id, hosts));
-            self.released.entry(holder).or_default().extend(released);
-            if !kept.is_empty() {
-                self.held.insert(holder, kept);
+            for id in self.held_at(holder) {
+                if is_last || self.exempt.contains(&id) || self.is_held(id, hosts) {
+                    self.release(holder, id);
+                }
             }
         }
     }
 
-    /// Copies to delete, by holder.
-    pub(super) fn released(&self) -> Vec<(u64, Vec<EntryId>)> {
-        let released = self.released.iter().filter(|(_, ids)| !ids.is_empty());
-        released.map(|(holder, ids)| (*holder, ids.iter().copied().collect())).collect()
+    /// At most `most` messages of which a host must learn that they are active.
+    pub(super) fn unannounced(&self, holder: u64, most: usize) -> Vec<EntryId> {
+        let at = self.holders.get(&holder).into_iter();
+        at.flat_map(|at| &at.unannounced).copied().take(most).collect()
     }
 
-    /// Those that a host should still delete.
-    pub(super) fn still_released(&self, holder: u64, ids: Vec<EntryId>) -> Vec<EntryId> {
-        let released = self.released.get(&holder);
-        let is_released = |id: &EntryId| released.is_some_and(|released| released.contains(id));
-        ids.into_iter().filter(is_released).collect()
+    /// A host has learned that these messages are active.
+    pub(super) fn announced(&mut self, holder: u64, ids: &[EntryId]) {
+        if let Some(at) = self.holders.get_mut(&holder) {
+            for id in ids {
+                at.unannounced.remove(id);
+            }
+        }
+    }
+
+    /// At most `most` messages whose state a host lacks. If it does not receive them, call
+    /// [`Ledger::outdate`].
+    pub(super) fn take_outdated(&mut self, holder: u64, most: usize) -> Vec<EntryId> {
+        let Some(at) = self.holders.get_mut(&holder) else { return Vec::new() };
+        let ids = at.outdated.extract_if(|_| true).take(most).collect();
+        if at.outdated.is_empty() {
+            at.outdated.shrink_to_fit(); // after a restart it has all messages
+        }
+        ids
+    }
+
+    /// At most `most` copies that a host should delete.
+    pub(super) fn released(&self, holder: u64, most: usize) -> Vec<EntryId> {
+        let at = self.holders.get(&holder).into_iter();
+        at.flat_map(|at| &at.released).copied().take(most).collect()
     }
 
     /// The copies that a host has.
     pub(super) fn held_at(&self, holder: u64) -> HashSet<EntryId> {
-        self.held.get(&holder).cloned().unwrap_or_default()
+        self.holders.get(&holder).map(|at| at.held.clone()).unwrap_or_default()
     }
 
     /// A host has lost these copies.
     pub(super) fn remove(&mut self, holder: u64, ids: impl Iterator<Item = EntryId>) {
-        if let Some(held) = self.held.get_mut(&holder) {
+        if let Some(at) = self.holders.get_mut(&holder) {
             for id in ids {
-                held.remove(&id);
+                at.remove(id);
             }
         }
     }
 
     /// A host has deleted these copies.
     pub(super) fn confirm(&mut self, holder: u64, ids: &[EntryId]) {
+        let Some(at) = self.holders.get_mut(&holder) else { return };
         for id in ids {
-            let was_released = self.released.get_mut(&holder).is_some_and(|ids| ids.remove(id));
             // It was copied there again meanwhile, and that copy may be deleted, too.
-            if !was_released && let Some(held) = self.held.get_mut(&holder) {
-                held.remove(id);
+            if !at.released.remove(id) {
+                at.remove(*id);
             }
         }
     }
 
     /// A host has left the fleet with its copies.
     pub(super) fn forget(&mut self, is_gone: impl Fn(u64) -> bool) {
-        self.held.retain(|holder, _| !is_gone(*holder));
-        self.released.retain(|holder, _| !is_gone(*holder));
+        self.holders.retain(|holder, _| !is_gone(*holder));
     }
 }
 

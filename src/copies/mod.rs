@@ -44,6 +44,7 @@ use self::ledger::Ledger;
 use self::messages::Reply;
 use self::owner::Replicator;
 use self::record::{Losses, Records};
+use self::report::Reporter;
 use crate::spool::{EntryId, Hold, Recovered, RecoveryReport, Replica, Spool};
 use crate::system::lock;
 use crate::worker::QueueManager;
@@ -192,7 +193,7 @@ impl Copies {
         inner.cluster.answer_peers(Topic::COPIES, handler);
         let work = async {
             tokio::join!(
-                inner.report(&queue),
+                Reporter { inner, queue: &queue }.run(),
                 inner.review(&self.records),
                 inner.watch_hosts(),
                 inner.stay_in_touch(&queue),
@@ -205,7 +206,7 @@ impl Copies {
 
     /// Report the last results. Deliveries must have stopped, and the spool must be open.
     pub async fn finish(&self, queue: &QueueManager) {
-        self.inner.report_last(queue).await;
+        Reporter { inner: &self.inner, queue }.finish().await;
     }
 }
 

@@ -3,11 +3,17 @@
 //! The holders delete the copies of delivered messages. Of the others they learn the results so
 //! far, and which of them are being delivered at the moment: if this host is lost now, their
 //! recipients may receive them twice.
+//!
+//! **Invariant:** each holder receives one report at a time, so that it learns the changes of a
+//! message in their order. No holder waits for another one.
 
-use std::collections::HashMap;
+use std::collections::HashSet;
 use std::time::{Duration, Instant};
 
-use tokio::time::{MissedTickBehavior, interval, timeout};
+use futures_util::StreamExt as _;
+use futures_util::future::join_all;
+use futures_util::stream::FuturesUnordered;
+use tokio::time::{sleep, sleep_until, timeout};
 
 use super::ledger::SETTLED_AFTER;
 use super::messages::{Call, Waiting};
@@ -15,148 +21,156 @@ use super::{Inner, lock};
 use crate::spool::EntryId;
 use crate::worker::QueueManager;
 
-/// What was delivered since the last report is delivered again if this host is lost. Shorter
-/// intervals cost more calls.
+/// How often the ledger is compared with the deliveries.
 const EVERY: Duration = Duration::from_millis(50);
-/// The pause while there are no copies.
+/// The same while there are no copies.
 const IDLE: Duration = Duration::from_secs(1);
-/// How long a host that did not answer is left alone, so that the others do not wait for it.
+/// The pause before a host that did not answer is called again.
 const PAUSE: Duration = Duration::from_secs(3);
 /// How long the last report may delay the end of the process.
 const LAST_MAX: Duration = Duration::from_secs(2);
 /// Messages in one call.
 const IDS_MAX: usize = 1000;
+/// Waiting messages in one report. Each must be read.
+const STATES_MAX: usize = 200;
 /// Recipients in one call, whose states must fit into its body.
 const RECIPIENTS_MAX: usize = 4000;
 
-/// Hosts that did not answer, and when.
-type Silent = HashMap<u64, Instant>;
+/// Sends the reports of a host.
+#[derive(Clone, Copy)]
+pub(super) struct Reporter<'a> {
+    pub(super) inner: &'a Inner,
+    pub(super) queue: &'a QueueManager,
+}
 
-impl Inner {
-    pub(super) async fn report(&self, queue: &QueueManager) {
-        let (mut rounds, mut silent) = (interval(EVERY), Silent::new());
-        rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
+impl Reporter<'_> {
+    pub(super) async fn run(self) {
+        let inner = self.inner;
+        let (mut reports, mut busy) = (FuturesUnordered::new(), HashSet::new());
+        let (mut compared, mut with_states) = (Instant::now(), false);
         loop {
-            rounds.tick().await;
-            if lock(&self.ledger).is_empty() {
-                let _ = timeout(IDLE, self.copied.notified()).await;
+            let is_idle = lock(&inner.ledger).is_empty();
+            tokio::select! {
+                () = sleep_until((compared + if is_idle { IDLE } else { EVERY }).into()) => {
+                    compared = Instant::now();
+                    self.compare(compared);
+                    with_states = self.has_valid_states();
+                }
+                () = inner.copied.notified(), if is_idle => {}
+                Some(holder) = reports.next() => {
+                    busy.remove(&holder);
+                }
             }
-            silent.retain(|_, at| at.elapsed() < PAUSE);
-            self.report_changes(queue, Instant::now(), &mut silent).await;
-        }
-    }
-
-    /// Report what has changed since the last call.
-    async fn report_changes(&self, queue: &QueueManager, now: Instant, silent: &mut Silent) {
-        let started = lock(&self.ledger).note_running(&queue.take_active(), now);
-        for (holder, ids) in started {
-            for ids in ids.chunks(IDS_MAX) {
-                self.send(holder, &Call::Active { ids: ids.to_vec() }, silent).await;
+            let uninformed = lock(&inner.ledger).uninformed(with_states);
+            for holder in uninformed.into_iter().filter(|holder| busy.insert(*holder)) {
+                reports.push(async move {
+                    if let Err(why) = self.report(holder, with_states).await {
+                        tracing::debug!(holder, "cannot report to the holder of copies: {why}");
+                        sleep(PAUSE).await;
+                    }
+                    holder
+                });
             }
         }
-        let at_rest = lock(&self.ledger).at_rest(now);
-        for id in at_rest {
-            if !self.spool.has(id) {
-                lock(&self.ledger).finish(id);
-            }
-        }
-        // Otherwise others may be taking them over already, and must not rely on it. While the disk
-        // fails, the spool lacks results.
-        if self.is_sole_owner() && self.spool.is_writable() {
-            self.report_waiting(now, silent).await;
-        }
-        self.release(silent).await;
     }
 
     /// Report the last results before this host stops, unless the holders are slow. Without them,
     /// others would deliver these messages again if this host did not return.
-    pub(super) async fn report_last(&self, queue: &QueueManager) {
+    pub(super) async fn finish(self) {
         let report = async {
-            let mut silent = Silent::new();
             // The spool contains the last results only after it has written them.
-            if let Err(error) = self.spool.flush().await {
-                tracing::warn!(%error, "cannot report the last results to the holders of copies");
-                return;
-            }
-            self.report_changes(queue, Instant::now(), &mut silent).await;
+            self.inner.spool.flush().await.map_err(|error| error.to_string())?;
+            self.compare(Instant::now());
             // Nothing is running any more, so there is no reason to wait until messages settle.
-            self.report_changes(queue, Instant::now() + SETTLED_AFTER, &mut silent).await;
+            self.compare(Instant::now() + SETTLED_AFTER);
+            let with_states = self.has_valid_states();
+            let uninformed = || lock(&self.inner.ledger).uninformed(with_states);
+            let inform = |holder| async move {
+                while uninformed().contains(&holder) {
+                    self.report(holder, with_states).await?;
+                }
+                Ok::<(), String>(())
+            };
+            let results = join_all(uninformed().into_iter().map(inform)).await;
+            results.into_iter().collect::<Result<(), String>>()
         };
-        if timeout(LAST_MAX, report).await.is_err() {
-            tracing::warn!("the holders of copies did not receive the last results in time");
+        if let Err(why) = timeout(LAST_MAX, report).await.unwrap_or(Err("timeout".to_owned())) {
+            tracing::warn!("the holders of copies did not receive the last results: {why}");
         }
     }
 
-    /// Returns whether the host has answered.
-    async fn send(&self, holder: u64, call: &Call, silent: &mut Silent) -> bool {
-        if silent.contains_key(&holder) {
-            return false;
+    /// Note in the ledger what has happened to messages since the last call.
+    fn compare(self, now: Instant) {
+        let Inner { ledger, spool, .. } = self.inner;
+        let active = self.queue.take_active();
+        let at_rest = {
+            let mut ledger = lock(ledger);
+            active.into_iter().for_each(|id| ledger.activate(id, now));
+            ledger.at_rest(now)
+        };
+        at_rest.into_iter().filter(|id| !spool.has(*id)).for_each(|id| lock(ledger).finish(id));
+        lock(ledger).settle(now);
+    }
+
+    /// Whether holders may rely on the states of messages. Others may be taking them over already,
+    /// and while the disk fails, the spool lacks results.
+    fn has_valid_states(self) -> bool {
+        self.inner.is_sole_owner() && self.inner.spool.is_writable()
+    }
+
+    /// Send a host the next part of what it has yet to learn.
+    async fn report(self, holder: u64, with_states: bool) -> Result<(), String> {
+        let ids = lock(&self.inner.ledger).unannounced(holder, IDS_MAX);
+        if !ids.is_empty() {
+            self.inner.ask(holder, Call::Active { ids: ids.clone() }.encode()).await?;
+            lock(&self.inner.ledger).announced(holder, &ids);
         }
-        match self.ask(holder, call.encode()).await {
-            Ok(_) => true,
-            Err(why) => {
-                tracing::debug!(holder, "cannot report to the holder of copies: {why}");
-                silent.insert(holder, Instant::now());
-                false
+        self.release(holder).await?;
+        let most = if with_states { STATES_MAX } else { 0 };
+        let ids = lock(&self.inner.ledger).take_outdated(holder, most);
+        self.update(holder, ids.clone()).await.inspect_err(|_| {
+            let mut ledger = lock(&self.inner.ledger);
+            ids.into_iter().for_each(|id| ledger.outdate(id));
+        })
+    }
+
+    /// Let a host delete copies that are no longer needed. What this host has lost itself, that one
+    /// delivers.
+    async fn release(self, holder: u64) -> Result<(), String> {
+        let released = lock(&self.inner.ledger).released(holder, IDS_MAX);
+        let (lost, done) = released.into_iter().partition(|id| self.inner.spool.is_damaged(*id));
+        for call in [Call::Release { ids: done }, Call::Deliver { ids: lost }] {
+            if let Call::Release { ids } | Call::Deliver { ids } = &call
+                && !ids.is_empty()
+            {
+                self.inner.ask(holder, call.encode()).await?;
+                lock(&self.inner.ledger).confirm(holder, ids);
             }
         }
+        Ok(())
     }
 
     /// Report the state of messages that wait for another attempt.
-    async fn report_waiting(&self, now: Instant, silent: &mut Silent) {
-        let settled = lock(&self.ledger).settle(now);
-        if settled.is_empty() {
-            return;
+    async fn update(self, holder: u64, ids: Vec<EntryId>) -> Result<(), String> {
+        if ids.is_empty() {
+            return Ok(());
         }
-        let spool = self.spool.clone();
+        let spool = self.inner.spool.clone();
         let read = tokio::task::spawn_blocking(move || {
             let load = |id| spool.load(id).ok().flatten(); // the review repeats what fails
-            let messages = settled.into_iter().filter_map(load);
-            let waiting = messages.map(|message| Waiting {
+            let waiting = ids.into_iter().filter_map(load).map(|message| Waiting {
                 id: message.id,
                 held: message.hold.is_held(),
                 states: message.states,
             });
             waiting.collect::<Vec<_>>()
         });
-        let mut by_holder: HashMap<u64, Vec<Waiting>> = HashMap::new();
-        for message in read.await.unwrap_or_default() {
-            for holder in lock(&self.ledger).holders(message.id) {
-                by_holder.entry(holder).or_default().push(message.clone());
-            }
+        let mut messages = read.await.map_err(|error| error.to_string())?;
+        while !messages.is_empty() {
+            let call = Call::Update { messages: first_part(&mut messages) };
+            self.inner.ask(holder, call.encode()).await?;
         }
-        for (holder, mut messages) in by_holder {
-            while !messages.is_empty() {
-                let part = first_part(&mut messages);
-                let ids: Vec<EntryId> = part.iter().map(|message| message.id).collect();
-                if !self.send(holder, &Call::Update { messages: part }, silent).await {
-                    let mut ledger = lock(&self.ledger);
-                    ids.into_iter().for_each(|id| ledger.unsettle(id, now));
-                }
-            }
-        }
-    }
-
-    /// Let the holders delete copies that are no longer needed. What this host has lost itself,
-    /// they deliver.
-    async fn release(&self, silent: &mut Silent) {
-        let released = lock(&self.ledger).released();
-        for (holder, ids) in released {
-            // Some may have been copied again while other holders were asked.
-            let ids = lock(&self.ledger).still_released(holder, ids);
-            let (lost, done): (Vec<EntryId>, Vec<EntryId>) =
-                ids.into_iter().partition(|id| self.spool.is_damaged(*id));
-            let lost = lost.chunks(IDS_MAX).map(|ids| Call::Deliver { ids: ids.to_vec() });
-            let done = done.chunks(IDS_MAX).map(|ids| Call::Release { ids: ids.to_vec() });
-            for call in lost.chain(done) {
-                if !self.send(holder, &call, silent).await {
-                    break;
-                }
-                if let Call::Deliver { ids } | Call::Release { ids } = call {
-                    lock(&self.ledger).confirm(holder, &ids);
-                }
-            }
-        }
+        Ok(())
     }
 }
 

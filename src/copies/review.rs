@@ -84,7 +84,7 @@ impl Inner {
             };
             if !answers {
                 if listed.remove(&host.id) {
-                    lock(&self.ledger).unsettle_all(host.id, Instant::now());
+                    lock(&self.ledger).outdate_all(host.id);
                 }
                 continue;
             }
@@ -112,7 +112,7 @@ impl Inner {
         let missing = {
             let mut ledger = lock(&self.ledger);
             ledger.forget(is_gone);
-            ledger.note_holds(on_hold.collect(), Instant::now());
+            ledger.note_holds(on_hold.collect());
             let copied = ledger.copied();
             let has_left = |id: &&EntryId| !self.spool.has(**id);
             copied.iter().filter(has_left).for_each(|id| ledger.finish(*id));
@@ -183,8 +183,8 @@ impl Inner {
                     return false;
                 }
             }
-            let (mut ledger, now) = (lock(&self.ledger), Instant::now());
-            here.into_iter().for_each(|id| ledger.add(holder, id, now));
+            let mut ledger = lock(&self.ledger);
+            here.into_iter().for_each(|id| ledger.add_listed(holder, id));
         }
         // What is left was there before, and is not there any more.
         lock(&self.ledger).remove(holder, known.into_iter());

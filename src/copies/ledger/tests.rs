@@ -12,7 +12,7 @@ fn a_copy_is_released_after_its_message_has_left_the_queue() {
     ledger.add(2, id(1), now);
     ledger.finish(id(1));
     ledger.finish(id(9)); // it has no copy
-    assert_eq!(ledger.released(), [(2, vec![id(1)])]);
+    assert_eq!(ledger.released(2, 9), [id(1)]);
     assert!(!ledger.is_empty());
     ledger.confirm(2, &[id(1)]);
     assert!(ledger.is_empty());
@@ -32,17 +32,34 @@ fn holders_learn_which_messages_are_being_delivered() {
     let (mut ledger, start) = (Ledger::default(), Instant::now());
     let at = |ms| start + Duration::from_millis(ms);
     ledger.add(2, id(1), start);
-    let running = [id(1), id(7)].into(); // the second has no copy
-    assert!(ledger.note_running(&running, at(500)).is_empty(), "a new copy is active");
-    assert!(ledger.settle(at(1400)).is_empty());
+    [id(1), id(7)].into_iter().for_each(|id| ledger.activate(id, at(500))); // one has no copy
+    ledger.settle(at(1400));
+    assert!(ledger.uninformed(true).is_empty(), "a new copy is active");
     assert_eq!(ledger.at_rest(at(1400)), [id(1)]);
-    assert_eq!(ledger.settle(at(1500)), [id(1)]);
-    assert!(ledger.at_rest(at(1500)).is_empty());
-    assert_eq!(ledger.note_running(&running, at(9000)), [(2, vec![id(1)])]);
-    assert!(ledger.note_running(&running, at(9200)).is_empty());
-    assert_eq!(ledger.settle(at(10_200)), [id(1)]);
-    ledger.note_holds([id(1), id(7)].into(), at(11_000));
-    assert_eq!(ledger.settle(at(12_000)), [id(1)]);
+    ledger.settle(at(1500));
+    assert!(ledger.uninformed(false).is_empty());
+    assert_eq!(ledger.take_outdated(2, 9), [id(1)]);
+
+    ledger.activate(id(1), at(9000));
+    ledger.outdate(id(1)); // the report of its state has failed
+    assert_eq!((ledger.unannounced(2, 9), ledger.take_outdated(2, 9)), (vec![id(1)], vec![]));
+    assert_eq!(ledger.uninformed(false), [2], "until it has answered");
+    ledger.announced(2, &[id(1)]);
+    assert!(ledger.uninformed(true).is_empty());
+    ledger.settle(at(10_000));
+    assert_eq!(ledger.take_outdated(2, 9), [id(1)]);
+    ledger.note_holds([id(1), id(7)].into());
+    assert_eq!(ledger.take_outdated(2, 9), [id(1)]);
+}
+
+#[test]
+fn a_copy_that_was_found_after_a_restart_is_announced_before_its_delivery() {
+    let mut ledger = Ledger::default();
+    ledger.add_listed(2, id(1));
+    ledger.add_listed(2, id(2));
+    ledger.activate(id(1), Instant::now());
+    assert_eq!(ledger.unannounced(2, 9), [id(1)]);
+    assert_eq!(ledger.take_outdated(2, 9), [id(2)]);
 }
 
 #[test]
@@ -55,11 +72,11 @@ fn a_copy_on_a_host_that_leaves_is_kept_until_there_is_another() {
     ledger.add(3, id(1), now);
     ledger.release_others(&others, |_| true);
     assert_eq!((ledger.holders(id(1)), ledger.holders(id(2))), (vec![3], vec![2]));
-    assert_eq!(ledger.released(), [(2, vec![id(1)])]);
+    assert_eq!(ledger.released(2, 9), [id(1)]);
     ledger.release_others(&HashSet::new(), |_| false);
     assert_eq!(ledger.holders(id(2)), [2], "it only does not answer at the moment");
     ledger.release_others(&HashSet::new(), |holder| holder == 2);
     assert!(ledger.holders(id(2)).is_empty(), "no other host can have it");
     ledger.forget(|holder| holder == 2);
-    assert!(ledger.released().is_empty() && ledger.holders(id(1)) == [3]);
+    assert!(ledger.released(2, 9).is_empty() && ledger.holders(id(1)) == [3]);
 }

@@ -33,6 +33,8 @@ struct AtHolder {
     unannounced: HashSet<EntryId>,
     /// Waiting messages whose state it lacks.
     outdated: HashSet<EntryId>,
+    /// It did not answer in time, so deliveries do not wait for it.
+    is_silent: bool,
 }
 
 impl AtHolder {
@@ -214,9 +216,22 @@ impl Ledger {
         at.flat_map(|at| &at.unannounced).copied().take(most).collect()
     }
 
+    /// The hosts that must learn that a message is active before it is delivered.
+    pub(super) fn awaited(&self, id: EntryId) -> Vec<u64> {
+        self.hosts_where(|at| !at.is_silent && at.unannounced.contains(&id))
+    }
+
+    /// Deliveries do not wait for a host until it answers again.
+    pub(super) fn stop_awaiting(&mut self, holder: u64) {
+        if let Some(at) = self.holders.get_mut(&holder) {
+            at.is_silent = true;
+        }
+    }
+
     /// A host has learned that these messages are active.
     pub(super) fn announced(&mut self, holder: u64, ids: &[EntryId]) {
         if let Some(at) = self.holders.get_mut(&holder) {
+            at.is_silent = false;
             for id in ids {
                 at.unannounced.remove(id);
             }

@@ -10,6 +10,7 @@
 //! was removed with mail in its queue, or if the owner asks for it. An owner that is lost, or cut
 //! off from the holder, does not deliver the message, except after `spool.isolation_wait`.
 
+mod announce;
 mod batch;
 mod detection;
 mod holder;
@@ -72,6 +73,10 @@ struct Inner {
     ledger: Mutex<Ledger>,
     /// There is a new copy.
     copied: Notify,
+    /// A delivery waits until it is announced.
+    started: Notify,
+    /// A holder has learned of deliveries, or has failed to.
+    announced: Notify,
     /// Copies that wait for the next call to their holder.
     outgoing: Mutex<HashMap<u64, Outgoing>>,
     /// Limits the large messages that are sent while they arrive. Raft shares the connection.
@@ -96,6 +101,8 @@ impl Copies {
             node,
             ledger: Mutex::default(),
             copied: Notify::new(),
+            started: Notify::new(),
+            announced: Notify::new(),
             outgoing: Mutex::default(),
             streams: Arc::new(Semaphore::new(STREAMS_MAX)),
             pauses: Mutex::default(),

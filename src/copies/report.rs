@@ -57,6 +57,7 @@ impl Reporter<'_> {
                     with_states = self.has_valid_states();
                 }
                 () = inner.copied.notified(), if is_idle => {}
+                () = inner.started.notified() => {}
                 Some(holder) = reports.next() => {
                     busy.remove(&holder);
                 }
@@ -66,6 +67,8 @@ impl Reporter<'_> {
                 reports.push(async move {
                     if let Err(why) = self.report(holder, with_states).await {
                         tracing::debug!(holder, "cannot report to the holder of copies: {why}");
+                        lock(&inner.ledger).stop_awaiting(holder);
+                        inner.announced.notify_waiters();
                         sleep(PAUSE).await;
                     }
                     holder
@@ -124,6 +127,7 @@ impl Reporter<'_> {
         if !ids.is_empty() {
             self.inner.ask(holder, Call::Active { ids: ids.clone() }.encode()).await?;
             lock(&self.inner.ledger).announced(holder, &ids);
+            self.inner.announced.notify_waiters();
         }
         self.release(holder).await?;
         let most = if with_states { STATES_MAX } else { 0 };

@@ -145,6 +145,7 @@ impl Node {
             verp_records,
             webhook: webhook.clone(),
             answered,
+            holders: Arc::new(copies.clone()),
             clock: queue_clock,
             trace: trace.clone(),
             log: log.clone(),

@@ -24,7 +24,7 @@ use crate::spool::Spool;
 use crate::system::queue_clock::QueueClock;
 use crate::telemetry::delivery_log::DeliveryLog;
 use crate::trace::Trace;
-use crate::worker::{self, QueueManager};
+use crate::worker::{self, Holders, QueueManager};
 
 /// What deliveries work with.
 pub(crate) struct Parts {
@@ -39,6 +39,7 @@ pub(crate) struct Parts {
     pub(crate) webhook: Option<Webhook>,
     pub(crate) answered: Answered,
     pub(crate) trace: Trace,
+    pub(crate) holders: Arc<dyn Holders>,
     pub(crate) clock: Arc<QueueClock>,
     pub(crate) log: DeliveryLog,
     pub(crate) limits: Arc<Limits>,
@@ -103,6 +104,7 @@ impl Delivery {
             cluster,
             router,
             client,
+            holders: parts.holders,
             clock: parts.clock,
             log,
             limits,

@@ -126,6 +126,19 @@ impl DestinationQueue {
             || self.head(slab, Lane::Waiting, now_ms, is_probe).is_some()
     }
 
+    /// The first `count` due jobs of each lane.
+    pub(super) fn upcoming<K: Ord>(
+        &self,
+        slab: &Slab<K>,
+        now_ms: u64,
+        count: usize,
+    ) -> impl Iterator<Item = u32> {
+        let due = [&self.fresh, &self.backlog].map(|lane| lane.first(slab, count));
+        let waiting = [&self.waiting, &self.blocked].map(|lane| lane.first(slab, count));
+        let is_due = move |slot: &u32| slab[*slot].due_ms <= now_ms;
+        due.into_iter().flatten().chain(waiting.into_iter().flatten().filter(is_due))
+    }
+
     /// The first job of a lane, if it is due. Blocked jobs take the turns of waiting ones.
     fn head<K>(&self, slab: &Slab<K>, lane: Lane, now_ms: u64, is_probe: bool) -> Option<u32> {
         let is_due = |slot: &u32| slab[*slot].due_ms <= now_ms;

@@ -1,6 +1,7 @@
 //! A binary heap of job slots. Each job stores its position, so that any job can be removed.
 
-use std::cmp::Ordering;
+use std::cmp::{Ordering, Reverse};
+use std::collections::BinaryHeap;
 
 use super::job::{Lane, Place, Slab};
 
@@ -36,6 +37,18 @@ impl Heap {
     /// The first slot.
     pub(super) fn peek(&self) -> Option<u32> {
         self.slots.first().copied()
+    }
+
+    /// The first `count` slots, in order.
+    pub(super) fn first<K: Ord>(&self, slab: &Slab<K>, count: usize) -> Vec<u32> {
+        let entry = |at: usize| Some(Reverse((self.key(slab, *self.slots.get(at)?), at)));
+        let mut candidates: BinaryHeap<_> = entry(0).into_iter().collect();
+        let next = || {
+            let Reverse((_, at)) = candidates.pop()?;
+            candidates.extend([2 * at + 1, 2 * at + 2].into_iter().filter_map(entry));
+            Some(self.slots[at])
+        };
+        std::iter::from_fn(next).take(count).collect()
     }
 
     /// All slots, in no order.
@@ -97,12 +110,14 @@ impl Heap {
     }
 
     fn compare<K: Ord>(&self, slab: &Slab<K>, a: usize, b: usize) -> Ordering {
-        let (a, b) = (&slab[self.slots[a]], &slab[self.slots[b]]);
+        self.key(slab, self.slots[a]).cmp(&self.key(slab, self.slots[b]))
+    }
+
+    fn key<'a, K>(&self, slab: &'a Slab<K>, slot: u32) -> (u64, &'a K) {
+        let job = &slab[slot];
         match self.order {
-            Order::Lane(Lane::Waiting | Lane::Blocked) => {
-                a.due_ms.cmp(&b.due_ms).then_with(|| a.id.cmp(&b.id))
-            }
-            Order::Lane(_) | Order::Age => a.id.cmp(&b.id),
+            Order::Lane(Lane::Waiting | Lane::Blocked) => (job.due_ms, &job.id),
+            Order::Lane(_) | Order::Age => (0, &job.id),
         }
     }
 
@@ -141,8 +156,10 @@ mod tests {
         for slot in slots.iter().step_by(3) {
             heap.remove(&mut slab, *slot);
         }
-        let mut last = 0;
+        let (mut last, mut first) = (0, heap.first(&slab, 50).into_iter());
+        assert_eq!(first.len(), 50);
         while let Some(slot) = heap.peek() {
+            assert!(first.next().is_none_or(|first| first == slot));
             heap.remove(&mut slab, slot);
             assert!(slab[slot].due_ms >= last);
             last = slab[slot].due_ms;

@@ -1,6 +1,7 @@
 //! The queued jobs and their destinations.
 
 use std::collections::{BinaryHeap, HashMap, HashSet};
+use std::time::Instant;
 
 use super::destination::DestinationQueue;
 use super::index::Index;
@@ -22,9 +23,9 @@ pub struct Jobs<I> {
     running: HashSet<u32>,
     /// Those of them that an operator wants to be attempted again at once.
     repeated: HashSet<u32>,
-    /// Messages whose delivery began since [`Jobs::take_active`] was last called; `None` before the
-    /// first call.
-    started: Option<HashSet<I>>,
+    /// Messages whose delivery began since [`Jobs::take_active`] was last called, with the number of
+    /// the destination; `None` before the first call.
+    started: Option<HashSet<(I, u32)>>,
     /// The slot at which [`Jobs::sweep`] continues.
     pub(super) sweep_cursor: u32,
 }
@@ -98,7 +99,7 @@ impl<I: Id> Jobs<I> {
         self.place(slot, Lane::Running);
         self.running.insert(slot);
         if let Some(started) = &mut self.started {
-            started.insert(ticket.id);
+            started.insert((ticket.id, self.slab[slot].destination));
         }
         ticket
     }
@@ -159,11 +160,23 @@ impl<I: Id> Jobs<I> {
         true
     }
 
-    /// The messages that were being delivered at any time since the last call.
-    pub fn take_active(&mut self) -> HashSet<I> {
-        let running = self.running.iter().map(|slot| self.slab[*slot].id);
-        let mut active: HashSet<I> = running.collect();
-        active.extend(self.started.replace(HashSet::new()).into_iter().flatten());
+    /// The messages that were being delivered at any time since the last call, and those that are
+    /// probably next: at each destination, twice the number that has started since then.
+    pub fn take_active(&mut self, now: Instant) -> HashSet<I> {
+        let (mut active, mut ahead) = (HashSet::new(), HashMap::new());
+        for job in self.running.iter().map(|slot| &self.slab[*slot]) {
+            active.insert(job.id);
+            ahead.insert(job.destination, 1);
+        }
+        for (id, destination) in self.started.replace(HashSet::new()).into_iter().flatten() {
+            active.insert(id);
+            *ahead.entry(destination).or_default() += 2;
+        }
+        for (number, count) in ahead {
+            let Some(destination) = self.destinations.get(number) else { continue };
+            let next = destination.upcoming(&self.slab, self.epoch.floor_ms(now), count);
+            active.extend(next.map(|slot| self.slab[slot].id));
+        }
         active
     }
 

@@ -84,6 +84,7 @@ impl Engine {
                 return self.skip(permit, job, &error, sent);
             }
         };
+        self.parts.holders.announce(job.ticket.id).await;
         let mut progress =
             Progress::new(job.ticket.recipients.as_slice(), |one| message.attempts(one));
         let mut last: Option<(Attempt, Replies)> = None;
@@ -154,6 +155,7 @@ impl Engine {
             Ok(message) => message,
             Err(error) => return drop(self.skip(permit, job, &error, None)),
         };
+        self.parts.holders.announce(job.ticket.id).await;
         let (began, id) = (Instant::now(), job.ticket.id);
         let queue = super::QueueManager { engine: Arc::clone(self) };
         let recipients = job.ticket.recipients.as_slice();

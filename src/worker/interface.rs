@@ -124,3 +124,9 @@ pub trait ConnectionShares: Send + Sync + 'static {
     /// How many of the `limit` connections to a server this host may use.
     fn share(&self, server: SocketAddr, limit: u32) -> u32;
 }
+
+/// The hosts with copies of this host's messages, which deliver them if it is lost.
+pub trait Holders: Send + Sync + 'static {
+    /// A message is about to be sent. Completes when its holders know that, or do not answer.
+    fn announce(&self, id: EntryId) -> BoxFuture<'_, ()>;
+}

@@ -56,7 +56,8 @@ use delays::DelaySearch;
 use expiry::Expiry;
 
 pub use interface::{
-    ConnectionShares, DelayReport, Delayed, LocalDelivery, Recovery, Rejection, Reported, Results,
+    ConnectionShares, DelayReport, Delayed, Holders, LocalDelivery, Recovery, Rejection, Reported,
+    Results,
 };
 pub use operate::OperateError;
 pub use results::excerpt;
@@ -91,6 +92,8 @@ pub struct Parts {
     pub clock: Arc<QueueClock>,
     /// Limits the connections of the whole fleet.
     pub connections: Arc<dyn ConnectionShares>,
+    /// Have copies of the messages.
+    pub holders: Arc<dyn Holders>,
     /// The delivery log.
     pub log: DeliveryLog,
     /// Limits of the configuration.
@@ -200,9 +203,10 @@ impl QueueManager {
         read(&self.engine.lock().schedule)
     }
 
-    /// The messages that were being delivered at any time since the last call.
+    /// The messages that were being delivered at any time since the last call, and those that are
+    /// probably next.
     pub fn take_active(&self) -> HashSet<EntryId> {
-        self.engine.lock().schedule.jobs.take_active()
+        self.engine.lock().schedule.jobs.take_active(Instant::now())
     }
 
     /// The spool.

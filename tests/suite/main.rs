@@ -42,6 +42,7 @@ mod fleet {
     mod monitoring;
     mod partition;
     mod power_loss;
+    mod takeover;
 }
 
 mod mx {

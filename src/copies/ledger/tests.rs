@@ -80,3 +80,17 @@ fn a_copy_on_a_host_that_leaves_is_kept_until_there_is_another() {
     ledger.forget(|holder| holder == 2);
     assert!(ledger.released(2, 9).is_empty() && ledger.holders(id(1)) == [3]);
 }
+
+#[test]
+fn deliveries_wait_for_a_silent_holder_only_once() {
+    let (mut ledger, now) = (Ledger::default(), Instant::now());
+    for id in [id(1), id(2)] {
+        ledger.add_listed(2, id);
+        ledger.activate(id, now);
+    }
+    assert_eq!(ledger.awaited(id(1)), [2]);
+    ledger.stop_awaiting(2);
+    assert!(ledger.awaited(id(2)).is_empty());
+    ledger.announced(2, &[id(1)]);
+    assert_eq!((ledger.awaited(id(1)), ledger.awaited(id(2))), (vec![], vec![2]));
+}

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use super::*;
 
+mod active;
 mod connections;
 mod failing;
 mod hanging;

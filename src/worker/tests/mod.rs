@@ -53,6 +53,15 @@ impl Write for Lines {
     }
 }
 
+/// These tests have only one host.
+struct NoHolders;
+
+impl Holders for NoHolders {
+    fn announce(&self, _: EntryId) -> futures_util::future::BoxFuture<'_, ()> {
+        Box::pin(async {})
+    }
+}
+
 /// The operator in the log.
 const OPERATOR: &str = "jane as root at mx1";
 /// The file in the directory of a [`World`] that contains the URL of its webhook.
@@ -168,6 +177,7 @@ impl World {
             webhook: Webhook::open(&dir.path().join(WEBHOOK_FILE), &Roots::System).ok(),
             answered: Answered::open(&dir.path().join("answered"), 0),
             verp_records: verp_records.clone(),
+            holders: Arc::new(NoHolders),
             clock: Arc::new(QueueClock::open(&dir.path().join("time"), spool.newest_id_us())),
             log: log.clone(),
             limits,

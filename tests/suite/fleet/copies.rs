@@ -13,24 +13,24 @@ use crate::support::node::{Node, Setup};
 use crate::support::sink::{Action, Sink, SinkOptions, Step};
 use crate::support::{Dice, SOON, eventually, message};
 
-const MESSAGES: u64 = 40;
+pub(super) const MESSAGES: u64 = 40;
 /// Larger than the messages that are passed on in memory.
 const LARGE: usize = 200_000;
 
-fn count(node: &Node, event: &str) -> f64 {
+pub(super) fn count(node: &Node, event: &str) -> f64 {
     node.metric(&format!("mxfleet_message_copies_total{{event=\"{event}\"}}"))
 }
 
 /// The sum over hosts. A busy host may store copies on more than one other.
-fn sum(nodes: &[&Node], value: impl Fn(&Node) -> f64) -> f64 {
+pub(super) fn sum(nodes: &[&Node], value: impl Fn(&Node) -> f64) -> f64 {
     nodes.iter().map(|node| value(node)).sum()
 }
 
-fn queued(nodes: &[&Node]) -> u64 {
+pub(super) fn queued(nodes: &[&Node]) -> u64 {
     nodes.iter().map(|node| node.queued()).sum()
 }
 
-fn deliver(node: &Node, number: u64, to: &[&str]) {
+pub(super) fn deliver(node: &Node, number: u64, to: &[&str]) {
     let bytes = if number.is_multiple_of(10) { LARGE } else { 600 };
     let text = message::text(number, bytes);
     let reply = node.client().deliver(&message::sender(number), to, &text);
@@ -38,7 +38,7 @@ fn deliver(node: &Node, number: u64, to: &[&str]) {
 }
 
 /// A server that defers all recipients but `early`, while this is set.
-fn deferring(is_down: &Arc<AtomicBool>) -> SinkOptions {
+pub(super) fn deferring(is_down: &Arc<AtomicBool>) -> SinkOptions {
     let is_down = Arc::clone(is_down);
     let script = move |step: &Step<'_>| match step {
         Step::Rcpt(to) if !to.contains("early") && is_down.load(Ordering::Relaxed) => {
@@ -50,7 +50,7 @@ fn deferring(is_down: &Arc<AtomicBool>) -> SinkOptions {
 }
 
 /// How often each message reached each recipient.
-fn deliveries(server: &Sink) -> BTreeMap<(Option<u64>, String), u32> {
+pub(super) fn deliveries(server: &Sink) -> BTreeMap<(Option<u64>, String), u32> {
     std::thread::sleep(Duration::from_secs(1)); // a second delivery would follow at once
     let mut received = BTreeMap::new();
     server.each(|message| {

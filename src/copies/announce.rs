@@ -44,4 +44,10 @@ impl Holders for Copies {
             }
         })
     }
+
+    fn release(&self, id: EntryId) {
+        if lock(&self.inner.ledger).end(id) {
+            self.inner.ended.notify_one();
+        }
+    }
 }

@@ -17,6 +17,8 @@ pub(super) struct Ledger {
     /// Messages that are being delivered, or are about to be, and when they last were. If this host
     /// is lost now, a recipient may receive them twice.
     active: HashMap<EntryId, Instant>,
+    /// Active messages that are about to leave the spool.
+    ended: Vec<EntryId>,
     /// Messages held by an operator, as far as their holders know.
     on_hold: HashSet<EntryId>,
     /// Messages that need no copy.
@@ -79,6 +81,19 @@ impl Ledger {
     /// A host should delete a copy that it has, or may have.
     pub(super) fn release(&mut self, holder: u64, id: EntryId) {
         self.holders.entry(holder).or_default().release(id);
+    }
+
+    /// A message is about to leave the spool. Returns whether it is the first one with a copy since
+    /// the last call of [`Ledger::take_ended`].
+    pub(super) fn end(&mut self, id: EntryId) -> bool {
+        let has_copy = self.active.contains_key(&id);
+        self.ended.extend(has_copy.then_some(id));
+        has_copy && self.ended.len() == 1
+    }
+
+    /// The messages that have probably left the spool.
+    pub(super) fn take_ended(&mut self) -> Vec<EntryId> {
+        std::mem::take(&mut self.ended)
     }
 
     /// A message has left the queue.

@@ -75,6 +75,8 @@ struct Inner {
     copied: Notify,
     /// A delivery waits until it is announced.
     started: Notify,
+    /// A message is about to leave the spool.
+    ended: Notify,
     /// A holder has learned of deliveries, or has failed to.
     announced: Notify,
     /// Copies that wait for the next call to their holder.
@@ -102,6 +104,7 @@ impl Copies {
             ledger: Mutex::default(),
             copied: Notify::new(),
             started: Notify::new(),
+            ended: Notify::new(),
             announced: Notify::new(),
             outgoing: Mutex::default(),
             streams: Arc::new(Semaphore::new(STREAMS_MAX)),

@@ -8,6 +8,7 @@
 //! message in their order. No holder waits for another one.
 
 use std::collections::HashSet;
+use std::pin::pin;
 use std::time::{Duration, Instant};
 
 use futures_util::StreamExt as _;
@@ -25,6 +26,9 @@ use crate::worker::QueueManager;
 const EVERY: Duration = Duration::from_millis(50);
 /// The same while there are no copies.
 const IDLE: Duration = Duration::from_secs(1);
+/// How long delivered messages wait for others, to be released in one call. They are delivered
+/// again if this host is lost meanwhile.
+const GATHER: Duration = Duration::from_millis(10);
 /// The pause before a host that did not answer is called again.
 const PAUSE: Duration = Duration::from_secs(3);
 /// How long the last report may delay the end of the process.
@@ -48,6 +52,7 @@ impl Reporter<'_> {
         let inner = self.inner;
         let (mut reports, mut busy) = (FuturesUnordered::new(), HashSet::new());
         let (mut compared, mut with_states) = (Instant::now(), false);
+        let mut gathered = pin!(self.gather());
         loop {
             let is_idle = lock(&inner.ledger).is_empty();
             tokio::select! {
@@ -57,6 +62,7 @@ impl Reporter<'_> {
                     with_states = self.has_valid_states();
                 }
                 () = inner.copied.notified(), if is_idle => {}
+                () = &mut gathered => gathered.set(self.gather()),
                 () = inner.started.notified() => {}
                 Some(holder) = reports.next() => {
                     busy.remove(&holder);
@@ -102,16 +108,31 @@ impl Reporter<'_> {
         }
     }
 
+    /// Wait for the end of some messages, and release their copies.
+    async fn gather(self) {
+        self.inner.ended.notified().await;
+        sleep(GATHER).await;
+        let ended = lock(&self.inner.ledger).take_ended();
+        self.release_finished(ended);
+    }
+
+    /// Release the copies of those messages that have left the spool.
+    fn release_finished(self, mut ids: Vec<EntryId>) {
+        ids.retain(|id| !self.inner.spool.has(*id));
+        let mut ledger = lock(&self.inner.ledger);
+        ids.into_iter().for_each(|id| ledger.finish(id));
+    }
+
     /// Note in the ledger what has happened to messages since the last call.
     fn compare(self, now: Instant) {
-        let Inner { ledger, spool, .. } = self.inner;
+        let ledger = &self.inner.ledger;
         let active = self.queue.take_active();
         let at_rest = {
             let mut ledger = lock(ledger);
             active.into_iter().for_each(|id| ledger.activate(id, now));
             ledger.at_rest(now)
         };
-        at_rest.into_iter().filter(|id| !spool.has(*id)).for_each(|id| lock(ledger).finish(id));
+        self.release_finished(at_rest);
         lock(ledger).settle(now);
     }
 

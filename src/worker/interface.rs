@@ -129,4 +129,7 @@ pub trait ConnectionShares: Send + Sync + 'static {
 pub trait Holders: Send + Sync + 'static {
     /// A message is about to be sent. Completes when its holders know that, or do not answer.
     fn announce(&self, id: EntryId) -> BoxFuture<'_, ()>;
+
+    /// A message is about to leave the spool, because all its recipients have an outcome.
+    fn release(&self, id: EntryId);
 }

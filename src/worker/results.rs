@@ -204,6 +204,7 @@ impl Engine {
         });
         if is_removed {
             self.parts.recovery.removed(id, &attempt.message.envelope);
+            self.parts.holders.release(id);
             self.parts.log.removed(&id.to_string());
         }
         (is_done, result)

@@ -60,6 +60,8 @@ impl Holders for NoHolders {
     fn announce(&self, _: EntryId) -> futures_util::future::BoxFuture<'_, ()> {
         Box::pin(async {})
     }
+
+    fn release(&self, _: EntryId) {}
 }
 
 /// The operator in the log.

@@ -110,6 +110,11 @@ impl Holder {
         match call.map_err(|error| format!("the call is invalid: {error}"))? {
             Call::Store { messages } => return self.store(owner, messages, texts).await,
             Call::Text { id } => self.keep_text(owner, id, texts).await?,
+            Call::Test => {
+                texts.skip().await;
+                self.check_ready(owner)?;
+                self.spool().test_disk().await.map_err(|error| error.to_string())?;
+            }
             Call::Update { messages } => {
                 let messages = messages.into_iter().filter(|message| is_copy(&message.id));
                 messages.for_each(|message| self.update(owner, message));
@@ -189,13 +194,8 @@ impl Holder {
         }
     }
 
-    /// Store copies. One that fails does not affect the others.
-    async fn store(
-        &self,
-        owner: u16,
-        messages: Vec<Copied>,
-        mut texts: Texts,
-    ) -> Result<Reply, String> {
+    /// Check that this host can store copies of this owner.
+    fn check_ready(&self, owner: u16) -> Result<(), String> {
         let state = self.inner.cluster.view();
         if state.hosts().get(u64::from(owner)).is_none() {
             return Err("the owner is not in the fleet".to_owned());
@@ -209,6 +209,18 @@ impl Holder {
         if !self.spool().is_writable() {
             return Err("there is no disk space".to_owned());
         }
+        Ok(())
+    }
+
+    /// Store copies. One that fails does not affect the others.
+    async fn store(
+        &self,
+        owner: u16,
+        messages: Vec<Copied>,
+        mut texts: Texts,
+    ) -> Result<Reply, String> {
+        self.check_ready(owner)?;
+        let state = self.inner.cluster.view();
         let (mut stored, mut known, mut failed) = (Vec::new(), Vec::new(), Vec::new());
         for Copied { message, has_text } in messages {
             let (id, bytes) = (message.id, message.bytes);

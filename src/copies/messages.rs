@@ -13,6 +13,8 @@ pub(super) enum Call {
     Store { messages: Vec<Copied> },
     /// The text of a large message follows while it arrives. `Store` comes later.
     Text { id: EntryId },
+    /// Could you store a copy now? A text follows.
+    Test,
     /// These messages wait, and this is their state.
     Update { messages: Vec<Waiting> },
     /// The caller delivers these messages now.

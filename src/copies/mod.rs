@@ -12,6 +12,7 @@
 
 mod announce;
 mod batch;
+mod choice;
 mod detection;
 mod holder;
 mod isolation;
@@ -83,8 +84,8 @@ struct Inner {
     outgoing: Mutex<HashMap<u64, Outgoing>>,
     /// Limits the large messages that are sent while they arrive. Raft shares the connection.
     streams: Arc<Semaphore>,
-    /// Hosts that failed or were slow, and until when others are preferred.
-    pauses: Mutex<HashMap<u64, Instant>>,
+    /// Hosts that failed or were slow, and when.
+    avoided: Mutex<HashMap<u64, Instant>>,
     /// Messages in the spool that another host may deliver.
     waiting: Mutex<HashSet<EntryId>>,
     /// Set if the spool has lost messages that it had before the start.
@@ -108,7 +109,7 @@ impl Copies {
             announced: Notify::new(),
             outgoing: Mutex::default(),
             streams: Arc::new(Semaphore::new(STREAMS_MAX)),
-            pauses: Mutex::default(),
+            avoided: Mutex::default(),
             waiting: Mutex::default(),
             losses: Mutex::default(),
             former: OnceLock::new(),
@@ -205,6 +206,7 @@ impl Copies {
             tokio::join!(
                 Reporter { inner, queue: &queue }.run(),
                 inner.review(&self.records),
+                inner.test_avoided(),
                 inner.watch_hosts(),
                 inner.stay_in_touch(&queue),
                 holder.watch_owners()
@@ -229,6 +231,12 @@ impl Inner {
     fn own_messages(&self) -> Vec<(EntryId, Hold)> {
         let own = self.spool.ids().into_iter().filter_map(|id| Some((id, self.spool.hold_of(id)?)));
         own.filter(|(_, hold)| hold.is_ours()).collect()
+    }
+
+    /// The name of a host, or its ID if it was removed.
+    fn name_of(&self, id: u64) -> String {
+        let name = self.cluster.view().hosts().get(id).map(|host| host.name.clone());
+        name.unwrap_or_else(|| format!("host {id}"))
     }
 
     async fn ask(&self, holder: u64, call: Vec<u8>) -> Result<Reply, String> {

@@ -1,7 +1,7 @@
 //! The owner copies a message to another host.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use futures_util::future::BoxFuture;
 use mxfleet_cluster::settings::{self, CopyRule};
@@ -9,6 +9,7 @@ use mxfleet_cluster::{State, Topic};
 use tokio::sync::mpsc;
 
 use super::batch::{NotStored, Source, timeout_of};
+use super::choice::SLOW;
 use super::messages::Call;
 use super::{Inner, lock};
 use crate::fleet::messages::{PIECES, SentMessage};
@@ -16,10 +17,6 @@ use crate::smtp::Envelope;
 use crate::spool::{EntryId, Queued, Replica, SpoolError, TextStream};
 use crate::telemetry::metrics::METRICS;
 
-/// A host that takes longer for a small message is avoided, so that it does not delay all mail.
-const SLOW: Duration = Duration::from_millis(500);
-/// How long a host that failed or was slow is avoided.
-const PAUSE: Duration = Duration::from_secs(30);
 /// Hosts that are tried for one message.
 const TRIES: usize = 2;
 
@@ -167,43 +164,6 @@ impl Inner {
     pub(super) fn has_others(&self) -> bool {
         let state = self.cluster.view();
         state.hosts().iter().any(|host| host.id != self.node && host.is_in_service())
-    }
-
-    /// A host in another failure zone, if there is one; of these the next one after this host, so
-    /// that each host has the copies of one other. Hosts that failed recently are the last resort.
-    fn choose_holder(&self, tried: &[u64], rule: CopyRule) -> Option<u64> {
-        let (state, now) = (self.cluster.view(), Instant::now());
-        if state.losses().epoch(self.node).is_some() {
-            return None; // the copy would be taken over at once
-        }
-        let mut pauses = lock(&self.pauses);
-        pauses.retain(|_, until| *until > now);
-        let own_zone = state.hosts().get(self.node).and_then(|host| host.zone.as_ref());
-        let others = state.hosts().iter().filter(|host| {
-            let is_lost = state.losses().epoch(host.id).is_some();
-            host.id != self.node && host.is_in_service() && !is_lost && !tried.contains(&host.id)
-        });
-        let is_avoided = |id: u64| pauses.contains_key(&id);
-        let is_required = rule == CopyRule::Require;
-        let usable = others.filter(|host| is_required || !is_avoided(host.id));
-        let chosen = usable.min_by_key(|host| {
-            let shares_zone = host.zone.is_some() && host.zone.as_ref() == own_zone;
-            (is_avoided(host.id), shares_zone, host.id < self.node, host.id)
-        });
-        chosen.map(|host| host.id)
-    }
-
-    fn avoid(&self, holder: u64, why: &str) {
-        let until = Instant::now() + PAUSE;
-        if lock(&self.pauses).insert(holder, until).is_none() {
-            let host = self.cluster.view().hosts().get(holder).map(|host| host.name.clone());
-            let host = host.unwrap_or_default();
-            let seconds = PAUSE.as_secs();
-            tracing::warn!(
-                "host {host} did not store a copy of a message, and is avoided for {seconds} s: \
-                 {why}"
-            );
-        }
     }
 }
 

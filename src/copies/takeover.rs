@@ -156,9 +156,7 @@ impl Holder {
             ids.partition(|id| !active.remove(id))
         };
         let count = at_rest.len() + active.len();
-        let state = self.inner.cluster.view();
-        let host = state.hosts().get(u64::from(owner)).map(|host| host.name.clone());
-        let host = host.unwrap_or_else(|| format!("host {owner}"));
+        let host = self.inner.name_of(u64::from(owner));
         tracing::warn!("taking over {count} messages of {host}");
         let mut possible = 0;
         for (ids, was_active) in [(at_rest, false), (active, true)] {

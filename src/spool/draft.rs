@@ -240,7 +240,7 @@ impl Draft {
         Ok((queued, stored))
     }
 
-    async fn send_chunk(&mut self, text: Vec<u8>) -> Result<(), SpoolError> {
+    pub(super) async fn send_chunk(&mut self, text: Vec<u8>) -> Result<(), SpoolError> {
         self.chunk_written().await?;
         self.shared.space.check(self.bytes)?;
         if self.chunks == 0 && self.streams {
@@ -260,7 +260,7 @@ impl Draft {
     }
 
     /// Wait until the last chunk is written.
-    async fn chunk_written(&mut self) -> Result<(), SpoolError> {
+    pub(super) async fn chunk_written(&mut self) -> Result<(), SpoolError> {
         match self.in_flight.take() {
             Some(answered) => answered.await.map_err(|_| SpoolError::Closed)?,
             None => Ok(()),

@@ -11,7 +11,8 @@ use super::index::Entry;
 use super::queue::Request;
 use super::record::{EntryChange, RemovalReason};
 use super::state::{RecipientState, StatusUpdate, updates_for};
-use super::{Draft, EntryId, Full, Hold, Spool};
+use super::{Draft, EntryId, Full, Hold, Spool, SpoolError};
+use crate::system::clock::wall_us;
 
 impl Spool {
     /// Begin a copy with `bytes` of text from another host.
@@ -24,6 +25,14 @@ impl Spool {
         // Another host has it, so it is not lost any more.
         shared.damaged.lock().unwrap_or_else(PoisonError::into_inner).remove(&id);
         Ok(Draft::new(shared, id, None))
+    }
+
+    /// Write and sync a small text that belongs to no message.
+    pub async fn test_disk(&self) -> Result<(), SpoolError> {
+        let mut draft = self.begin_copy(self.handle.shared.ids.next(wall_us()), 0)?;
+        draft.send_chunk(b"test".to_vec()).await?;
+        draft.chunk_written().await?;
+        self.flush().await
     }
 
     /// Why an entry is not delivered at the moment; `None` if there is none with this ID.

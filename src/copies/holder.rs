@@ -32,8 +32,10 @@ pub(super) struct Holder {
     /// Delivers the messages of lost hosts.
     pub(super) queue: QueueManager,
     pub(super) records: Records,
-    /// One takeover at a time, so that the records are complete.
+    /// One takeover at a time, so that each message is scheduled once.
     pub(super) taking_over: tokio::sync::Mutex<()>,
+    /// One change of the records at a time.
+    pub(super) recording: tokio::sync::Mutex<()>,
     /// Messages of a lost host that could not be read yet.
     pub(super) unread: Mutex<Vec<EntryId>>,
     /// Copies that their owners may be delivering, as far as this host knows. If an owner is lost,
@@ -88,6 +90,7 @@ impl Holder {
             queue,
             records,
             taking_over: tokio::sync::Mutex::default(),
+            recording: tokio::sync::Mutex::default(),
             unread: Mutex::default(),
             active: Mutex::new(active),
             texts: Mutex::default(),
@@ -147,9 +150,7 @@ impl Holder {
                 return Ok(page(record.ids.into_iter(), after));
             }
             Call::Recorded { host, epoch, after } => {
-                let records = self.records.clone();
-                let read = tokio::task::spawn_blocking(move || records.read(host, epoch)).await;
-                let record = read.map_err(|error| error.to_string())?;
+                let record = self.record_for(owner, host, epoch).await;
                 let record = record.map_err(|error| error.to_string())?;
                 return Ok(page(record.ids.into_iter(), after));
             }

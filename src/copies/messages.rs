@@ -28,7 +28,8 @@ pub(super) enum Call {
     /// Which messages of `host`, whose disk the caller has, have you taken over in this epoch?
     /// Continue after `after`.
     TakenOver { host: u16, epoch: u64, after: Option<EntryId> },
-    /// Which messages of `host` have you taken over in this epoch, so far? Continue after `after`.
+    /// The same from a host that is about to take over its copies. If your ID is lower, claim yours
+    /// first.
     Recorded { host: u16, epoch: u64, after: Option<EntryId> },
     /// Can you reach this host?
     Reach { host: u64 },

@@ -13,6 +13,7 @@
 mod announce;
 mod batch;
 mod choice;
+mod claim;
 mod detection;
 mod holder;
 mod isolation;

@@ -4,12 +4,10 @@ use std::collections::BTreeSet;
 use std::io;
 use std::time::Duration;
 
-use mxfleet_cluster::Host;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 use super::holder::{Holder, owner_of};
 use super::lock;
-use super::messages::Call;
 use super::protocol::{Fate, fate};
 use super::record::TakenOver;
 use crate::spool::{EntryId, Hold, ReadError, SpoolError};
@@ -17,8 +15,6 @@ use crate::telemetry::metrics::METRICS;
 
 /// How often this host checks whether the owners of its copies are lost.
 const CHECK_EVERY: Duration = Duration::from_secs(2);
-/// Time for a host to list what it has taken over.
-const RECORDS_TIMEOUT: Duration = Duration::from_secs(2);
 /// Pause before a failed write is repeated.
 const PAUSE: Duration = Duration::from_secs(1);
 
@@ -61,7 +57,6 @@ impl Holder {
                     // A host whose own mail waits takes over nothing unless it is asked.
                     Fate::TakeOver(_) if self.inner.loss(&state).is_some() => {}
                     Fate::TakeOver(epoch) => {
-                        self.leave_to_others(owner, epoch).await;
                         if let Err(error) = self.take_over_from(owner, epoch).await {
                             tracing::warn!(owner, %error, "cannot take over a host's mail yet");
                         }
@@ -78,57 +73,20 @@ impl Holder {
         }
     }
 
-    fn hold_for(&self, owner: u16, id: EntryId, former: u16, hold: Hold) {
+    /// Hold a copy of `former` for another owner.
+    pub(super) fn hold_for(&self, owner: u16, id: EntryId, former: u16, hold: Hold) {
         let hold = Hold::Copy { owner, held: hold.is_held() };
         self.spool().update_copy(id, Some(former), &[], hold);
     }
 
-    /// Hold copies for the hosts that have taken over the messages already. This host may have been
-    /// away while the owner replaced its copies.
-    async fn leave_to_others(&self, owner: u16, epoch: u64) {
-        let records = self.records.clone();
-        let own = tokio::task::spawn_blocking(move || records.read(owner, epoch)).await;
-        // What this host has recorded it delivers: others may leave these messages to it.
-        let Ok(Ok(own)) = own else { return };
-        let state = self.inner.cluster.view();
-        let can_answer =
-            |host: &&Host| host.id != self.inner.node && state.losses().epoch(host.id).is_none();
-        for host in state.hosts().iter().filter(can_answer) {
-            let call = |after| Call::Recorded { host: owner, epoch, after };
-            let (Ok(Ok(ids)), Ok(successor)) = (
-                timeout(RECORDS_TIMEOUT, self.inner.list_at(host.id, call)).await,
-                u16::try_from(host.id),
-            ) else {
-                continue; // a duplicate is better than a delay
-            };
-            for id in ids.into_iter().filter(|id| !own.ids.contains(id)) {
-                if let Some(hold) = self.spool().hold_of(id) {
-                    self.hold_for(successor, id, owner, hold);
-                }
-            }
-        }
-        // The copies are counted next.
-        if let Err(error) = self.spool().flush().await {
-            tracing::debug!(%error, "cannot record the new owners of copies yet");
-        }
-    }
-
-    /// Deliver all copies of a lost host that may return. Returns all messages that were taken over
+    /// Deliver the copies of a lost host that may return. Returns all messages that were taken over
     /// since it was lost.
     pub(super) async fn take_over_from(&self, owner: u16, epoch: u64) -> io::Result<TakenOver> {
         let _turn = self.taking_over.lock().await;
-        let (records, copies) = (self.records.clone(), self.copies_of(owner));
-        let ids: Vec<EntryId> = copies.iter().map(|(id, _)| *id).collect();
         // The host must learn of a message before it is delivered here.
-        let record = tokio::task::spawn_blocking(move || {
-            let mut record = records.read(owner, epoch)?;
-            if !ids.is_empty() {
-                record.ids.extend(ids);
-                records.write(owner, &record)?;
-            }
-            Ok::<_, io::Error>(record)
-        });
-        let record = record.await??;
+        let record = self.claim(owner, epoch).await?;
+        let mut copies = self.copies_of(owner);
+        copies.retain(|(id, _)| record.ids.contains(id));
         self.deliver(owner, copies).await;
         Ok(record)
     }

@@ -127,41 +127,6 @@ fn a_host_that_returns_does_not_deliver_what_others_have_taken_over() {
 }
 
 #[test]
-fn a_holder_that_was_away_does_not_deliver_what_another_one_has_taken_over() {
-    let is_down = Arc::new(AtomicBool::new(true));
-    let server = Sink::with(deferring(&is_down));
-    let mut fleet = Fleet::start(5);
-    let one = &fleet.nodes[0];
-    one.serve("acme.test", &server.route());
-    one.admin(&["settings", "set", "spool.copies", "require"]);
-    (1..=MESSAGES).for_each(|number| deliver(one, number, &["late@acme.test"]));
-    let copies = |node: &Node| node.metric("mxfleet_message_copies");
-    let has_all = |node: &Node| copies(node) == MESSAGES as f64;
-    eventually("all copies", SOON, || fleet.nodes[1..].iter().any(has_all));
-    let away = fleet.nodes.iter().position(has_all).unwrap();
-    fleet.nodes[away].kill();
-    let others: Vec<usize> = (1..5).filter(|index| *index != away).collect();
-    let others = |fleet: &Fleet, value: &dyn Fn(&Node) -> f64| -> f64 {
-        others.iter().map(|index| value(&fleet.nodes[*index])).sum()
-    };
-    eventually("new copies", SOON, || others(&fleet, &copies) == MESSAGES as f64);
-
-    fleet.nodes[0].kill();
-    let retire = ["host", "retire", "mx1", "--force"];
-    let asked = if away == 1 { 2 } else { 1 };
-    eventually("a leader", SOON, || fleet.nodes[asked].try_admin(&retire).status.success());
-    let in_queue = |node: &Node| node.queued() as f64;
-    eventually("the takeover", SOON, || others(&fleet, &in_queue) == MESSAGES as f64);
-    fleet.nodes[away].begin();
-    fleet.nodes[away].await_ready();
-    std::thread::sleep(Duration::from_secs(5)); // it looks for lost owners every two seconds
-    is_down.store(false, Ordering::Relaxed);
-    fleet.nodes[1..].iter().for_each(|node| node.deliver_all(SOON));
-    let all = (1..=MESSAGES).map(|number| ((Some(number), "late@acme.test".to_owned()), 1));
-    assert_eq!(deliveries(&server), all.collect(), "each message once");
-}
-
-#[test]
 fn a_host_that_is_cut_off_delivers_only_what_no_other_host_has() {
     let is_down = Arc::new(AtomicBool::new(true));
     let mut site = Site::with(deferring(&is_down), None);

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
+use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 
@@ -49,4 +50,81 @@ fn a_waiting_message_is_named_if_its_host_is_lost_as_soon_as_it_has_sent_it() {
     eventually("the takeover", SOON, || sum(&others, |node| count(node, "taken_over")) == 1.0);
     let named = || sum(&others, |node| count(node, "possible_duplicate"));
     eventually("the possible duplicate", SOON, || named() == 1.0);
+}
+
+/// Five hosts. The first has queued messages, and the second their copies.
+struct Queue {
+    fleet: Fleet,
+    server: Sink,
+    is_down: Arc<AtomicBool>,
+}
+
+impl Queue {
+    fn start() -> Self {
+        let is_down = Arc::new(AtomicBool::new(true));
+        let (server, fleet) = (Sink::with(deferring(&is_down)), Fleet::start(5));
+        let one = &fleet.nodes[0];
+        one.serve("acme.test", &server.route());
+        one.admin(&["settings", "set", "spool.copies", "require"]);
+        (1..=MESSAGES).for_each(|number| deliver(one, number, &["late@acme.test"]));
+        let queue = Self { fleet, server, is_down };
+        eventually("all copies", SOON, || queue.copies(&[1, 2, 3, 4]) == MESSAGES as f64);
+        queue
+    }
+
+    fn nodes(&self, indexes: &[usize]) -> Vec<&Node> {
+        indexes.iter().map(|index| &self.fleet.nodes[*index]).collect()
+    }
+
+    fn copies(&self, indexes: &[usize]) -> f64 {
+        sum(&self.nodes(indexes), |node| node.metric("mxfleet_message_copies"))
+    }
+
+    /// Kill the second host, wait until others have its copies, and kill the first host.
+    fn lose_owner_without_holder(&mut self) {
+        self.fleet.nodes[1].kill();
+        eventually("new copies", SOON, || self.copies(&[2, 3, 4]) == MESSAGES as f64);
+        self.fleet.nodes[0].kill();
+    }
+
+    fn restart(&mut self, index: usize) {
+        self.fleet.nodes[index].begin();
+        self.fleet.nodes[index].await_ready();
+    }
+
+    /// Let these hosts deliver their mail, and check that each message has arrived once.
+    fn deliver_once(&self, indexes: &[usize]) {
+        self.is_down.store(false, Ordering::Relaxed);
+        self.nodes(indexes).iter().for_each(|node| node.deliver_all(SOON));
+        let all = (1..=MESSAGES).map(|number| ((Some(number), "late@acme.test".to_owned()), 1));
+        assert_eq!(deliveries(&self.server), all.collect(), "each message once");
+    }
+}
+
+/// Longer than a holder needs to find a lost owner, and to ask a host that hangs.
+const TAKEOVER: Duration = Duration::from_secs(6);
+
+#[test]
+fn a_holder_that_was_away_does_not_deliver_what_another_one_has_taken_over() {
+    let mut queue = Queue::start();
+    queue.lose_owner_without_holder();
+    retire(&queue.fleet.nodes[2], "mx1");
+    eventually("the takeover", SOON, || queued(&queue.nodes(&[2, 3, 4])) == MESSAGES);
+    queue.restart(1);
+    std::thread::sleep(TAKEOVER);
+    queue.deliver_once(&[1, 2, 3, 4]);
+}
+
+#[test]
+fn of_two_holders_that_take_over_at_the_same_time_one_delivers() {
+    let mut queue = Queue::start();
+    queue.lose_owner_without_holder();
+    queue.restart(1);
+    // Both wait for this host, so that their takeovers overlap.
+    queue.fleet.nodes[4].process().signal("STOP");
+    retire(&queue.fleet.nodes[2], "mx1");
+    std::thread::sleep(TAKEOVER);
+    queue.fleet.nodes[4].process().signal("CONT");
+    eventually("the takeover", SOON, || queued(&queue.nodes(&[1, 2, 3, 4])) >= MESSAGES);
+    queue.deliver_once(&[1, 2, 3, 4]);
 }

@@ -1,0 +1,94 @@
+//! Decides which holder takes over a message. It may have two: one was away while the owner
+//! replaced its copies.
+//!
+//! **Invariant:** a holder records a message before it delivers it, and only after all hosts with
+//! lower IDs that answer have recorded theirs. So of two holders, only one delivers the message.
+
+use std::collections::HashMap;
+use std::io;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use mxfleet_cluster::Host;
+use tokio::time::timeout;
+
+use super::holder::Holder;
+use super::messages::Call;
+use super::record::TakenOver;
+use crate::spool::EntryId;
+
+/// Time for this host to apply the loss that another one has seen already.
+const CATCH_UP: Duration = Duration::from_secs(1);
+
+impl Holder {
+    /// Record the copies of a lost host as taken over, unless another host has done so. Returns the
+    /// whole record.
+    pub(super) async fn claim(&self, owner: u16, epoch: u64) -> io::Result<TakenOver> {
+        let _turn = self.recording.lock().await;
+        let mut record = self.recorded(owner, epoch).await?;
+        let mut copies = self.copies_of(owner);
+        copies.retain(|(id, _)| !record.ids.contains(id));
+        if copies.is_empty() {
+            return Ok(record);
+        }
+        let claimed = self.claims_of_others(owner, epoch).await;
+        for (id, hold) in copies {
+            if let Some(successor) = claimed.get(&id) {
+                self.hold_for(*successor, id, owner, hold);
+            } else {
+                record.ids.insert(id);
+            }
+        }
+        self.record(owner, record).await
+    }
+
+    /// The record for another holder that is about to claim its copies.
+    pub(super) async fn record_for(
+        &self,
+        caller: u16,
+        owner: u16,
+        epoch: u64,
+    ) -> io::Result<TakenOver> {
+        let cluster = &self.inner.cluster;
+        let is_lost = || cluster.view().loss(u64::from(owner)) == Some(epoch);
+        let mut changes = cluster.watch();
+        let caught_up = async { while !is_lost() && changes.changed().await.is_ok() {} };
+        let comes_first = self.inner.node < u64::from(caller)
+            && timeout(CATCH_UP, caught_up).await.is_ok()
+            && is_lost()
+            && self.inner.loss(&cluster.view()).is_none();
+        match comes_first {
+            true => self.claim(owner, epoch).await,
+            false => self.recorded(owner, epoch).await,
+        }
+    }
+
+    /// The messages that other hosts have taken over, with these hosts.
+    async fn claims_of_others(&self, owner: u16, epoch: u64) -> HashMap<EntryId, u16> {
+        let inner = &self.inner;
+        let state = inner.cluster.view();
+        let can_answer =
+            |host: &&Host| host.id != inner.node && state.losses().epoch(host.id).is_none();
+        let ask = |host: u64| async move {
+            // A host that is down is waited for only briefly: a duplicate is better than a delay.
+            let successor = inner.answers(host).await.then_some(u16::try_from(host).ok()?)?;
+            let call = |after| Call::Recorded { host: owner, epoch, after };
+            let ids = inner.list_at(host, call).await.ok()?;
+            Some(ids.into_iter().map(move |id| (id, successor)))
+        };
+        let others = state.hosts().iter().filter(can_answer).map(|host| ask(host.id));
+        join_all(others.collect::<Vec<_>>()).await.into_iter().flatten().flatten().collect()
+    }
+
+    /// What this host has recorded about a loss.
+    pub(super) async fn recorded(&self, owner: u16, epoch: u64) -> io::Result<TakenOver> {
+        let records = self.records.clone();
+        tokio::task::spawn_blocking(move || records.read(owner, epoch)).await?
+    }
+
+    /// Replace a record. The caller must have locked `recording`.
+    pub(super) async fn record(&self, owner: u16, record: TakenOver) -> io::Result<TakenOver> {
+        let records = self.records.clone();
+        tokio::task::spawn_blocking(move || records.write(owner, &record).map(|()| record)).await?
+    }
+}

@@ -9,10 +9,10 @@ use std::io;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use mxfleet_cluster::Host;
 use tokio::time::timeout;
 
 use super::holder::Holder;
+use super::lock;
 use super::messages::Call;
 use super::record::TakenOver;
 use crate::spool::EntryId;
@@ -35,8 +35,11 @@ impl Holder {
         for (id, hold) in copies {
             if let Some(successor) = claimed.get(&id) {
                 self.hold_for(*successor, id, owner, hold);
+            } else if record.elsewhere.contains(&id) {
+                self.release(owner, id);
             } else {
                 record.ids.insert(id);
+                lock(&self.unshared).entry((owner, epoch)).or_default().insert(id);
             }
         }
         self.record(owner, record).await
@@ -66,9 +69,6 @@ impl Holder {
     /// The messages that other hosts have taken over, with these hosts.
     async fn claims_of_others(&self, owner: u16, epoch: u64) -> HashMap<EntryId, u16> {
         let inner = &self.inner;
-        let state = inner.cluster.view();
-        let can_answer =
-            |host: &&Host| host.id != inner.node && state.losses().epoch(host.id).is_none();
         let ask = |host: u64| async move {
             // A host that is down is waited for only briefly: a duplicate is better than a delay.
             let successor = inner.answers(host).await.then_some(u16::try_from(host).ok()?)?;
@@ -76,8 +76,12 @@ impl Holder {
             let ids = inner.list_at(host, call).await.ok()?;
             Some(ids.into_iter().map(move |id| (id, successor)))
         };
-        let others = state.hosts().iter().filter(can_answer).map(|host| ask(host.id));
-        join_all(others.collect::<Vec<_>>()).await.into_iter().flatten().flatten().collect()
+        join_all(inner.others().into_iter().map(ask))
+            .await
+            .into_iter()
+            .flatten()
+            .flatten()
+            .collect()
     }
 
     /// What this host has recorded about a loss.

@@ -11,6 +11,7 @@ use tokio::time::timeout;
 
 use super::messages::{Call, Copied, Reply, Waiting};
 use super::record::Records;
+use super::share::Unshared;
 use super::{Inner, lock};
 use crate::fleet::messages::Texts;
 use crate::spool::{Draft, EntryId, Hold, Spool};
@@ -36,6 +37,7 @@ pub(super) struct Holder {
     pub(super) taking_over: tokio::sync::Mutex<()>,
     /// One change of the records at a time.
     pub(super) recording: tokio::sync::Mutex<()>,
+    pub(super) unshared: Mutex<Unshared>,
     /// Messages of a lost host that could not be read yet.
     pub(super) unread: Mutex<Vec<EntryId>>,
     /// Copies that their owners may be delivering, as far as this host knows. If an owner is lost,
@@ -91,6 +93,7 @@ impl Holder {
             records,
             taking_over: tokio::sync::Mutex::default(),
             recording: tokio::sync::Mutex::default(),
+            unshared: Mutex::default(),
             unread: Mutex::default(),
             active: Mutex::new(active),
             texts: Mutex::default(),
@@ -147,12 +150,15 @@ impl Holder {
                 }
                 let record = self.take_over_from(host, epoch).await;
                 let record = record.map_err(|error| error.to_string())?;
-                return Ok(page(record.ids.into_iter(), after));
+                return Ok(page(record.all(), after));
             }
             Call::Recorded { host, epoch, after } => {
                 let record = self.record_for(owner, host, epoch).await;
                 let record = record.map_err(|error| error.to_string())?;
-                return Ok(page(record.ids.into_iter(), after));
+                return Ok(page(record.all(), after));
+            }
+            Call::Share { host, epoch, ids } => {
+                self.note_shared(host, epoch, ids).await.map_err(|error| error.to_string())?;
             }
             Call::Reach { host } => {
                 return Ok(Reply::Reached { answers: self.inner.reaches(host).await });

@@ -31,6 +31,8 @@ pub(super) enum Call {
     /// The same from a host that is about to take over its copies. If your ID is lower, claim yours
     /// first.
     Recorded { host: u16, epoch: u64, after: Option<EntryId> },
+    /// The caller has taken over these messages of `host`, and has delivered or copied them.
+    Share { host: u16, epoch: u64, ids: Vec<EntryId> },
     /// Can you reach this host?
     Reach { host: u64 },
 }

@@ -26,6 +26,7 @@ mod protocol;
 mod record;
 mod report;
 mod review;
+mod share;
 mod takeover;
 #[cfg(test)]
 mod tests;
@@ -210,7 +211,8 @@ impl Copies {
                 inner.test_avoided(),
                 inner.watch_hosts(),
                 inner.stay_in_touch(&queue),
-                holder.watch_owners()
+                holder.watch_owners(),
+                holder.share_records()
             )
         };
         stop.run_until_cancelled(work).await;
@@ -232,6 +234,13 @@ impl Inner {
     fn own_messages(&self) -> Vec<(EntryId, Hold)> {
         let own = self.spool.ids().into_iter().filter_map(|id| Some((id, self.spool.hold_of(id)?)));
         own.filter(|(_, hold)| hold.is_ours()).collect()
+    }
+
+    /// The other hosts, except lost ones.
+    fn others(&self) -> Vec<u64> {
+        let state = self.cluster.view();
+        let ids = state.hosts().iter().map(|host| host.id);
+        ids.filter(|id| *id != self.node && state.losses().epoch(*id).is_none()).collect()
     }
 
     /// The name of a host, or its ID if it was removed.

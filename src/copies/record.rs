@@ -27,7 +27,18 @@ pub(super) struct Records {
 pub(super) struct TakenOver {
     /// The epoch of the loss.
     pub(super) epoch: u64,
+    /// Those that this host has taken over.
     pub(super) ids: BTreeSet<EntryId>,
+    /// Those that other hosts have taken over, and have delivered or copied.
+    #[serde(default)]
+    pub(super) elsewhere: BTreeSet<EntryId>,
+}
+
+impl TakenOver {
+    /// The messages that any host has taken over, in order.
+    pub(super) fn all(&self) -> impl Iterator<Item = EntryId> {
+        self.ids.union(&self.elsewhere).copied()
+    }
 }
 
 /// Which messages a damaged spool may have lost: those that are older and were not found.
@@ -45,9 +56,26 @@ impl Records {
 
     /// What was taken over in this epoch. An earlier one has ended.
     pub(super) fn read(&self, owner: u16, epoch: u64) -> io::Result<TakenOver> {
-        let none = TakenOver { epoch, ids: BTreeSet::new() };
+        let none = TakenOver { epoch, ids: BTreeSet::new(), elsewhere: BTreeSet::new() };
         let record: Option<TakenOver> = read(&self.path(owner))?;
         Ok(record.filter(|record| record.epoch == epoch).unwrap_or(none))
+    }
+
+    /// The latest record of each host.
+    pub(super) fn all(&self) -> io::Result<Vec<(u16, TakenOver)>> {
+        let files = match std::fs::read_dir(&self.dir) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+            files => files?,
+        };
+        let mut all = Vec::new();
+        for file in files {
+            let name = file?.file_name().into_string().unwrap_or_default();
+            let number = name.strip_prefix("host-").and_then(|rest| rest.strip_suffix(".json"));
+            if let Some(owner) = number.and_then(|number| number.parse().ok()) {
+                all.extend(read(&self.path(owner))?.map(|record| (owner, record)));
+            }
+        }
+        Ok(all)
     }
 
     /// Replace the record of a host.
@@ -110,7 +138,9 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let records = Records { dir: dir.path().join("copies") };
         assert_eq!(records.read(3, 70).unwrap().ids, BTreeSet::new());
-        let record = TakenOver { epoch: 70, ids: [EntryId::new(1, 3).unwrap()].into() };
+        assert_eq!(records.all().unwrap(), []);
+        let [ids, elsewhere] = [2, 1].map(|micros| [EntryId::new(micros, 3).unwrap()].into());
+        let record = TakenOver { epoch: 70, ids, elsewhere };
         records.write(3, &record).unwrap();
         assert_eq!(records.read(3, 70).unwrap(), record);
         assert_eq!(records.read(3, 90).unwrap().ids, BTreeSet::new());
@@ -118,6 +148,7 @@ mod tests {
         assert_eq!(records.former().unwrap(), BTreeSet::new());
         records.write_former(&[2, 5].into()).unwrap();
         assert_eq!(records.former().unwrap(), [2, 5].into());
+        assert_eq!(records.all().unwrap(), [(3, record)]);
     }
 
     #[test]

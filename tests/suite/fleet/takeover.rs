@@ -128,3 +128,23 @@ fn of_two_holders_that_take_over_at_the_same_time_one_delivers() {
     eventually("the takeover", SOON, || queued(&queue.nodes(&[1, 2, 3, 4])) >= MESSAGES);
     queue.deliver_once(&[1, 2, 3, 4]);
 }
+
+#[test]
+fn a_host_that_returns_learns_what_a_removed_host_has_taken_over() {
+    let mut queue = Queue::start();
+    queue.fleet.nodes[0].admin(&["settings", "set", "host.lost_after", "10s"]);
+    queue.fleet.nodes[0].kill();
+    let others = queue.nodes(&[1, 2, 3, 4]);
+    eventually("the takeover", SOON, || queued(&others) == MESSAGES);
+    queue.deliver_once(&[1, 2, 3, 4]);
+    eventually("the records", SOON, || sum(&others, |n| count(n, "shared")) == MESSAGES as f64);
+
+    queue.fleet.nodes[1].kill();
+    retire(&queue.fleet.nodes[2], "mx2");
+    let remove = ["cluster", "remove", "mx2", "--force"];
+    eventually("its removal", SOON, || queue.fleet.nodes[2].try_admin(&remove).status.success());
+    queue.restart(0);
+    let is_lost = || queue.fleet.nodes[2].admin(&["host", "list"]).contains("lost");
+    eventually("the return", SOON, || !is_lost());
+    queue.deliver_once(&[0]);
+}

@@ -1,0 +1,93 @@
+//! Passes the record of a takeover to other hosts. The lost host may return after this one has left
+//! the fleet, and must still learn what it must not deliver.
+//!
+//! **Invariant:** a message is passed on only when it is delivered or has a new copy. Until then,
+//! the lost host's disk is its second copy.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use tokio::time::sleep;
+
+use super::holder::Holder;
+use super::lock;
+use super::messages::Call;
+use crate::spool::EntryId;
+use crate::telemetry::metrics::METRICS;
+
+const EVERY: Duration = Duration::from_secs(2);
+/// Messages in one call.
+const IDS_MAX: usize = 10_000;
+
+/// Messages that only this host knows to be taken over, by their owner and the epoch of its loss.
+pub(super) type Unshared = BTreeMap<(u16, u64), BTreeSet<EntryId>>;
+
+impl Holder {
+    /// Pass on what this host takes over. After a restart, everything is passed on again.
+    pub(super) async fn share_records(&self) {
+        let records = self.records.clone();
+        let read = async { tokio::task::spawn_blocking(move || records.all()).await? };
+        match read.await {
+            Ok(all) => all.into_iter().for_each(|(owner, record)| {
+                lock(&self.unshared).entry((owner, record.epoch)).or_default().extend(record.ids);
+            }),
+            Err(error) => tracing::warn!(%error, "cannot read the records of earlier takeovers"),
+        }
+        loop {
+            sleep(EVERY).await;
+            if !self.inner.cluster.is_current() {
+                continue;
+            }
+            let state = self.inner.cluster.view();
+            let mut unshared = std::mem::take(&mut *lock(&self.unshared));
+            unshared.retain(|(owner, epoch), _| state.loss(u64::from(*owner)) == Some(*epoch));
+            for (loss, mut ids) in unshared {
+                self.share(loss, &mut ids).await;
+                if !ids.is_empty() {
+                    lock(&self.unshared).entry(loss).or_default().append(&mut ids);
+                }
+            }
+        }
+    }
+
+    /// Pass on those of `ids` that are safe, and remove them if another host has recorded them.
+    async fn share(&self, (owner, epoch): (u16, u64), ids: &mut BTreeSet<EntryId>) {
+        let inner = &self.inner;
+        let others = inner.others();
+        let is_safe = |id: &EntryId| match inner.spool.has(*id) {
+            true => !lock(&inner.ledger).holders(*id).is_empty(),
+            false => !inner.spool.is_damaged(*id),
+        };
+        let safe: Vec<EntryId> = ids.iter().copied().filter(is_safe).collect();
+        for part in safe.chunks(IDS_MAX) {
+            let call = Call::Share { host: owner, epoch, ids: part.to_vec() }.encode();
+            let replies = join_all(others.iter().map(|host| inner.ask(*host, call.clone()))).await;
+            if !replies.iter().any(Result::is_ok) {
+                return;
+            }
+            METRICS.message_copies_total.with_label_values(&["shared"]).inc_by(part.len() as u64);
+            for id in part {
+                ids.remove(id);
+            }
+        }
+    }
+
+    /// Record what another host has taken over.
+    pub(super) async fn note_shared(
+        &self,
+        owner: u16,
+        epoch: u64,
+        ids: Vec<EntryId>,
+    ) -> io::Result<()> {
+        let _turn = self.recording.lock().await;
+        // The record of another epoch must not replace that of the current one.
+        if self.inner.cluster.view().loss(u64::from(owner)) != Some(epoch) {
+            return Err(io::Error::other("this host has another state of the loss"));
+        }
+        let mut record = self.recorded(owner, epoch).await?;
+        record.elsewhere.extend(ids);
+        self.record(owner, record).await.map(drop)
+    }
+}

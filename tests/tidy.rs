@@ -68,10 +68,10 @@ const MAY_USE: &[(&str, &str)] = &[
     ("http", "config connection policy spool system telemetry worker"),
     (
         "admin",
-        "authentication blacklist bounce client customers filter fleet http incidents mx \
-         policy probe queue retention route smtp spool system telemetry trace worker",
+        "authentication blacklist bounce client copies customers filter fleet http incidents \
+         mx policy probe queue retention route smtp spool system telemetry trace worker",
     ),
-    ("site", "admin client customers fleet http incidents mx probe smtp system trace"),
+    ("site", "admin client copies customers fleet http incidents mx probe smtp system trace"),
     ("console", "admin queue site system trace"),
     ("dev", "admin config fleet system"),
     (

@@ -656,6 +656,15 @@ groups:
           description: >-
             These messages would be lost with the disk of their host.
           runbook_url: https://docs.example/mxfleet/runbooks/MessagesWithoutCopy.md
+      - alert: PossibleDuplicates
+        expr: |
+          sum by (cluster) (increase(mxfleet_message_copies_total{event="possible_duplicate"}[1h])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "Recipients of fleet {{ $labels.cluster }} may receive messages twice"
+          description: >-
+            A host was lost while it delivered these messages, so another host delivers them again.
+          runbook_url: https://docs.example/mxfleet/runbooks/PossibleDuplicates.md
       - alert: DrainOverdue
         expr: |
           max by (cluster) (mxfleet_drains_overdue) > 0

@@ -42,6 +42,7 @@ use self::top::LoadHandler;
 use self::trace::TraceHandler;
 use crate::blacklist::EventRecorder;
 use crate::client::Client;
+use crate::copies::Copies;
 use crate::customers::portal::Portal;
 use crate::filter::Filters;
 use crate::fleet::peers::QueryAll;
@@ -73,6 +74,8 @@ pub struct Admin {
     pub filters: Filters,
     /// The queue.
     pub deliveries: QueueManager,
+    /// The copies of queued mail.
+    pub copies: Copies,
     /// Finds customers' servers.
     pub router: Router,
     /// Knows the workarounds for customers' servers.

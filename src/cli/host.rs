@@ -8,7 +8,7 @@ use super::output::{clean, counted, or_dash, print_one, write_out};
 use super::{Output, drain};
 use crate::admin::call::Call;
 use crate::admin::client::AdminClient;
-use crate::admin::hosts::{HostCall, HostRow};
+use crate::admin::hosts::{HostCall, HostRow, TakeoverRow};
 use crate::admin::protocol::Changed;
 
 pub(super) fn run(call: HostCall, client: &AdminClient, output: Output) -> anyhow::Result<()> {
@@ -160,7 +160,8 @@ fn list(hosts: &Vec<HostRow>, output: Output) -> anyhow::Result<()> {
     if hosts.iter().any(|host| !host.former_names.is_empty()) {
         write_out("\n(in parentheses): MX names that have moved away but may still be cached")?;
     }
-    for note in hosts.iter().flat_map(|host| [note(host), queue(host)]).flatten() {
+    let notes = hosts.iter().flat_map(|host| [note(host), queue(host)]).flatten();
+    for note in notes.chain(hosts.iter().flat_map(|host| &host.takeovers).map(takeover)) {
         write_out(&clean(&format!("\n{note}")))?;
     }
     Ok(())
@@ -175,6 +176,12 @@ fn queue(host: &HostRow) -> Option<String> {
     };
     let messages = counted(queue.messages, "message");
     Some(format!("{} has {messages} in its queue{lost}", host.name))
+}
+
+fn takeover(row: &TakeoverRow) -> String {
+    let TakeoverRow { from, by, at, possible_duplicates, .. } = row;
+    let messages = counted(row.messages, "message");
+    format!("{by} took over {messages} from {from} at {at}; {possible_duplicates} may arrive twice")
 }
 
 /// What an operator must know about a host that leaves.

@@ -168,9 +168,11 @@ impl Inner {
         sent?;
         match read(reply)? {
             Reply::Stored { failed } => Ok(failed),
-            Reply::Done | Reply::Copies { .. } | Reply::Reached { .. } | Reply::Refused { .. } => {
-                Err("the reply is of another kind".to_owned())
-            }
+            Reply::Done
+            | Reply::Copies { .. }
+            | Reply::Reached { .. }
+            | Reply::Status { .. }
+            | Reply::Refused { .. } => Err("the reply is of another kind".to_owned()),
         }
     }
 }

@@ -160,6 +160,7 @@ impl Holder {
             Call::Share { host, epoch, ids } => {
                 self.note_shared(host, epoch, ids).await.map_err(|error| error.to_string())?;
             }
+            Call::Status => return Ok(self.inner.status()),
             Call::Reach { host } => {
                 return Ok(Reply::Reached { answers: self.inner.reaches(host).await });
             }

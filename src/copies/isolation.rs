@@ -220,6 +220,7 @@ impl Inner {
                 Reply::Done
                 | Reply::Stored { .. }
                 | Reply::Reached { .. }
+                | Reply::Status { .. }
                 | Reply::Refused { .. } => {
                     return Err("the reply is of another kind".to_owned());
                 }

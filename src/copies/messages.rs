@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::record::Takeover;
 use crate::fleet::messages::SentMessage;
 use crate::spool::{EntryId, RecipientState};
 
@@ -33,6 +34,8 @@ pub(super) enum Call {
     Recorded { host: u16, epoch: u64, after: Option<EntryId> },
     /// The caller has taken over these messages of `host`, and has delivered or copied them.
     Share { host: u16, epoch: u64, ids: Vec<EntryId> },
+    /// Which of your messages lack a copy, and what have you taken over recently?
+    Status,
     /// Can you reach this host?
     Reach { host: u64 },
 }
@@ -66,6 +69,8 @@ pub(super) enum Reply {
     Copies { ids: Vec<EntryId> },
     /// Whether the host answers.
     Reached { answers: bool },
+    /// The number of messages without a copy, and recent takeovers.
+    Status { without_copy: u64, takeovers: Vec<Takeover> },
     /// Nothing was changed.
     Refused { why: String },
 }

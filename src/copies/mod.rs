@@ -27,6 +27,7 @@ mod record;
 mod report;
 mod review;
 mod share;
+mod status;
 mod takeover;
 #[cfg(test)]
 mod tests;
@@ -47,10 +48,13 @@ use self::holder::Holder;
 use self::ledger::Ledger;
 use self::messages::Reply;
 use self::owner::Replicator;
+pub use self::record::Takeover;
 use self::record::{Losses, Records};
 use self::report::Reporter;
+pub use self::status::CopyStatus;
 use crate::spool::{EntryId, Hold, Recovered, RecoveryReport, Replica, Spool};
 use crate::system::lock;
+use crate::telemetry::metrics::METRICS;
 use crate::worker::QueueManager;
 
 /// Large messages that are sent while they arrive. Others are sent when they are complete.
@@ -92,6 +96,8 @@ struct Inner {
     waiting: Mutex<HashSet<EntryId>>,
     /// Set if the spool has lost messages that it had before the start.
     losses: Mutex<Option<Losses>>,
+    /// What this host has taken over recently, the newest first.
+    takeovers: Mutex<Vec<Takeover>>,
     /// The removed hosts that had this disk before.
     former: OnceLock<BTreeSet<u16>>,
 }
@@ -100,6 +106,13 @@ impl Copies {
     /// Copies of the messages in this spool. `node`: the ID of this host. `dir`: for the record of
     /// messages that were taken over.
     pub fn new(cluster: Cluster, spool: Spool, node: u64, dir: PathBuf) -> Self {
+        // An alert needs the value before the first increase.
+        METRICS.message_copies_total.with_label_values(&["possible_duplicate"]);
+        let records = Records { dir };
+        let takeovers = records.takeovers().unwrap_or_else(|error| {
+            tracing::warn!(%error, "cannot read the list of recent takeovers");
+            Vec::new()
+        });
         let inner = Arc::new(Inner {
             cluster,
             spool,
@@ -114,13 +127,14 @@ impl Copies {
             avoided: Mutex::default(),
             waiting: Mutex::default(),
             losses: Mutex::default(),
+            takeovers: Mutex::new(takeovers),
             former: OnceLock::new(),
         });
         let replicator = Arc::new(Replicator(Arc::clone(&inner)));
         let replica: Weak<Replicator> = Arc::downgrade(&replicator);
         let replica: Weak<dyn Replica> = replica;
         inner.spool.replicate_with(replica);
-        Self { inner, replicator, records: Records { dir } }
+        Self { inner, replicator, records }
     }
 
     /// Schedule the messages that were in the spool at start, unless another host may have taken

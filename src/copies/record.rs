@@ -15,6 +15,8 @@ use crate::spool::EntryId;
 const FORMER: &str = "former-hosts.json";
 /// The file about lost messages, until all other hosts have delivered them.
 const LOSSES: &str = "losses.json";
+/// The file with the latest takeovers.
+const TAKEOVERS: &str = "takeovers.json";
 
 /// A directory with a file for each lost host.
 #[derive(Debug, Clone)]
@@ -39,6 +41,21 @@ impl TakenOver {
     pub(super) fn all(&self) -> impl Iterator<Item = EntryId> {
         self.ids.union(&self.elsewhere).copied()
     }
+}
+
+/// One host has begun to deliver messages of another one.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Takeover {
+    /// The name of the host that had accepted the messages.
+    pub from: String,
+    /// The name of the host that delivers them.
+    pub by: String,
+    /// Milliseconds since 1970, UTC.
+    pub at_ms: u64,
+    /// The number of messages.
+    pub messages: u64,
+    /// The number of those that their first host may have delivered already.
+    pub possible_duplicates: u64,
 }
 
 /// Which messages a damaged spool may have lost: those that are older and were not found.
@@ -81,6 +98,15 @@ impl Records {
     /// Replace the record of a host.
     pub(super) fn write(&self, owner: u16, record: &TakenOver) -> io::Result<()> {
         self.replace(&self.path(owner), record)
+    }
+
+    /// The latest takeovers, the newest first.
+    pub(super) fn takeovers(&self) -> io::Result<Vec<Takeover>> {
+        Ok(read(&self.dir.join(TAKEOVERS))?.unwrap_or_default())
+    }
+
+    pub(super) fn write_takeovers(&self, takeovers: &[Takeover]) -> io::Result<()> {
+        self.replace(&self.dir.join(TAKEOVERS), &takeovers)
     }
 
     /// The hosts that had this disk before.

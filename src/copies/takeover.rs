@@ -114,6 +114,9 @@ impl Holder {
             ids.partition(|id| !active.remove(id))
         };
         let count = at_rest.len() + active.len();
+        if count == 0 {
+            return; // their owner has released them
+        }
         let host = self.inner.name_of(u64::from(owner));
         tracing::warn!("taking over {count} messages of {host}");
         let mut possible = 0;
@@ -125,9 +128,7 @@ impl Holder {
             }
         }
         tracing::warn!("{host} may have delivered {possible} of these {count} messages already");
-        let events = &METRICS.message_copies_total;
-        events.with_label_values(&["taken_over"]).inc_by(count as u64);
-        events.with_label_values(&["possible_duplicate"]).inc_by(possible);
+        self.note_takeover(host, count as u64, possible).await;
     }
 
     fn note_unread(&self, id: EntryId, error: Option<ReadError>) {

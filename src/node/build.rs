@@ -234,6 +234,7 @@ impl Node {
             policy,
             filters,
             deliveries: queue,
+            copies: copies.clone(),
             router,
             client,
             cluster: cluster.clone(),
@@ -241,7 +242,7 @@ impl Node {
             probes: probes.clone(),
             retention: QueryAll::new(cluster.clone(), name, retention.clone()),
         };
-        let site = Site::new(cluster.clone(), name, probes, portal, traces);
+        let site = Site::new(cluster.clone(), name, copies.clone(), probes, portal, traces);
         let node = Self {
             cluster,
             spool,

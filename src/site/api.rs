@@ -5,6 +5,7 @@ use serde::Serialize;
 
 use super::board::{Board, Level, Server};
 use super::when::rfc3339;
+use crate::admin::hosts::TakeoverRow;
 use crate::admin::notices::{NoticeRow, notice_row};
 
 /// The newest updates of a notice.
@@ -20,6 +21,7 @@ struct Status<'a> {
     /// When a quorum last confirmed this; null: not since the host was started.
     agreed_seconds_ago: Option<u64>,
     servers: &'a [Server],
+    takeovers: Vec<TakeoverRow>,
     open: Vec<NoticeRow>,
     planned: Vec<NoticeRow>,
     recent: Vec<NoticeRow>,
@@ -34,6 +36,7 @@ pub(super) fn render(board: &Board) -> String {
         at: rfc3339(board.snapshot.now_ms),
         agreed_seconds_ago: board.snapshot.agreed_ms_ago.map(|ms| ms / 1000),
         servers: &board.servers,
+        takeovers: board.snapshot.copies.takeovers.iter().map(TakeoverRow::from).collect(),
         open: board.open().map(row).collect(),
         planned: board.planned().into_iter().map(row).collect(),
         recent: board.recent().map(row).collect(),

@@ -6,6 +6,7 @@ use mxfleet_cluster::{HostState, Member, NameStatus, Notice, NoticeStatus, State
 use serde::Serialize;
 
 use super::when::ago;
+use crate::copies::CopyStatus;
 
 /// A state that a quorum confirmed longer ago is shown as outdated.
 pub(super) const STALE_MS: u64 = 60_000;
@@ -21,6 +22,8 @@ pub(super) struct Snapshot {
     pub(super) state: Arc<State>,
     /// All members of the fleet.
     pub(super) members: Vec<Member>,
+    /// Messages without a copy, and takeovers.
+    pub(super) copies: CopyStatus,
     /// The name of this node.
     pub(super) from: String,
     /// When a quorum last confirmed the state, in milliseconds; `None`: not since the start.
@@ -62,6 +65,8 @@ pub(super) struct Server {
     /// The other hosts cannot reach it.
     #[serde(skip)]
     is_down: bool,
+    /// Its queued messages that have no copy on another server.
+    pub(super) messages_without_copy: u64,
     /// The MX names that point to it.
     pub(super) names: Vec<Name>,
 }
@@ -194,7 +199,9 @@ fn server(snapshot: &Snapshot, member: &Member) -> Option<Server> {
         (HostState::InService, _) => (Level::Good, "Accepts mail"),
     };
     let is_down = member.state == "down";
-    let mut server = Server { name: host.name.clone(), level, condition, is_down, names };
+    let messages_without_copy = snapshot.copies.without_copy.get(&host.id).copied().unwrap_or(0);
+    let name = host.name.clone();
+    let mut server = Server { name, level, condition, is_down, messages_without_copy, names };
     let about = |notice: &&Notice| {
         notice.status(snapshot.now_ms) == NoticeStatus::Open
             && notice.component.as_deref().is_some_and(|component| server.has_component(component))

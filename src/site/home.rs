@@ -6,6 +6,7 @@ use mxfleet_cluster::{Notice, NoticeStatus};
 use super::board::{Board, Level, Server, ended_ms};
 use super::layout::{Page, class, mark, paragraphs, time};
 use super::when::{ago, ahead, length, rfc3339, span};
+use crate::copies::Takeover;
 
 /// The newest updates that are shown with a notice; its own page has all of them.
 const UPDATES_SHOWN_MAX: usize = 3;
@@ -30,6 +31,7 @@ pub(super) fn render(board: &Board) -> Markup {
         section aria-labelledby="servers" {
             h2 #servers { "Servers" }
             ul .servers { @for server in &board.servers { (row(server)) } }
+            @for one in &board.snapshot.copies.takeovers { (takeover(one)) }
         }
         (recent(board))
     };
@@ -77,6 +79,12 @@ fn row(server: &Server) -> Markup {
                     (mark(server.level)) (server.condition)
                 }
             }
+            @if server.messages_without_copy > 0 {
+                p .aside {
+                    "Queued messages without a copy on another server: "
+                    (server.messages_without_copy)
+                }
+            }
             @if !server.names.is_empty() {
                 ul .names {
                     @for name in &server.names {
@@ -85,6 +93,19 @@ fn row(server: &Server) -> Markup {
                         } }
                     }
                 }
+            }
+        }
+    }
+}
+
+fn takeover(takeover: &Takeover) -> Markup {
+    let Takeover { from, by, at_ms, messages, possible_duplicates } = takeover;
+    html! {
+        p .aside {
+            (time(*at_ms)) ": " (by) " took over " (messages) " queued "
+            @if *messages == 1 { "message" } @else { "messages" } " from " (from) "."
+            @if *possible_duplicates > 0 {
+                " Recipients may receive " (possible_duplicates) " of them twice."
             }
         }
     }

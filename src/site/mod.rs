@@ -38,6 +38,7 @@ use layout::{Page, mark};
 use refresh::Renderer;
 
 use crate::admin::trace::TraceHandler;
+use crate::copies::Copies;
 use crate::customers::portal::Portal;
 use crate::fleet::peers::QueryAll;
 use crate::probe::Probes;
@@ -69,11 +70,12 @@ impl Site {
     pub fn new(
         cluster: Cluster,
         name: &str,
+        copies: Copies,
         probes: Probes,
         portal: Portal,
         traces: QueryAll<TraceHandler>,
     ) -> Self {
-        let pages = Renderer::new(cluster.clone(), name);
+        let pages = Renderer::new(cluster.clone(), copies, name);
         let work = customer::Concurrency::default();
         Self { shared: Shared { cluster, pages, probes, portal, traces, work } }
     }

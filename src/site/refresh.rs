@@ -13,11 +13,14 @@ use tokio_util::sync::CancellationToken;
 
 use super::board::{Board, Snapshot};
 use super::{api, badge, delivery, feed, home};
+use crate::copies::{Copies, CopyStatus};
 use crate::customers::onboarding::DeliveryHosts;
 use crate::system::clock::wall_ms;
 
 /// How often documents are rendered.
 const RENDER_EVERY: Duration = Duration::from_secs(2);
+/// All hosts are asked about their copies once for this number of renderings.
+const COPIES_EVERY: usize = 5;
 /// How long browsers and caches may keep a document.
 const MAX_AGE: &str = "public, max-age=5";
 
@@ -82,20 +85,22 @@ impl Documents {
 #[derive(Clone)]
 pub(super) struct Renderer {
     cluster: Cluster,
+    copies: Copies,
     last: Arc<ArcSwap<Documents>>,
 }
 
 impl Renderer {
     /// The first documents have no members.
-    pub(super) fn new(cluster: Cluster, from: &str) -> Self {
+    pub(super) fn new(cluster: Cluster, copies: Copies, from: &str) -> Self {
         let snapshot = Snapshot {
             state: cluster.view(),
             members: Vec::new(),
+            copies: CopyStatus::default(),
             from: from.to_owned(),
             agreed_ms_ago: None,
             now_ms: wall_ms(),
         };
-        Self { cluster, last: Arc::new(ArcSwap::from_pointee(Documents::render(snapshot))) }
+        Self { cluster, copies, last: Arc::new(ArcSwap::from_pointee(Documents::render(snapshot))) }
     }
 
     pub(super) fn last(&self) -> Arc<Documents> {
@@ -104,19 +109,26 @@ impl Renderer {
 
     pub(super) async fn run(self, stop: CancellationToken) {
         let mut pause = tokio::time::interval(RENDER_EVERY);
-        while stop.run_until_cancelled(pause.tick()).await.is_some() {
-            self.render().await;
+        let mut copies = CopyStatus::default();
+        for round in (0..COPIES_EVERY).cycle() {
+            if stop.run_until_cancelled(pause.tick()).await.is_none() {
+                break;
+            }
+            self.render(copies.clone()).await;
+            if round == 0 {
+                copies = self.copies.status().await;
+            }
         }
     }
 
-    async fn render(&self) {
+    async fn render(&self, copies: CopyStatus) {
         let from = self.last().board.snapshot.from.clone();
         // Only in tests is there a state without members.
         let members = self.cluster.members().await.unwrap_or_default();
         let agreed = self.cluster.gauges().ok().and_then(|gauges| gauges.state_age);
         let agreed_ms_ago = agreed.map(|ago| u64::try_from(ago.as_millis()).unwrap_or(u64::MAX));
         let state = self.cluster.view();
-        let snapshot = Snapshot { state, members, from, agreed_ms_ago, now_ms: wall_ms() };
+        let snapshot = Snapshot { state, members, copies, from, agreed_ms_ago, now_ms: wall_ms() };
         self.last.store(Arc::new(Documents::render(snapshot)));
     }
 }

@@ -9,6 +9,7 @@ use mxfleet_cluster::{
 
 use super::board::{Board, Level, Snapshot};
 use super::{api, badge, feed, history, home};
+use crate::copies::CopyStatus;
 use crate::fleet::tests::new_host;
 
 const NOW_MS: u64 = 1_272_463_200_000; // 28 April 2010, 14:00 UTC
@@ -48,7 +49,8 @@ fn board(state: Arc<State>, up: &'static str, agreed_ms_ago: Option<u64>) -> Boa
         protocol_version: Some(host.protocol_version),
     });
     let (members, from) = (members.collect(), "mx1".to_owned());
-    Board::new(Snapshot { members, from, agreed_ms_ago, now_ms: NOW_MS, state })
+    let copies = CopyStatus::default();
+    Board::new(Snapshot { members, copies, from, agreed_ms_ago, now_ms: NOW_MS, state })
 }
 
 /// Level, sentence, and the condition of the host.
@@ -77,6 +79,15 @@ async fn the_worst_problem_is_the_summary() {
     assert_eq!(summary(&unheard), (Level::Reduced, words, "Unknown"));
     let issue = board(state(vec![running, open("Mail is late", None, None)]).await, "down", None);
     assert_eq!(summary(&issue), (Level::Issue, "Mail is late", "Has an issue"));
+}
+
+#[tokio::test]
+async fn messages_without_a_copy_are_shown() {
+    let mut snapshot = board(state(vec![]).await, "up", Some(0)).snapshot;
+    snapshot.copies.without_copy.insert(1, 7);
+    let board = Board::new(snapshot);
+    assert!(home::render(&board).into_string().contains("without a copy on another server: 7"));
+    assert!(api::render(&board).contains("\"messages_without_copy\":7"));
 }
 
 #[tokio::test]

@@ -332,6 +332,31 @@ tests:
     alert_rule_test:
       - {eval_time: 12m, alertname: MessagesWithoutCopy, exp_alerts: []}
 
+  - name: PossibleDuplicates fires
+    interval: 1m
+    input_series:
+      - series: 'mxfleet_message_copies_total{job="mxfleet", instance="mx2", cluster="relay", event="possible_duplicate"}'
+        values: "0x5 3x10"
+    alert_rule_test:
+      - eval_time: 8m
+        alertname: PossibleDuplicates
+        exp_alerts:
+          - exp_labels: {severity: warning, cluster: relay}
+            exp_annotations:
+              summary: "Recipients of fleet relay may receive messages twice"
+              description: "A host was lost while it delivered these messages, so another host delivers them again."
+              runbook_url: "https://docs.example/mxfleet/runbooks/PossibleDuplicates.md"
+
+  - name: PossibleDuplicates is silent
+    interval: 1m
+    input_series:
+      - series: 'mxfleet_message_copies_total{job="mxfleet", instance="mx2", cluster="relay", event="possible_duplicate"}'
+        values: "0x5 3x70"
+      - series: 'mxfleet_message_copies_total{job="mxfleet", instance="mx2", cluster="relay", event="taken_over"}'
+        values: "0x65 9x10"
+    alert_rule_test:
+      - {eval_time: 70m, alertname: PossibleDuplicates, exp_alerts: []}
+
   - name: DrainOverdue fires
     interval: 1m
     input_series:

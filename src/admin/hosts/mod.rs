@@ -16,8 +16,9 @@ use self::votes::{quorum_objection, vote_waits_for};
 use super::availability::{Availability, current_availability, members, require_up};
 use super::protocol::{ApiError, CallOptions};
 use super::queue::{HostQueue, queue_of_host};
-use super::time::parse;
+use super::time::{parse, render};
 use super::{Admin, Answer, json};
+use crate::copies::Takeover;
 use crate::system::clock::wall_ms;
 
 /// Calls about hosts.
@@ -129,6 +130,30 @@ pub struct HostRow {
     pub vote_waits_for: Option<String>,
     /// The mail in its queue, if it answers. Only `host show` asks for it.
     pub queue: Option<HostQueue>,
+    /// Takeovers of the last day from or by this host. Only `host show` asks for them.
+    pub takeovers: Vec<TakeoverRow>,
+}
+
+/// One host has begun to deliver messages of another one.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct TakeoverRow {
+    /// The host that had accepted the messages.
+    pub from: String,
+    /// The host that delivers them.
+    pub by: String,
+    /// When it took them over.
+    pub at: String,
+    /// The number of messages.
+    pub messages: u64,
+    /// The number of those that recipients may receive twice.
+    pub possible_duplicates: u64,
+}
+
+impl From<&Takeover> for TakeoverRow {
+    fn from(takeover: &Takeover) -> Self {
+        let Takeover { from, by, at_ms, messages, possible_duplicates } = takeover.clone();
+        Self { from, by, at: render(at_ms), messages, possible_duplicates }
+    }
 }
 
 /// The progress of a drain.
@@ -161,6 +186,9 @@ pub(super) async fn answer(admin: &Admin, call: HostCall, options: &CallOptions)
             if row.answers != "down" {
                 row.queue = queue_of_host(admin, &name).await;
             }
+            let takeovers = admin.copies.status().await.takeovers;
+            let is_involved = |one: &&Takeover| one.from == name || one.by == name;
+            row.takeovers = takeovers.iter().filter(is_involved).map(TakeoverRow::from).collect();
             return json(&row);
         }
         HostCall::Set { name, addresses, outbound, zone } => {

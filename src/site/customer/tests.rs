@@ -79,7 +79,8 @@ async fn login(commands: Vec<Command>) -> Login {
 fn read(login: &Login, gathered: &Gathered, agreed_ms_ago: Option<u64>) -> String {
     let state = Arc::clone(&login.tables);
     let from = "mx1".to_owned();
-    let snapshot = Snapshot { state, members: Vec::new(), from, agreed_ms_ago, now_ms: NOW_MS };
+    let (members, copies) = Default::default();
+    let snapshot = Snapshot { state, members, copies, from, agreed_ms_ago, now_ms: NOW_MS };
     view::render(&Board::new(snapshot), login, gathered).into_string()
 }
 

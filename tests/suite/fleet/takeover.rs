@@ -8,7 +8,7 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use super::copies::{MESSAGES, count, deferring, deliver, deliveries, queued, sum};
 use crate::support::fleet::Fleet;
-use crate::support::node::Node;
+use crate::support::node::{Node, http_get};
 use crate::support::sink::{Action, Sink, Step};
 use crate::support::{SOON, eventually};
 
@@ -50,6 +50,13 @@ fn a_waiting_message_is_named_if_its_host_is_lost_as_soon_as_it_has_sent_it() {
     eventually("the takeover", SOON, || sum(&others, |node| count(node, "taken_over")) == 1.0);
     let named = || sum(&others, |node| count(node, "possible_duplicate"));
     eventually("the possible duplicate", SOON, || named() == 1.0);
+
+    let shown = three.admin(&["host", "show", "mx1"]);
+    assert!(shown.contains("took over 1 message from mx1") && shown.contains("1 may arrive twice"));
+    eventually("the status page", SOON, || {
+        let page = http_get(three.http(), "/").unwrap().1;
+        page.contains("took over 1 queued message from mx1. Recipients may receive 1 of them twice")
+    });
 }
 
 /// Five hosts. The first has queued messages, and the second their copies.

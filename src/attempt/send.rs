@@ -40,6 +40,7 @@ pub async fn send(
             recipients: &replies.untried,
             bytes: message.bytes,
             text: message.text(),
+            broke_over_tls: message.broke_over_tls(&replies.untried),
         };
         let responses = connection.deliver(outgoing).await;
         let asked = std::mem::take(&mut replies.untried);
@@ -70,7 +71,9 @@ pub async fn send_separately(
         let envelope: Envelope = return_paths.envelope(id, message, recipient).await;
         let envelope = message.envelope_for(&envelope).await;
         let (bytes, text) = (message.bytes, message.text());
-        let outgoing = Outgoing { envelope: &envelope, recipients: &[0], bytes, text };
+        let broke_over_tls = message.broke_over_tls(&[recipient]);
+        let outgoing =
+            Outgoing { envelope: &envelope, recipients: &[0], bytes, text, broke_over_tls };
         let Some(response) = connection.deliver(outgoing).await.pop() else { break };
         if response.answer == Answer::NotTried {
             break;

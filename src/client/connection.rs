@@ -89,8 +89,15 @@ impl Connection {
     /// closed. They can go into another transaction at once, on another connection if this one is
     /// no longer usable.
     pub async fn deliver(&mut self, outgoing: Outgoing<'_>) -> Vec<Response> {
-        let Outgoing { envelope, recipients, bytes, text } = outgoing;
-        self.transact(Request { envelope, recipients, bytes }, Some(text)).await
+        let Outgoing { envelope, recipients, bytes, text, broke_over_tls } = outgoing;
+        let (request, mut text) = (Request { envelope, recipients, bytes }, Some(text));
+        // In a box: this future is large, and rarely needed.
+        if broke_over_tls
+            && let Some(responses) = Box::pin(self.try_plaintext(request, &mut text)).await
+        {
+            return responses;
+        }
+        self.transact(request, text).await
     }
 
     /// Ask whether the server accepts mail for a recipient: MAIL FROM:<> and RCPT TO. `NotTried` as

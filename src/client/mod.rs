@@ -142,6 +142,8 @@ pub struct Outgoing<'a> {
     pub bytes: u64,
     /// The text.
     pub text: Text,
+    /// TLS may have prevented the last attempt, so plaintext is tried if the domain allows it.
+    pub broke_over_tls: bool,
 }
 
 /// The text of a message as it is sent: dot-stuffed, with CRLF, and without the final dot.

@@ -241,7 +241,7 @@ pub(crate) fn outgoing<'a>(
     text: &'static str,
 ) -> Outgoing<'a> {
     let bytes = u64::try_from(text.len()).unwrap();
-    Outgoing { envelope, recipients, bytes, text: Text::Whole(text.into()) }
+    Outgoing { envelope, recipients, bytes, text: Text::Whole(text.into()), broke_over_tls: false }
 }
 
 /// Responses in short: `rcpt 550`, `final-dot broken`, `mail unsupported 5.6.7`, `untried`.

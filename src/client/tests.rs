@@ -227,7 +227,7 @@ async fn a_message_whose_final_dot_was_not_sent_can_go_elsewhere() {
     let pieces = (0..200).map(|_| Ok(Some(Bytes::from("x\r\n".repeat(20_000))))).collect();
     let envelope = envelope(&["a@example.test"]);
     let text = Text::Pieces(Box::new(Pieces(pieces)));
-    let outgoing = Outgoing { envelope: &envelope, recipients: &[0], bytes: 1, text };
+    let outgoing = Outgoing { text, ..outgoing(&envelope, &[0], "x") };
     assert_eq!(short(&connection.deliver(outgoing).await), ["data broken"]);
 }
 
@@ -348,7 +348,7 @@ async fn a_large_text_is_sent_in_pieces() {
     let pieces = (0..3).map(|_| Ok(Some(piece.clone()))).collect();
     let envelope = envelope(&["a@example.test"]);
     let text = Text::Pieces(Box::new(Pieces(pieces)));
-    let outgoing = Outgoing { envelope: &envelope, recipients: &[0], bytes: 1, text };
+    let outgoing = Outgoing { text, ..outgoing(&envelope, &[0], "x") };
     assert_eq!(short(&connection.deliver(outgoing).await), ["final-dot 250"]);
     assert_eq!(server.seen().await.texts, [format!("{}.\r\n", line.repeat(60_000))]);
 }
@@ -364,7 +364,7 @@ async fn an_incomplete_text_gets_no_final_dot() {
     ];
     let envelope = envelope(&["a@example.test"]);
     let text = Text::Pieces(Box::new(Pieces(pieces)));
-    let outgoing = Outgoing { envelope: &envelope, recipients: &[0], bytes: 1, text };
+    let outgoing = Outgoing { text, ..outgoing(&envelope, &[0], "x") };
     let responses = connection.deliver(outgoing).await;
     let [Response { answer: Answer::Unsupported { enhanced, .. }, .. }] = &responses[..] else {
         panic!("{responses:?}");
@@ -385,7 +385,7 @@ async fn a_rejection_during_the_text_is_read() {
     let pieces = (0..200).map(|_| Ok(Some(Bytes::from("x\r\n".repeat(20_000))))).collect();
     let envelope = envelope(&["a@example.test"]);
     let text = Text::Pieces(Box::new(Pieces(pieces)));
-    let outgoing = Outgoing { envelope: &envelope, recipients: &[0], bytes: 1, text };
+    let outgoing = Outgoing { text, ..outgoing(&envelope, &[0], "x") };
     let responses = connection.deliver(outgoing).await;
     // After RST the kernel may drop received data, so both results are correct.
     assert!(["final-dot 552", "data broken"].contains(&short(&responses)[0].as_str()));
@@ -410,6 +410,6 @@ async fn a_positive_reply_during_the_text_is_no_delivery() {
     let mut connection = client().connect(&server.hop(Opportunistic)).await.unwrap();
     let envelope = envelope(&["a@example.test"]);
     let text = Text::Pieces(Box::new(Slow(Some(Bytes::from("x\r\n")))));
-    let outgoing = Outgoing { envelope: &envelope, recipients: &[0], bytes: 1, text };
+    let outgoing = Outgoing { text, ..outgoing(&envelope, &[0], "x") };
     assert_eq!(short(&connection.deliver(outgoing).await), ["final-dot 451"]);
 }

@@ -150,6 +150,7 @@ impl Prober {
                 recipients: &[0],
                 bytes: text.len() as u64,
                 text: Text::Whole(text.to_owned().into()),
+                broke_over_tls: false,
             };
             let response = connection.deliver(outgoing).await.pop();
             connection.quit().await;

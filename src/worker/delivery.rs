@@ -138,9 +138,6 @@ impl Engine {
     ) -> Replies {
         let return_paths = &*self.parts.return_paths;
         let connection = &mut server.connection;
-        if message.broke_over_tls(recipients) {
-            connection.avoid_tls().await;
-        }
         let replies = if return_paths.applies(message) {
             attempt::send_separately(connection, return_paths, id, message, recipients).await
         } else {

@@ -142,8 +142,7 @@ impl Connection {
         self.wire.socket().tls_version().is_some() && self.hop.tls == TlsPolicy::Opportunistic
     }
 
-    /// Mention TLS if the connection broke after the text had begun. The message cannot be sent
-    /// again at once, because the server may have received it.
+    /// Mention TLS if the connection broke after the text had begun, for the next attempt.
     fn suspect_tls(&self, responses: &mut [Response]) {
         for response in responses.iter_mut().filter(|_| self.may_drop_tls()) {
             if let Answer::Broken(why) = &mut response.answer {
@@ -152,17 +151,32 @@ impl Connection {
         }
     }
 
-    /// Send the next message in plaintext if TLS is optional: see [`broke_over_tls`]. The client
-    /// returns to TLS at once if the server requires it.
-    pub async fn avoid_tls(&mut self) {
-        let has_worked = self.has_delivered;
-        if !self.may_drop_tls() || !self.reopen(self.workarounds.without(StartTls)).await {
-            return;
+    /// Send one message without TLS, if that is optional: see [`broke_over_tls`]. Rejections do not
+    /// count, because the server may require TLS. `None` if the text was not sent, and the
+    /// connection is encrypted again.
+    pub(super) async fn try_plaintext(
+        &mut self,
+        request: Request<'_>,
+        text: &mut Option<Text>,
+    ) -> Option<Vec<Response>> {
+        if !self.may_drop_tls() {
+            return None;
         }
-        (self.no_tls, self.is_trial) = (None, !has_worked);
-        if has_worked {
-            self.capabilities.transactions_max = Some(1); // other mail keeps its encryption
+        let (usual, is_trial) = (self.workarounds, self.is_trial);
+        if self.reopen(usual.without(StartTls)).await
+            && self.introduce(&request.envelope.origin).await.is_ok()
+        {
+            let mut responses = self.attempt(request, false, text).await;
+            if text.is_none() {
+                self.workarounds.transactions_max = Some(1); // other mail keeps its encryption
+                let rejected = responses.iter_mut().filter(|response| response.stage < Stage::Data);
+                rejected.for_each(|response| response.answer = Answer::NotTried);
+                return Some(responses);
+            }
         }
+        self.reopen(usual).await;
+        self.is_trial = is_trial;
+        None
     }
 
     /// Replace the connection by a new one with other workarounds.

@@ -18,7 +18,7 @@ use tempfile::NamedTempFile;
 use tokio_rustls::TlsAcceptor;
 
 use crate::client::testing::{Acceptor, Server, client_with, envelope, outgoing, short};
-use crate::client::{ClientError, Roots, broke_over_tls};
+use crate::client::{ClientError, Outgoing, Roots, broke_over_tls};
 use crate::config::Limits;
 use crate::smtp::Answer;
 use crate::smtp::envelope::{Envelope, Notify};
@@ -265,23 +265,23 @@ async fn a_message_whose_text_broke_over_tls_is_sent_in_plaintext_next_time() {
     let secured = format!("{OFFER}< STARTTLS\n> 220 go\ntls\n< EHLO\n> 250-mx\n> 250 PIPELINING\n");
     let breaking = format!("{secured}{}", TAKE.replace("> 250 taken", "reset"));
     let working = format!("{secured}{TAKE}");
-    let insisting = format!("{OFFER}< MAIL\n> 530 5.7.0 Must issue a STARTTLS command first");
-    let clear = clear();
-    for (scripts, learned) in [
-        (vec![&*breaking, &secured, &clear], "without starttls"),
-        (vec![&*breaking, &secured, &insisting, &working], ""),
-    ] {
+    let insisting = format!("{OFFER}< MAIL\n> 554 5.7.1 Client host rejected\n> 503 r\n> 503 d");
+    let clear = format!("{}silence", clear());
+    for scripts in
+        [vec![&*breaking, &secured, &clear], vec![&*breaking, &secured, &insisting, &working]]
+    {
         let server = Server::with_tls(&scripts, Some(self_signed("mx.test").into())).await;
         let client = client_with(&Roots::System, Limits::default());
         let (hop, envelope) = (server.hop(Opportunistic), envelope(&["a@example.test"]));
         let mut first = client.connect(&hop).await.unwrap();
         let responses = first.deliver(outgoing(&envelope, &[0], "x\r\n")).await;
-        assert!(broke_over_tls(&Verdict::from(&responses[0]).text()), "{responses:?}");
+        let broke_over_tls = broke_over_tls(&Verdict::from(&responses[0]).text());
         let mut second = client.connect(&hop).await.unwrap();
-        second.avoid_tls().await;
-        let responses = second.deliver(outgoing(&envelope, &[0], "x\r\n")).await;
-        assert_eq!(short(&responses), ["final-dot 250"]);
-        assert_eq!(client.known(&hop).unwrap().0.to_string(), learned);
+        let again = Outgoing { broke_over_tls, ..outgoing(&envelope, &[0], "x\r\n") };
+        assert_eq!(short(&second.deliver(again).await), ["final-dot 250"]);
+        let is_plaintext = scripts.len() == 3;
+        assert!(!(is_plaintext && second.is_usable()), "other mail keeps its encryption");
+        assert_eq!(client.known(&hop), None);
     }
 }
 

@@ -308,6 +308,7 @@ fn a_message_whose_tls_session_broke_at_the_final_dot_is_repeated_in_plaintext()
         let (tls, script) = (Some(ca.server(&["127.0.0.1"])), Some(Box::new(script) as _));
         let sink = Sink::with(SinkOptions { tls, script, ..SinkOptions::default() });
         let node = sending_node(&ca, "acme.test", &sink.route(), mode);
+        eventually("the result", SOON, || node.admin(&["queue", "list"]).contains("twice"));
         node.deliver_all(SOON);
         let used: Vec<bool> = sink.received().iter().map(|message| message.tls).collect();
         assert_eq!(used, encrypted, "{mode:?}");

@@ -92,6 +92,7 @@ impl Acceptor {
 /// - `< MAIL`: expect a line that starts like this
 /// - `<.`: expect a text up to the final dot
 /// - `tls`: start TLS
+/// - `pause`: wait, so that the next line is a packet of its own
 /// - `reset`: close with RST
 /// - `silence`: send nothing until the client closes
 pub(crate) struct Server {
@@ -184,6 +185,7 @@ impl Peer {
                     }
                 }
                 "silence" => while self.fill(seen).await > 0 {},
+                "pause" => tokio::time::sleep(Duration::from_millis(20)).await,
                 "reset" => return,
                 other => panic!("no such script line: {other}"),
             }

@@ -405,11 +405,17 @@ impl TextSource for Slow {
 }
 
 #[tokio::test]
-async fn a_positive_reply_during_the_text_is_no_delivery() {
-    let server = Server::start(&[&script(&format!("{ACCEPTING}~ 250 ok\n<.\n> 451 later"))]).await;
-    let mut connection = client().connect(&server.hop(Opportunistic)).await.unwrap();
-    let envelope = envelope(&["a@example.test"]);
-    let text = Text::Pieces(Box::new(Slow(Some(Bytes::from("x\r\n")))));
-    let outgoing = Outgoing { text, ..outgoing(&envelope, &[0], "x") };
-    assert_eq!(short(&connection.deliver(outgoing).await), ["final-dot 451"]);
+async fn what_a_server_does_before_the_final_dot_is_no_result_of_the_message() {
+    for (after_354, expected) in [
+        ("pause\n> 250 ok\n<.\n> 451 later", "final-dot 451"),
+        ("> 221 bye", "data broken"),
+        ("", "data broken"),
+    ] {
+        let server = Server::start(&[&script(&format!("{ACCEPTING}{after_354}"))]).await;
+        let mut connection = client().connect(&server.hop(Opportunistic)).await.unwrap();
+        let envelope = envelope(&["a@example.test"]);
+        let text = Text::Pieces(Box::new(Slow(Some(Bytes::from("x\r\n")))));
+        let outgoing = Outgoing { text, ..outgoing(&envelope, &[0], "x") };
+        assert_eq!(short(&connection.deliver(outgoing).await), [expected], "{after_354}");
+    }
 }

@@ -51,6 +51,7 @@ pub(crate) struct Wire {
     /// acknowledged.
     has_tickets: bool,
     is_in_doubt: bool,
+    has_ended: bool,
     /// Whether the server sends surplus replies late, so that the client waits for them.
     pub(crate) has_late_replies: bool,
 }
@@ -65,6 +66,7 @@ impl Wire {
             inbox: BytesMut::new(),
             is_unacknowledged: false,
             is_in_doubt: false,
+            has_ended: false,
             has_late_replies: false,
         }
     }
@@ -184,7 +186,9 @@ impl Wire {
         let mut context = Context::from_waker(Waker::noop());
         let read = Pin::new(&mut self.socket).poll_read(&mut context, &mut room);
         self.inbox.extend_from_slice(room.filled());
-        read.map(|read| read.is_ok() && !room.filled().is_empty())
+        let has_data = read.map(|read| read.is_ok() && !room.filled().is_empty());
+        self.has_ended |= has_data == Poll::Ready(false);
+        has_data
     }
 
     /// A further reply that was received already. Some servers mark each line as the last one.
@@ -226,6 +230,11 @@ impl Wire {
     /// Whether a reply was incomplete, so that the next data may belong to it.
     pub(crate) fn is_in_doubt(&self) -> bool {
         self.is_in_doubt
+    }
+
+    /// Whether [`Wire::skip_surplus`] has found that the server closed the connection.
+    pub(crate) fn has_ended(&self) -> bool {
+        self.has_ended
     }
 
     /// Close the connection, without waiting.

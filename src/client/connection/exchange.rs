@@ -109,7 +109,7 @@ impl Connection {
         let within = self.limits.final_reply_timeout;
         let reply = match self.wire.read_final_reply(within).await {
             Ok(reply) if reply.code / 100 == 3 => reply,
-            // A server that stops, or takes the text for commands, has not stored the message.
+            // A server that stops, or takes the text for commands, may not have stored the message.
             Ok(reply) if reply.code == 221 => {
                 return Err(Garbage::NotAReply(reply.to_string()).into());
             }
@@ -151,6 +151,10 @@ impl Connection {
             let Some(following) = following else {
                 // A reply that arrives before the final dot does not confirm the message.
                 self.wire.skip_surplus();
+                // The write would succeed, and the message would count as possibly delivered.
+                if self.wire.has_ended() {
+                    return Err(WireError::Closed.into());
+                }
                 return Ok(self.send_block(block, tail.end()).await?);
             };
             self.send_block(block, b"").await?;

@@ -1,10 +1,8 @@
 //! Decides which recipients are offered to which server during one attempt. Pure.
 
-use std::collections::HashSet;
-
 use super::{RecipientResult, Replies};
 
-/// Servers of a route that may reject this relay in one attempt.
+/// The most servers that may reject this relay before the attempt ends.
 const REJECTIONS_MAX: u32 = 2;
 /// Recipients in a row at which a server may close the connection in one attempt. If it does so at
 /// more, it is probably overloaded.
@@ -24,8 +22,8 @@ pub enum NextStep {
 /// How far an attempt has come.
 #[derive(Debug)]
 pub struct Progress {
-    /// All recipients, in the order in which servers are asked about them.
-    order: Vec<u32>,
+    /// The recipients without a final result, in the order in which servers are asked about them.
+    open: Vec<u32>,
     /// The recipients that the current server is asked about next.
     left: Vec<u32>,
     /// Servers that have rejected this relay.
@@ -36,6 +34,8 @@ pub struct Progress {
 /// What the replies of the current server have shown.
 #[derive(Debug, Default)]
 struct Observed {
+    /// Its position in the route.
+    position: usize,
     /// How many recipients it accepts in one transaction.
     recipients_max: Option<usize>,
     /// It has deferred recipients before it was asked about all. They are not offered again,
@@ -49,52 +49,46 @@ impl Progress {
     /// An attempt for these recipients. Those with the fewest `attempts` come first, because the
     /// last attempt may have ended before them.
     pub fn new(recipients: &[u32], attempts: impl Fn(u32) -> u32) -> Self {
-        let mut order = recipients.to_vec();
-        order.sort_by_key(|recipient| attempts(*recipient));
-        Self { left: order.clone(), order, rejections: 0, server: Observed::default() }
+        let mut open = recipients.to_vec();
+        open.sort_by_key(|recipient| attempts(*recipient));
+        Self { left: open.clone(), open, rejections: 0, server: Observed::default() }
     }
 
-    /// The recipients of the next transaction, and those that follow later.
-    pub fn recipients(&self) -> (&[u32], &[u32]) {
+    /// The recipients of the next transaction with the server at this position of the route, and
+    /// those that follow later.
+    pub fn recipients(&mut self, position: usize) -> (&[u32], &[u32]) {
+        if position != self.server.position {
+            self.server = Observed { position, ..Observed::default() };
+            self.left.clone_from(&self.open);
+        }
         self.left.split_at(self.left.len().min(self.server.recipients_max.unwrap_or(usize::MAX)))
     }
 
-    /// Decide what follows a transaction. `earlier`: the replies before it that are not final.
-    pub fn advance(&mut self, replies: &Replies, earlier: Option<&Replies>) -> NextStep {
+    /// Decide what follows a transaction.
+    pub fn advance(&mut self, replies: &Replies) -> NextStep {
         self.server.recipients_max = recipients_max(replies).or(self.server.recipients_max);
         self.rejections += u32::from(replies.rejects_relay());
-        let is_answered = |recipient| replies.results.iter().any(|r| r.recipient == recipient);
-        let earlier = earlier.iter().flat_map(|earlier| &earlier.results);
-        let skipped = earlier.map(|result| result.recipient).filter(|one| !is_answered(*one));
-        let skipped: Vec<u32> = skipped.collect();
-        let step = self.step(replies, !skipped.is_empty());
-        if step == NextStep::NextServer {
-            self.server = Observed::default();
+        let ended = replies.results.iter().filter(|result| !result.verdict.may_try_next_server());
+        for ended in ended {
+            self.open.retain(|recipient| *recipient != ended.recipient);
         }
-        self.left.clone_from(&replies.untried);
-        if step != NextStep::Finish && (!self.server.has_skipped || self.left.is_empty()) {
-            let open = replies.results.iter().filter(|result| result.verdict.may_try_next_server());
-            let open = open.map(|result| result.recipient).chain(skipped);
-            let open: HashSet<u32> = open.chain(self.left.drain(..)).collect();
-            self.left.extend(self.order.iter().filter(|recipient| open.contains(recipient)));
-        }
+        let step = self.step(replies);
+        let skips = self.server.has_skipped && !replies.untried.is_empty();
+        self.left.clone_from(if skips { &replies.untried } else { &self.open });
         step
     }
 
-    fn step(&mut self, replies: &Replies, has_earlier: bool) -> NextStep {
+    fn step(&mut self, replies: &Replies) -> NextStep {
         let Replies { results, untried, .. } = replies;
         let is_open = |result: &RecipientResult| result.verdict.may_try_next_server();
-        let has_skipped = has_earlier && self.server.has_skipped;
-        if results.iter().any(RecipientResult::is_unconfirmed)
-            || (untried.is_empty() && !results.iter().any(is_open) && !has_skipped)
-        {
+        if self.open.is_empty() || results.iter().any(RecipientResult::is_unconfirmed) {
             return NextStep::Finish;
         }
         let has_final = !results.iter().all(is_open);
         let before = if has_final { 0 } else { self.server.hang_ups };
         self.server.hang_ups = before + u32::from(replies.has_hung_up);
         let is_about_recipients = match replies.has_hung_up {
-            true => self.server.hang_ups < HANG_UPS_MAX,
+            true => self.server.hang_ups < HANG_UPS_MAX && replies.error.is_none(),
             false => results.iter().all(RecipientResult::is_deferred),
         };
         if !untried.is_empty() && is_about_recipients {
@@ -127,9 +121,10 @@ mod tests {
     #[test]
     fn the_replies_determine_who_gets_the_message_next() {
         let after = |codes: &[u16], untried: &[u32]| {
-            let mut progress = Progress::new(&[0, 1, 2], |_| 0);
-            let step = progress.advance(&replies(codes, untried), None);
-            (step, progress.recipients().0.to_vec())
+            let all: Vec<u32> = (0..).take(codes.len() + untried.len()).collect();
+            let mut progress = Progress::new(&all, |_| 0);
+            let step = progress.advance(&replies(codes, untried));
+            (step, progress.recipients(usize::from(step == NextServer)).0.to_vec())
         };
         assert_eq!(after(&[250], &[]), (Finish, vec![]));
         assert_eq!(after(&[250, 552], &[]), (Finish, vec![]));
@@ -145,16 +140,24 @@ mod tests {
     fn a_server_that_hangs_up_at_each_recipient_is_not_asked_about_all() {
         let mut progress = Progress::new(&[0, 1, 2, 3, 4, 5, 6], |_| 0);
         let steps = [(); 5].map(|()| {
-            let untried = progress.recipients().0[1..].to_vec();
-            progress.advance(&replies(&[421], &untried), None)
+            let untried = progress.recipients(0).0[1..].to_vec();
+            progress.advance(&replies(&[421], &untried))
         });
         assert_eq!(steps, [SameServer, SameServer, SameServer, SameServer, NextServer]);
+    }
+
+    #[test]
+    fn the_next_server_gets_all_recipients_if_the_first_one_is_gone_after_a_hang_up() {
+        let mut progress = Progress::new(&[0, 1], |_| 0);
+        assert_eq!(progress.advance(&replies(&[421], &[1])), SameServer);
+        assert_eq!(progress.recipients(0).0, [1]);
+        assert_eq!(progress.recipients(1).0, [0, 1]);
     }
 
     #[test]
     fn an_attempt_ends_if_the_message_could_arrive_twice() {
         let mut lost = replies(&[451], &[]);
         lost.add(1, &Response::broken(Stage::FinalDot, "lost connection"));
-        assert_eq!(Progress::new(&[0, 1], |_| 0).advance(&lost, None), Finish);
+        assert_eq!(Progress::new(&[0, 1], |_| 0).advance(&lost), Finish);
     }
 }

@@ -89,7 +89,7 @@ impl Engine {
             Progress::new(job.ticket.recipients.as_slice(), |one| message.attempts(one));
         let mut last: Option<(Attempt, Replies)> = None;
         while let Some(server) = servers.next(self, permit, &mut tried).await {
-            let (now, later) = progress.recipients();
+            let (now, later) = progress.recipients(server.server);
             let mut replies = self.send(server, job.ticket.id, &message, now).await;
             if replies.results.is_empty() {
                 servers.reopen(&mut tried).await;
@@ -101,13 +101,12 @@ impl Engine {
             attempt.offers_dsn = server.connection.offers_dsn();
             replies.consider_last(&message);
             replies.error = self.parts.results.interpret(&attempt, &mut replies.results);
-            let earlier = last.take().map(|(_, earlier)| earlier);
-            let goes_on = match progress.advance(&replies, earlier.as_ref()) {
+            let goes_on = match progress.advance(&replies) {
                 NextStep::Finish => false,
                 NextStep::SameServer => true,
                 NextStep::NextServer => servers.leave(&mut tried).await,
             };
-            if let Some(earlier) = earlier {
+            if let Some((_, earlier)) = last.take() {
                 replies.merge(earlier);
             }
             let goes_on = goes_on && self.settle(&attempt, &mut replies).await;

@@ -20,7 +20,7 @@ pub(super) struct Servers {
 /// An open connection.
 pub(super) struct Open {
     /// The position of the server in the route.
-    server: usize,
+    pub(super) server: usize,
     pub(super) connection: Connection,
     pub(super) relay: Arc<str>,
     pub(super) since: Instant,

@@ -7,7 +7,7 @@ mod send;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::client::{Answer, Response};
+use crate::client::{Answer, Response, TIMED_OUT};
 use crate::smtp::{Enhanced, Stage};
 use crate::spool::{EntryId, Outcome, Queued};
 use crate::system::clock::micros;
@@ -193,7 +193,9 @@ impl Replies {
     fn add(&mut self, recipient: u32, response: &Response) {
         let verdict = Verdict::from(response);
         self.shows_working_server |= shows_working_server(response, &verdict);
+        // After a timeout the others wait for the next attempt, since each could take as long.
         self.has_hung_up |= response.stage == Stage::Rcpt
+            && !matches!(&response.answer, Answer::Broken(why) if why == TIMED_OUT)
             && matches!(verdict, Verdict::Retry { scope: Scope::Envelope, .. });
         self.results.push(RecipientResult::new(recipient, verdict));
     }

@@ -313,7 +313,7 @@ impl<'a> Transaction<'a> {
         self.settle_from(Stage::FinalDot, &Answer::Unclear(reply));
     }
 
-    /// The server closed the connection.
+    /// The server closed the connection, or did not reply to a single command.
     pub(crate) fn hang_up(&mut self, why: &str) {
         self.note_recipient(self.pending.front().copied());
         self.fail(why);

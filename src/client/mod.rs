@@ -40,6 +40,7 @@ pub use connection::{Connection, broke_over_tls};
 pub use examine::{Finding, Grade, Question, Step};
 pub(crate) use tls::verified;
 pub use transcript::{Speaker, TranscriptLine};
+pub use wire::TIMED_OUT;
 pub use workarounds::Workarounds;
 
 /// A server to deliver to.

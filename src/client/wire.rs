@@ -22,6 +22,9 @@ const REST_TIMEOUT: Duration = Duration::from_secs(10);
 /// The same after the final dot if the result is still open: the server may be scanning the text.
 const RESULT_TIMEOUT: Duration = Duration::from_mins(2);
 
+/// The description of a timeout in [`Answer::Broken`](crate::smtp::Answer::Broken).
+pub const TIMED_OUT: &str = "timed out";
+
 /// Why a read or write failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum WireError {
@@ -32,7 +35,7 @@ pub(crate) enum WireError {
     #[error("lost connection: {0}")]
     Io(io::Error),
     /// A timeout.
-    #[error("timed out")]
+    #[error("{TIMED_OUT}")]
     Timeout,
     /// The data is not SMTP.
     #[error(transparent)]

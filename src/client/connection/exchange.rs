@@ -90,6 +90,10 @@ impl Connection {
             Err(error @ (WireError::Closed | WireError::Io(_))) => {
                 transaction.hang_up(&error.to_string());
             }
+            // It may not answer for one recipient, for example while a directory lookup hangs.
+            Err(error @ WireError::Timeout) if !is_grouped => {
+                transaction.hang_up(&error.to_string())
+            }
             Err(error) => transaction.fail(&error.to_string()),
         }
     }

@@ -111,6 +111,13 @@ async fn a_recipient_at_which_the_server_hangs_up_does_not_stop_the_others() {
 }
 
 #[tokio::test]
+async fn a_recipient_at_which_the_server_hangs_does_not_count_for_the_others() {
+    let hanging = format!("{HELLO}< MAIL\n> 250 m\nsilence");
+    let got = deliver_to_four(&[&hanging, &hanging]).await;
+    assert_eq!(got, ["rcpt broken", "untried", "untried", "untried"]);
+}
+
+#[tokio::test]
 async fn a_rejected_parameter_is_left_out() {
     let rejecting =
         format!("{HELLO}< MAIL FROM:<sender@example.test> SIZE=3 BODY\n> 555 SIZE not supported");

@@ -77,7 +77,8 @@ impl Known {
     /// Remember what helped.
     pub(crate) fn learn(&self, hop: &Hop, helped: Workarounds, now: Instant) {
         let before = self.lock().get(&key(hop)).map(|(before, _)| *before);
-        let is_long = before == Some(helped) && !helped.lacks(Extension::StartTls);
+        let allows_tls = !helped.lacks(Extension::StartTls) && !helped.lacks(Extension::Ehlo);
+        let is_long = before == Some(helped) && allows_tls;
         self.keep(hop, helped, now, if is_long { LIFETIME } else { FIRST_LIFETIME });
     }
 

@@ -98,8 +98,12 @@ fn workarounds_are_remembered_for_a_limited_number_of_servers_and_time() {
         (Workarounds::default().without(Pipelining), Workarounds::default().without(StartTls));
     known.learn(&hop(1), plain, now);
     known.learn(&hop(2), slow, now);
+    let helo = Workarounds::default().without(Ehlo);
+    known.learn(&hop(4), helo, now);
     let later = now + FIRST_LIFETIME;
-    for (n, workarounds, next) in [(1, plain, FIRST_LIFETIME), (2, slow, LIFETIME)] {
+    for (n, workarounds, next) in
+        [(1, plain, FIRST_LIFETIME), (2, slow, LIFETIME), (4, helo, FIRST_LIFETIME)]
+    {
         assert_eq!(known.get(&hop(n), now), Some((workarounds, later)));
         assert_eq!(known.get(&hop(n), later), None);
         known.learn(&hop(n), workarounds, later);

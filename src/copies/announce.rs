@@ -4,44 +4,47 @@
 //! This rarely takes a round trip: a new copy counts as active, and the messages that are next in
 //! the queue are announced ahead.
 
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
 use tokio::time::timeout;
 
+use super::ledger::Announcement;
 use super::{Copies, lock};
 use crate::spool::EntryId;
 use crate::worker::Holders;
 
-/// How long a delivery waits for a holder. If that does not answer, later ones do not wait.
-const PATIENCE: Duration = Duration::from_secs(1);
+/// How long a delivery waits for a holder; if that does not answer, later ones do not wait. A host
+/// that is cut off from the fleet notices it within this time.
+pub(super) const PATIENCE: Duration = Duration::from_secs(4);
 
 impl Holders for Copies {
-    fn announce(&self, id: EntryId) -> BoxFuture<'_, ()> {
+    fn announce(&self, id: EntryId) -> BoxFuture<'_, bool> {
         Box::pin(async move {
             let inner = &self.inner;
-            let is_announced = || {
-                let mut ledger = lock(&inner.ledger);
-                ledger.activate(id, Instant::now());
-                ledger.awaited(id).is_empty()
-            };
-            if is_announced() {
-                return;
+            let announcement = || lock(&inner.ledger).announce(id, Instant::now());
+            if announcement() == Announcement::Confirmed {
+                return true;
             }
-            inner.started.notify_one();
-            let confirmation = async {
+            let answer = async {
                 loop {
                     let announced = inner.announced.notified();
-                    if is_announced() {
-                        return;
+                    match announcement() {
+                        Announcement::Awaited => inner.started.notify_one(),
+                        answer => return answer,
                     }
                     announced.await;
                 }
             };
-            if timeout(PATIENCE, confirmation).await.is_err() {
-                let mut ledger = lock(&inner.ledger);
-                ledger.awaited(id).into_iter().for_each(|holder| ledger.stop_awaiting(holder));
-            }
+            let answer = timeout(PATIENCE, answer).await.unwrap_or_else(|_| {
+                lock(&inner.ledger).stop_awaiting(id);
+                Announcement::Unanswered
+            });
+            // A holder that is down does not stop mail, unless this host may be lost.
+            answer == Announcement::Confirmed
+                || inner.is_sole_owner()
+                || inner.has_waited_in_isolation.load(Ordering::Relaxed)
         })
     }
 

@@ -126,6 +126,8 @@ impl Holder {
                 messages.for_each(|message| self.update(owner, message));
             }
             Call::Active { ids } => {
+                // The owner may not know yet that its messages were taken over.
+                self.check_not_lost(owner)?;
                 lock(&self.active).extend(ids.into_iter().filter(is_copy));
             }
             Call::Release { ids } => {
@@ -202,6 +204,13 @@ impl Holder {
         }
     }
 
+    fn check_not_lost(&self, owner: u16) -> Result<(), String> {
+        match self.inner.cluster.view().losses().epoch(u64::from(owner)) {
+            Some(_) => Err("the fleet has declared this owner lost".to_owned()),
+            None => Ok(()),
+        }
+    }
+
     /// Check that this host can store copies of this owner.
     fn check_ready(&self, owner: u16) -> Result<(), String> {
         let state = self.inner.cluster.view();
@@ -211,9 +220,7 @@ impl Holder {
         if !state.hosts().get(self.inner.node).is_some_and(Host::is_in_service) {
             return Err("this host is not in service".to_owned());
         }
-        if state.losses().epoch(u64::from(owner)).is_some() {
-            return Err("the fleet has declared this owner lost".to_owned());
-        }
+        self.check_not_lost(owner)?;
         if !self.spool().is_writable() {
             return Err("there is no disk space".to_owned());
         }

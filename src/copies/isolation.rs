@@ -5,6 +5,7 @@
 //! are delivered as usual.
 
 use std::collections::HashSet;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use mxfleet_cluster::settings::{self, CopyRule};
@@ -60,6 +61,8 @@ impl Inner {
         loop {
             sleep(CHECK_EVERY).await;
             let contact = self.contact(in_touch.elapsed());
+            let is_late = contact.silent >= contact.isolation_wait;
+            self.has_waited_in_isolation.store(is_late, Ordering::Relaxed);
             match protocol::duty(contact) {
                 Duty::Deliver => {
                     if contact.is_current {
@@ -84,7 +87,6 @@ impl Inner {
                         let ids = lock(&self.ledger).held_by(|_| true);
                         self.suspend(queue, ids).await;
                     }
-                    let is_late = contact.silent >= contact.isolation_wait;
                     self.rejoin(queue, loss, is_late).await;
                 }
             }

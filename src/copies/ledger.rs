@@ -23,6 +23,20 @@ pub(super) struct Ledger {
     on_hold: HashSet<EntryId>,
     /// Messages that need no copy.
     exempt: HashSet<EntryId>,
+    /// After a start, messages up to this time in their ID may have copies that their holders have
+    /// not listed yet. Microseconds since 1970, UTC.
+    pub(super) unlisted_until_us: Option<u64>,
+}
+
+/// Whether the holders of a message know that it is being delivered.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Announcement {
+    /// All of them do, or there are none.
+    Confirmed,
+    /// One has yet to answer.
+    Awaited,
+    /// One does not answer.
+    Unanswered,
 }
 
 /// The copies on one host.
@@ -31,7 +45,7 @@ struct AtHolder {
     held: HashSet<EntryId>,
     /// Copies that it has yet to delete.
     released: HashSet<EntryId>,
-    /// Active messages that it takes for waiting ones.
+    /// Active messages that it considers waiting.
     unannounced: HashSet<EntryId>,
     /// Waiting messages whose state it lacks.
     outdated: HashSet<EntryId>,
@@ -54,7 +68,7 @@ impl AtHolder {
 }
 
 impl Ledger {
-    /// A host has stored a copy, which it takes for active.
+    /// A host has stored a copy, which it considers active.
     pub(super) fn add(&mut self, holder: u64, id: EntryId, now: Instant) {
         self.activate(id, now);
         self.active.insert(id, now);
@@ -176,11 +190,13 @@ impl Ledger {
         self.hosts_where(|at| !at.held.is_empty())
     }
 
-    /// The hosts that have something to learn. States count only `with_states`.
+    /// The hosts that have something to learn, or may answer again. States count only
+    /// `with_states`.
     pub(super) fn uninformed(&self, with_states: bool) -> Vec<u64> {
         self.hosts_where(|at| {
             !at.unannounced.is_empty()
                 || !at.released.is_empty()
+                || (at.is_silent && !at.held.is_empty())
                 || (with_states && !at.outdated.is_empty())
         })
     }
@@ -225,28 +241,39 @@ impl Ledger {
         }
     }
 
-    /// At most `most` messages of which a host must learn that they are active.
-    pub(super) fn unannounced(&self, holder: u64, most: usize) -> Vec<EntryId> {
-        let at = self.holders.get(&holder).into_iter();
-        at.flat_map(|at| &at.unannounced).copied().take(most).collect()
+    /// At most `most` messages of which a host must learn that they are active; `None` if it need
+    /// not be called. A silent one is called even without any.
+    pub(super) fn unannounced(&self, holder: u64, most: usize) -> Option<Vec<EntryId>> {
+        let at = self.holders.get(&holder).filter(|at| at.is_silent || !at.unannounced.is_empty());
+        Some(at?.unannounced.iter().copied().take(most).collect())
     }
 
-    /// The hosts that must learn that a message is active before it is delivered.
-    pub(super) fn awaited(&self, id: EntryId) -> Vec<u64> {
-        self.hosts_where(|at| !at.is_silent && at.unannounced.contains(&id))
+    /// The delivery of a message is about to begin.
+    pub(super) fn announce(&mut self, id: EntryId, now: Instant) -> Announcement {
+        self.activate(id, now);
+        let uninformed = || self.holders.values().filter(|at| at.unannounced.contains(&id));
+        if Some(id.micros()) <= self.unlisted_until_us || uninformed().any(|at| !at.is_silent) {
+            return Announcement::Awaited;
+        }
+        uninformed().next().map_or(Announcement::Confirmed, |_| Announcement::Unanswered)
     }
 
-    /// Deliveries do not wait for a host until it answers again.
-    pub(super) fn stop_awaiting(&mut self, holder: u64) {
+    /// A message has waited too long for its holders. Others do not wait for them.
+    pub(super) fn stop_awaiting(&mut self, id: EntryId) {
+        self.unlisted_until_us = None;
+        self.holders.values_mut().for_each(|at| at.is_silent |= at.unannounced.contains(&id));
+    }
+
+    /// Note whether a host has answered a report in time.
+    pub(super) fn note_answer(&mut self, holder: u64, is_in_time: bool) {
         if let Some(at) = self.holders.get_mut(&holder) {
-            at.is_silent = true;
+            at.is_silent = !is_in_time;
         }
     }
 
     /// A host has learned that these messages are active.
     pub(super) fn announced(&mut self, holder: u64, ids: &[EntryId]) {
         if let Some(at) = self.holders.get_mut(&holder) {
-            at.is_silent = false;
             for id in ids {
                 at.unannounced.remove(id);
             }

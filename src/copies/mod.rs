@@ -34,6 +34,7 @@ mod tests;
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::path::PathBuf;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
@@ -94,6 +95,8 @@ struct Inner {
     avoided: Mutex<HashMap<u64, Instant>>,
     /// Messages in the spool that another host may deliver.
     waiting: Mutex<HashSet<EntryId>>,
+    /// This host has had no contact with the fleet for `spool.isolation_wait`.
+    has_waited_in_isolation: AtomicBool,
     /// Set if the spool has lost messages that it had before the start.
     losses: Mutex<Option<Losses>>,
     /// What this host has taken over recently, the newest first.
@@ -126,6 +129,7 @@ impl Copies {
             streams: Arc::new(Semaphore::new(STREAMS_MAX)),
             avoided: Mutex::default(),
             waiting: Mutex::default(),
+            has_waited_in_isolation: AtomicBool::new(false),
             losses: Mutex::default(),
             takeovers: Mutex::new(takeovers),
             former: OnceLock::new(),
@@ -142,6 +146,7 @@ impl Copies {
     pub fn recover(&self, queue: &QueueManager, recovered: Recovered) {
         self.note_former_hosts(recovered.writers());
         self.note_losses(recovered.report());
+        lock(&self.inner.ledger).unlisted_until_us = Some(self.inner.spool.newest_id_us());
         if self.inner.is_sole_owner() {
             queue.recover(recovered);
             return;

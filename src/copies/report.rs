@@ -16,6 +16,7 @@ use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use tokio::time::{sleep, sleep_until, timeout};
 
+use super::announce::PATIENCE;
 use super::ledger::SETTLED_AFTER;
 use super::messages::{Call, Waiting};
 use super::{Inner, lock};
@@ -71,9 +72,12 @@ impl Reporter<'_> {
             let uninformed = lock(&inner.ledger).uninformed(with_states);
             for holder in uninformed.into_iter().filter(|holder| busy.insert(*holder)) {
                 reports.push(async move {
-                    if let Err(why) = self.report(holder, with_states).await {
+                    let start = Instant::now();
+                    let reported = self.report(holder, with_states).await;
+                    let is_in_time = reported.is_ok() && start.elapsed() < PATIENCE;
+                    lock(&inner.ledger).note_answer(holder, is_in_time);
+                    if let Err(why) = reported {
                         tracing::debug!(holder, "cannot report to the holder of copies: {why}");
-                        lock(&inner.ledger).stop_awaiting(holder);
                         inner.announced.notify_waiters();
                         sleep(PAUSE).await;
                     }
@@ -97,6 +101,7 @@ impl Reporter<'_> {
             let inform = |holder| async move {
                 while uninformed().contains(&holder) {
                     self.report(holder, with_states).await?;
+                    lock(&self.inner.ledger).note_answer(holder, true);
                 }
                 Ok::<(), String>(())
             };
@@ -144,8 +149,8 @@ impl Reporter<'_> {
 
     /// Send a host the next part of what it has yet to learn.
     async fn report(self, holder: u64, with_states: bool) -> Result<(), String> {
-        let ids = lock(&self.inner.ledger).unannounced(holder, IDS_MAX);
-        if !ids.is_empty() {
+        let unannounced = lock(&self.inner.ledger).unannounced(holder, IDS_MAX);
+        if let Some(ids) = unannounced {
             self.inner.ask(holder, Call::Active { ids: ids.clone() }.encode()).await?;
             lock(&self.inner.ledger).announced(holder, &ids);
             self.inner.announced.notify_waiters();

@@ -66,6 +66,8 @@ impl Inner {
                 lock(&self.ledger).keep_exempt(|id| self.spool.has(id));
             }
             let hosts = self.holders_that_answer(&mut listed).await;
+            lock(&self.ledger).unlisted_until_us = None;
+            self.announced.notify_waiters();
             forget_losses(self, records, &listed).await;
             if self.compare(&hosts, rules.want_copies()).await > REPLACED_MAX {
                 rounds.reset_after(SOON);

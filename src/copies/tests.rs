@@ -154,7 +154,9 @@ async fn a_lost_owners_mail_is_delivered_with_its_history_and_marked_if_it_may_b
         line.unwrap().contains("may have delivered it already")
     };
     assert_eq!([possible(0), possible(1), possible(2)], [false, true, true]);
-    assert!(call(&holder, 2, &copies, &[]).await.unwrap_err().contains("lost"));
+    for refused in [copies, Call::Active { ids: vec![sent[0].id] }] {
+        assert!(call(&holder, 2, &refused, &[]).await.unwrap_err().contains("lost"));
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -109,7 +109,7 @@ impl DelaySearch {
                 engine.update(|state, now| state.schedule.finish(job.ticket, None, now));
                 return true;
             }
-            Err(LoadError::Unreadable) => {
+            Err(LoadError::Unreadable | LoadError::Unannounced) => {
                 self.return_to_wait(job);
                 return false;
             }

@@ -6,7 +6,7 @@
 //! the results and selects the next message.
 
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use mxfleet_cluster::{State, settings};
 use tokio::sync::oneshot;
@@ -28,12 +28,17 @@ use crate::verdict::{Reason, Scope, Verdict};
 /// The relay in the delivery log for mail that is not sent by SMTP.
 const LOCAL_RELAY: &str = "local";
 
+/// How long a message waits after its delivery could not be announced.
+const UNANNOUNCED_PAUSE: Duration = Duration::from_secs(5);
+
 /// Why a message cannot be loaded.
 pub(super) enum LoadError {
     /// It has left the queue.
     Gone,
     /// The disk failed.
     Unreadable,
+    /// Another host may take it over.
+    Unannounced,
 }
 
 impl Engine {
@@ -77,14 +82,13 @@ impl Engine {
     async fn offer(self: &Arc<Self>, permit: &Permit, servers: &mut Servers, mut job: Job) -> Next {
         let mut tried = Tried::default();
         let messages_max = self.parts.limits.messages_per_connection_max;
-        let message = match self.load(&mut job).await {
+        let message = match self.begin(&mut job).await {
             Ok(message) => message,
             Err(error) => {
                 let sent = servers.reusable(&tried, messages_max);
                 return self.skip(permit, job, &error, sent);
             }
         };
-        self.parts.holders.announce(job.ticket.id).await;
         let mut progress =
             Progress::new(job.ticket.recipients.as_slice(), |one| message.attempts(one));
         let mut last: Option<(Attempt, Replies)> = None;
@@ -147,11 +151,10 @@ impl Engine {
     }
 
     async fn deliver_locally(self: &Arc<Self>, permit: &Permit, mut job: Job) {
-        let message = match self.load(&mut job).await {
+        let message = match self.begin(&mut job).await {
             Ok(message) => message,
             Err(error) => return drop(self.skip(permit, job, &error, None)),
         };
-        self.parts.holders.announce(job.ticket.id).await;
         let (began, id) = (Instant::now(), job.ticket.id);
         let queue = super::QueueManager { engine: Arc::clone(self) };
         let recipients = job.ticket.recipients.as_slice();
@@ -187,6 +190,14 @@ impl Engine {
         }
     }
 
+    /// The message of a job that is about to be sent.
+    async fn begin(&self, job: &mut Job) -> Result<Arc<LoadedMessage>, LoadError> {
+        match self.parts.holders.announce(job.ticket.id).await {
+            true => self.load(job).await,
+            false => Err(LoadError::Unannounced),
+        }
+    }
+
     /// The message of a job, from memory or from the spool.
     pub(super) async fn load(&self, job: &mut Job) -> Result<Arc<LoadedMessage>, LoadError> {
         if let Some(message) = job.message.take() {
@@ -214,15 +225,17 @@ impl Engine {
         error: &LoadError,
         sent: Option<u32>,
     ) -> Next {
-        let pause = self.parts.cluster.view().settings().get(settings::queue::RETRY_MIN);
+        let pause = match error {
+            LoadError::Gone => None,
+            LoadError::Unreadable => {
+                Some(self.parts.cluster.view().settings().get(settings::queue::RETRY_MIN))
+            }
+            LoadError::Unannounced => Some(UNANNOUNCED_PAUSE),
+        };
         self.update(|state, now| {
-            let retry = match error {
-                LoadError::Gone => None,
-                LoadError::Unreadable => {
-                    let recipients = job.ticket.recipients.clone();
-                    Some(Rest { recipients, due: now + pause, cause: Cause::Message })
-                }
-            };
+            let recipients = job.ticket.recipients.clone();
+            let retry =
+                pause.map(|pause| Rest { recipients, due: now + pause, cause: Cause::Message });
             state.schedule.finish(job.ticket, retry, now);
             state.next(permit, sent, now)
         })

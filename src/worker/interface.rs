@@ -128,7 +128,8 @@ pub trait ConnectionShares: Send + Sync + 'static {
 /// The hosts with copies of this host's messages, which deliver them if it is lost.
 pub trait Holders: Send + Sync + 'static {
     /// A message is about to be sent. Completes when its holders know that, or do not answer.
-    fn announce(&self, id: EntryId) -> BoxFuture<'_, ()>;
+    /// Returns `false` if it must wait, because they may take it over.
+    fn announce(&self, id: EntryId) -> BoxFuture<'_, bool>;
 
     /// A message is about to leave the spool, because all its recipients have an outcome.
     fn release(&self, id: EntryId);

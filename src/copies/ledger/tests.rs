@@ -42,7 +42,7 @@ fn holders_learn_which_messages_are_being_delivered() {
 
     ledger.activate(id(1), at(9000));
     ledger.outdate(id(1)); // the report of its state has failed
-    assert_eq!((ledger.unannounced(2, 9), ledger.take_outdated(2, 9)), (vec![id(1)], vec![]));
+    assert_eq!((ledger.unannounced(2, 9), ledger.take_outdated(2, 9)), (Some(vec![id(1)]), vec![]));
     assert_eq!(ledger.uninformed(false), [2], "until it has answered");
     ledger.announced(2, &[id(1)]);
     assert!(ledger.uninformed(true).is_empty());
@@ -54,11 +54,13 @@ fn holders_learn_which_messages_are_being_delivered() {
 
 #[test]
 fn a_copy_that_was_found_after_a_restart_is_announced_before_its_delivery() {
-    let mut ledger = Ledger::default();
+    let mut ledger = Ledger { unlisted_until_us: Some(2), ..Ledger::default() };
+    let answers = [1, 3].map(|micros| ledger.announce(id(micros), Instant::now()));
+    assert_eq!(answers, [Announcement::Awaited, Announcement::Confirmed], "new mail goes on");
     ledger.add_listed(2, id(1));
     ledger.add_listed(2, id(2));
     ledger.activate(id(1), Instant::now());
-    assert_eq!(ledger.unannounced(2, 9), [id(1)]);
+    assert_eq!(ledger.unannounced(2, 9), Some(vec![id(1)]));
     assert_eq!(ledger.take_outdated(2, 9), [id(2)]);
 }
 
@@ -84,13 +86,13 @@ fn a_copy_on_a_host_that_leaves_is_kept_until_there_is_another() {
 #[test]
 fn deliveries_wait_for_a_silent_holder_only_once() {
     let (mut ledger, now) = (Ledger::default(), Instant::now());
-    for id in [id(1), id(2)] {
-        ledger.add_listed(2, id);
-        ledger.activate(id, now);
-    }
-    assert_eq!(ledger.awaited(id(1)), [2]);
-    ledger.stop_awaiting(2);
-    assert!(ledger.awaited(id(2)).is_empty());
-    ledger.announced(2, &[id(1)]);
-    assert_eq!((ledger.awaited(id(1)), ledger.awaited(id(2))), (vec![], vec![2]));
+    (1..=3).for_each(|micros| ledger.add_listed(2, id(micros)));
+    assert_eq!(ledger.announce(id(1), now), Announcement::Awaited);
+    ledger.stop_awaiting(id(1));
+    assert_eq!(ledger.announce(id(2), now), Announcement::Unanswered);
+    ledger.announced(2, &[id(1), id(2)]);
+    assert_eq!(ledger.announce(id(2), now), Announcement::Confirmed);
+    assert_eq!(ledger.unannounced(2, 9), Some(vec![]), "it is called until it answers in time");
+    ledger.note_answer(2, true);
+    assert_eq!(ledger.announce(id(3), now), Announcement::Awaited);
 }

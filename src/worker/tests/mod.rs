@@ -57,8 +57,8 @@ impl Write for Lines {
 struct NoHolders;
 
 impl Holders for NoHolders {
-    fn announce(&self, _: EntryId) -> futures_util::future::BoxFuture<'_, ()> {
-        Box::pin(async {})
+    fn announce(&self, _: EntryId) -> futures_util::future::BoxFuture<'_, bool> {
+        Box::pin(async { true })
     }
 
     fn release(&self, _: EntryId) {}

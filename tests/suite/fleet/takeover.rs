@@ -51,8 +51,10 @@ fn a_waiting_message_is_named_if_its_host_is_lost_as_soon_as_it_has_sent_it() {
     let named = || sum(&others, |node| count(node, "possible_duplicate"));
     eventually("the possible duplicate", SOON, || named() == 1.0);
 
-    let shown = three.admin(&["host", "show", "mx1"]);
-    assert!(shown.contains("took over 1 message from mx1") && shown.contains("1 may arrive twice"));
+    eventually("the takeover in `host show`", SOON, || {
+        let shown = three.admin(&["host", "show", "mx1"]);
+        shown.contains("took over 1 message from mx1") && shown.contains("1 may arrive twice")
+    });
     eventually("the status page", SOON, || {
         let page = http_get(three.http(), "/").unwrap().1;
         page.contains("took over 1 queued message from mx1. Recipients may receive 1 of them twice")
@@ -154,4 +156,29 @@ fn a_host_that_returns_learns_what_a_removed_host_has_taken_over() {
     let is_lost = || queue.fleet.nodes[2].admin(&["host", "list"]).contains("lost");
     eventually("the return", SOON, || !is_lost());
     queue.deliver_once(&[0]);
+}
+
+#[test]
+fn the_last_host_delivers_new_mail_at_once_and_copied_mail_after_the_isolation_wait() {
+    let is_down = Arc::new(AtomicBool::new(true));
+    let (server, mut fleet) = (Sink::with(deferring(&is_down)), Fleet::start(3));
+    let [one, two, three] = &fleet.nodes[..] else { panic!("three nodes") };
+    one.serve("acme.test", &server.route());
+    one.admin(&["settings", "set", "queue.retry_min", "1h"]);
+    deliver(one, 1, &["late@acme.test"]);
+    eventually("the result", SOON, || sum(&[two, three], |node| count(node, "updated")) > 0.0);
+    one.admin(&["settings", "set", "spool.isolation_wait", "30s"]);
+    fleet.nodes[1..].iter_mut().for_each(Node::kill);
+
+    let one = &fleet.nodes[0];
+    is_down.store(false, Ordering::Relaxed);
+    // The host notices after 3 s that it is alone, and takes messages out of its queue after 10 s.
+    std::thread::sleep(Duration::from_secs(4));
+    one.retry_all();
+    deliver(one, 2, &["late@acme.test"]);
+    let numbers = || server.received().iter().filter_map(|one| one.number()).collect::<Vec<_>>();
+    server.await_count(1, SOON);
+    assert_eq!(numbers(), [2], "the others may be taking over the first one");
+    one.deliver_all(Duration::from_secs(90));
+    assert_eq!(numbers(), [2, 1]);
 }

@@ -4,8 +4,9 @@
 //! **Invariant:** a holder records a message before it delivers it, and only after all hosts with
 //! lower IDs that answer have recorded theirs. So of two holders, only one delivers the message.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::io;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -19,6 +20,17 @@ use crate::spool::EntryId;
 
 /// Time for this host to apply the loss that another one has seen already.
 const CATCH_UP: Duration = Duration::from_secs(1);
+/// How often a takeover is postponed because another host fails to answer.
+const RETRIES_MAX: u32 = 3;
+
+/// The messages of a lost host that other hosts have taken over.
+#[derive(Default)]
+struct Others {
+    /// With the host that has done so.
+    claimed: HashMap<EntryId, u16>,
+    /// Those that are delivered, or have a new copy.
+    shared: HashSet<EntryId>,
+}
 
 impl Holder {
     /// Record the copies of a lost host as taken over, unless another host has done so. Returns the
@@ -31,12 +43,12 @@ impl Holder {
         if copies.is_empty() {
             return Ok(record);
         }
-        let claimed = self.claims_of_others(owner, epoch).await;
+        let others = self.records_of_others(owner, epoch).await?;
         for (id, hold) in copies {
-            if let Some(successor) = claimed.get(&id) {
-                self.hold_for(*successor, id, owner, hold);
-            } else if record.elsewhere.contains(&id) {
+            if record.elsewhere.contains(&id) || others.shared.contains(&id) {
                 self.release(owner, id);
+            } else if let Some(successor) = others.claimed.get(&id) {
+                self.hold_for(*successor, id, owner, hold);
             } else {
                 record.ids.insert(id);
                 lock(&self.unshared).entry((owner, epoch)).or_default().insert(id);
@@ -66,22 +78,35 @@ impl Holder {
         }
     }
 
-    /// The messages that other hosts have taken over, with these hosts.
-    async fn claims_of_others(&self, owner: u16, epoch: u64) -> HashMap<EntryId, u16> {
+    /// What the other hosts have recorded. One that is down is left out, because a duplicate is
+    /// better than a delay. One that fails may be claiming its copies, so it is asked again.
+    async fn records_of_others(&self, owner: u16, epoch: u64) -> io::Result<Others> {
         let inner = &self.inner;
         let ask = |host: u64| async move {
-            // A host that is down is waited for only briefly: a duplicate is better than a delay.
-            let successor = inner.answers(host).await.then_some(u16::try_from(host).ok()?)?;
-            let call = |after| Call::Recorded { host: owner, epoch, after };
-            let ids = inner.list_at(host, call).await.ok()?;
-            Some(ids.into_iter().map(move |id| (id, successor)))
+            let Some(successor) = u16::try_from(host).ok() else { return Ok(None) };
+            if inner.process_of(host).await.is_none() {
+                return Ok(None);
+            }
+            let claimed = inner.list_at(host, |after| Call::Recorded { host: owner, epoch, after });
+            let shared = inner.list_at(host, |after| Call::Shared { host: owner, epoch, after });
+            Ok::<_, String>(Some((successor, claimed.await?, shared.await?)))
         };
-        join_all(inner.others().into_iter().map(ask))
-            .await
-            .into_iter()
-            .flatten()
-            .flatten()
-            .collect()
+        let mut others = Others::default();
+        for answer in join_all(inner.others().into_iter().map(ask)).await {
+            match answer {
+                Ok(None) => {}
+                Ok(Some((successor, claimed, shared))) => {
+                    others.claimed.extend(claimed.into_iter().map(|id| (id, successor)));
+                    others.shared.extend(shared);
+                }
+                Err(why) if self.failed_claims.fetch_add(1, Ordering::Relaxed) < RETRIES_MAX => {
+                    return Err(io::Error::other(format!("another host did not answer: {why}")));
+                }
+                Err(why) => tracing::warn!("messages may be delivered twice: {why}"),
+            }
+        }
+        self.failed_claims.store(0, Ordering::Relaxed);
+        Ok(others)
     }
 
     /// What this host has recorded about a loss.

@@ -16,7 +16,7 @@ use crate::telemetry::metrics::METRICS;
 /// How often the leader calls the other hosts.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// Time for an answer.
-const TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(2);
 const SMTP_PORT: u16 = 25;
 /// For the audit log.
 const ACTOR: &str = "fleet";

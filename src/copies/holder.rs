@@ -1,6 +1,7 @@
 //! The holder stores copies of other hosts' messages.
 
 use std::collections::{HashMap, HashSet};
+use std::sync::atomic::AtomicU32;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -37,6 +38,8 @@ pub(super) struct Holder {
     pub(super) taking_over: tokio::sync::Mutex<()>,
     /// One change of the records at a time.
     pub(super) recording: tokio::sync::Mutex<()>,
+    /// Claims in a row that another host has not answered.
+    pub(super) failed_claims: AtomicU32,
     pub(super) unshared: Mutex<Unshared>,
     /// Messages of a lost host that could not be read yet.
     pub(super) unread: Mutex<Vec<EntryId>>,
@@ -93,6 +96,7 @@ impl Holder {
             records,
             taking_over: tokio::sync::Mutex::default(),
             recording: tokio::sync::Mutex::default(),
+            failed_claims: AtomicU32::new(0),
             unshared: Mutex::default(),
             unread: Mutex::default(),
             active: Mutex::new(active),
@@ -156,8 +160,11 @@ impl Holder {
             }
             Call::Recorded { host, epoch, after } => {
                 let record = self.record_for(owner, host, epoch).await;
-                let record = record.map_err(|error| error.to_string())?;
-                return Ok(page(record.all(), after));
+                return Ok(page(record.map_err(|error| error.to_string())?.ids.into_iter(), after));
+            }
+            Call::Shared { host, epoch, after } => {
+                let record = self.recorded(host, epoch).await.map_err(|error| error.to_string())?;
+                return Ok(page(record.elsewhere.into_iter(), after));
             }
             Call::Share { host, epoch, ids } => {
                 self.note_shared(host, epoch, ids).await.map_err(|error| error.to_string())?;

@@ -32,6 +32,8 @@ pub(super) enum Call {
     /// The same from a host that is about to take over its copies. If your ID is lower, claim yours
     /// first.
     Recorded { host: u16, epoch: u64, after: Option<EntryId> },
+    /// Which messages of `host` have others reported with `Share`? Continue after `after`.
+    Shared { host: u16, epoch: u64, after: Option<EntryId> },
     /// The caller has taken over these messages of `host`, and has delivered or copied them.
     Share { host: u16, epoch: u64, ids: Vec<EntryId> },
     /// Which of your messages lack a copy, and what have you taken over recently?
@@ -69,8 +71,9 @@ pub(super) enum Reply {
     Copies { ids: Vec<EntryId> },
     /// Whether the host answers.
     Reached { answers: bool },
-    /// The number of messages without a copy, and recent takeovers.
-    Status { without_copy: u64, takeovers: Vec<Takeover> },
+    /// The number of messages without a copy, and recent takeovers. `process` is a random number that
+    /// changes with each start.
+    Status { process: u64, without_copy: u64, takeovers: Vec<Takeover> },
     /// Nothing was changed.
     Refused { why: String },
 }

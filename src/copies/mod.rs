@@ -55,6 +55,7 @@ use self::report::Reporter;
 pub use self::status::CopyStatus;
 use crate::spool::{EntryId, Hold, Recovered, RecoveryReport, Replica, Spool};
 use crate::system::lock;
+use crate::system::random::random_u64;
 use crate::telemetry::metrics::METRICS;
 use crate::worker::QueueManager;
 
@@ -78,6 +79,8 @@ struct Inner {
     spool: Spool,
     /// The ID of this host.
     node: u64,
+    /// A random number, by which other hosts notice a restart.
+    process: u64,
     ledger: Mutex<Ledger>,
     /// There is a new copy.
     copied: Notify,
@@ -120,6 +123,7 @@ impl Copies {
             cluster,
             spool,
             node,
+            process: random_u64(),
             ledger: Mutex::default(),
             copied: Notify::new(),
             started: Notify::new(),

@@ -9,7 +9,7 @@ use tokio::time::timeout;
 use super::holder::Holder;
 use super::messages::{Call, Reply};
 use super::record::Takeover;
-use super::{Copies, Inner, lock};
+use super::{Copies, Inner, detection, lock};
 use crate::system::clock::wall_ms;
 use crate::telemetry::metrics::METRICS;
 
@@ -43,7 +43,7 @@ impl Copies {
         let hosts = inner.others().into_iter().chain([inner.node]);
         let mut all = CopyStatus::default();
         for (host, reply) in join_all(hosts.map(ask)).await {
-            if let Some(Reply::Status { without_copy, takeovers }) = reply {
+            if let Some(Reply::Status { without_copy, takeovers, .. }) = reply {
                 all.without_copy.insert(host, without_copy);
                 all.takeovers.extend(takeovers);
             }
@@ -59,7 +59,15 @@ impl Inner {
         let without_copy = u64::try_from(METRICS.messages_without_copy.get()).unwrap_or(0);
         let mut takeovers = lock(&self.takeovers).clone();
         takeovers.retain(|takeover| wall_ms().saturating_sub(takeover.at_ms) < SHOWN_MS);
-        Reply::Status { without_copy, takeovers }
+        Reply::Status { process: self.process, without_copy, takeovers }
+    }
+
+    /// The number that identifies the running node of a host; `None` if it does not answer.
+    pub(super) async fn process_of(&self, host: u64) -> Option<u64> {
+        match timeout(detection::TIMEOUT, self.ask(host, Call::Status.encode())).await {
+            Ok(Ok(Reply::Status { process, .. })) => Some(process),
+            _ => None,
+        }
     }
 }
 

@@ -1,7 +1,7 @@
 //! The owner compares its queue with the copies every few seconds, and replaces missing ones. So no
 //! failure of either side needs a procedure of its own.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -27,6 +27,9 @@ const REPLACED_AT_ONCE: usize = 8;
 /// A message that is younger is probably being copied.
 const YOUNG_US: u64 = 10_000_000;
 
+/// The hosts whose copies are in the ledger, with the number of the process that has listed them.
+type Listed = HashMap<u64, u64>;
+
 /// Which mail is copied.
 #[derive(PartialEq, Eq)]
 struct Rules {
@@ -51,8 +54,7 @@ impl Inner {
     pub(super) async fn review(self: &Arc<Self>, records: &Records) {
         let mut rounds = interval(EVERY);
         rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        // Hosts whose copies are in the ledger.
-        let mut listed = HashSet::new();
+        let (mut listed, start) = (Listed::new(), Instant::now());
         let (mut rules, mut listed_at) = (Rules::of(&self.cluster.view()), Instant::now());
         loop {
             rounds.tick().await;
@@ -69,28 +71,29 @@ impl Inner {
             lock(&self.ledger).unlisted_until_us = None;
             self.announced.notify_waiters();
             forget_losses(self, records, &listed).await;
-            if self.compare(&hosts, rules.want_copies()).await > REPLACED_MAX {
+            // Hosts that start together do not answer at first.
+            let is_early = start.elapsed() < EVERY && listed.len() < self.others().len();
+            if self.compare(&hosts, rules.want_copies()).await > REPLACED_MAX || is_early {
                 rounds.reset_after(SOON);
             }
         }
     }
 
     /// The hosts that can store copies now.
-    async fn holders_that_answer(&self, listed: &mut HashSet<u64>) -> HashSet<u64> {
+    async fn holders_that_answer(&self, listed: &mut Listed) -> HashSet<u64> {
         let state = self.cluster.view();
         let mut hosts = HashSet::new();
         for host in state.hosts().iter().filter(|host| host.id != self.node) {
-            let answers = match listed.contains(&host.id) {
-                true => self.answers(host.id).await,
-                false => self.list(host.id).await,
-            };
-            if !answers {
-                if listed.remove(&host.id) {
-                    lock(&self.ledger).outdate_all(host.id);
-                }
+            let (before, now) = (listed.remove(&host.id), self.process_of(host.id).await);
+            if before.is_some() && before != now {
+                // After a restart it considers all its copies active.
+                lock(&self.ledger).outdate_all(host.id);
+            }
+            let Some(process) = now else { continue };
+            if before != now && !self.list(host.id).await {
                 continue;
             }
-            listed.insert(host.id);
+            listed.insert(host.id, process);
             if host.is_in_service() {
                 hosts.insert(host.id);
             }
@@ -204,11 +207,11 @@ impl Inner {
 }
 
 /// After all hosts have delivered what this one lost, a restart need not ask them again.
-async fn forget_losses(inner: &Inner, records: &Records, listed: &HashSet<u64>) {
+async fn forget_losses(inner: &Inner, records: &Records, listed: &Listed) {
     let is_current = inner.cluster.is_current();
     let state = inner.cluster.view();
     let mut others = state.hosts().iter().filter(|host| host.id != inner.node);
-    if is_current && lock(&inner.losses).is_some() && others.all(|h| listed.contains(&h.id)) {
+    if is_current && lock(&inner.losses).is_some() && others.all(|h| listed.contains_key(&h.id)) {
         let records = records.clone();
         let forgotten = tokio::task::spawn_blocking(move || records.forget_losses()).await;
         if let Ok(Err(error)) = forgotten {

@@ -88,7 +88,14 @@ impl Holder {
         let mut copies = self.copies_of(owner);
         copies.retain(|(id, _)| record.ids.contains(id));
         self.deliver(owner, copies).await;
-        Ok(record)
+        if !record.ids.iter().any(|id| self.spool().is_damaged(*id)) {
+            return Ok(record);
+        }
+        // The owner's disk has the only intact copy of these, so it must not delete them.
+        let _turn = self.recording.lock().await;
+        let mut record = self.recorded(owner, epoch).await?;
+        record.ids.retain(|id| !self.spool().is_damaged(*id));
+        self.record(owner, record).await
     }
 
     /// Deliver copies. Those that their owner may have delivered already come last.

@@ -17,9 +17,13 @@ const TEXT: &[u8] = b"Subject: x\r\n\r\nhello\r\n";
 
 /// Host 1, in a fleet with host 2.
 async fn holder() -> (Holder, World) {
+    holder_on(&SimFs::new()).await
+}
+
+async fn holder_on(fs: &SimFs) -> (Holder, World) {
     let dir = Arc::new(tempfile::tempdir().unwrap());
     let records = Records { dir: dir.path().join("copies") };
-    let world = World::on(Arc::new(SimFs::new()), dir, Cluster::detached(), limits());
+    let world = World::on(Arc::new(fs.clone()), dir, Cluster::detached(), limits());
     with_host_2(&world.cluster, &[]).await;
     let copies = Copies::new(world.cluster.clone(), world.spool.clone(), 1, records.dir.clone());
     (Holder::new(copies.inner, world.deliveries.clone(), records), world)
@@ -43,6 +47,15 @@ async fn call(holder: &Holder, from: u16, call: &Call, texts: &[u8]) -> Result<R
 fn store(messages: impl IntoIterator<Item = SentMessage>) -> Call {
     let copied = |message| Copied { message, has_text: false };
     Call::Store { messages: messages.into_iter().map(copied).collect() }
+}
+
+/// Returns the epoch of the loss.
+async fn lose_host_2(world: &World) -> u64 {
+    let (name, moves) = ("mx2".to_owned(), Vec::new());
+    let retire = Command::Host(HostCommand::Retire { name, force: true, moves });
+    let request = Request::new(7, "test", wall_ms(), retire);
+    world.cluster.propose(request).await.unwrap().unwrap();
+    world.cluster.view().losses().epoch(2).unwrap()
 }
 
 fn failed(reply: Result<Reply, String>) -> Vec<EntryId> {
@@ -129,11 +142,7 @@ async fn a_lost_owners_mail_is_delivered_with_its_history_and_marked_if_it_may_b
     // The second was due before its owner was lost.
     let update = Call::Update { messages: vec![waiting(0, later_us), waiting(1, 1_000_000)] };
     call(&holder, 2, &update, &[]).await.unwrap();
-    let (name, moves) = ("mx2".to_owned(), Vec::new());
-    let retire = Command::Host(HostCommand::Retire { name, force: true, moves });
-    let request = Request::new(7, "test", wall_ms(), retire);
-    world.cluster.propose(request).await.unwrap().unwrap();
-    let epoch = world.cluster.view().losses().epoch(2).unwrap();
+    let epoch = lose_host_2(&world).await;
     let asked = Call::TakenOver { host: 2, epoch, after: None };
     match call(&holder, 2, &asked, &[]).await.unwrap() {
         Reply::Copies { ids } => assert_eq!(ids, sent.each_ref().map(|sent| sent.id)),
@@ -170,4 +179,22 @@ async fn messages_need_copies_also_if_the_wall_clock_was_ahead_once() {
     assert_eq!(holder.inner.compare(&[2].into(), true).await, 0, "it is probably being copied");
     world.spool.skip_ids_to(ahead_us + 60_000_000);
     assert_eq!(holder.inner.compare(&[2].into(), true).await, 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_damaged_copy_does_not_count_as_taken_over() {
+    let fs = SimFs::new();
+    let (holder, world) = holder_on(&fs).await;
+    let sent = [1, 2].map(|n| message(n, TEXT.len() as u64));
+    let copies = store(sent.clone());
+    assert!(failed(call(&holder, 2, &copies, &[TEXT, TEXT].concat()).await).is_empty());
+    for path in fs.names() {
+        fs.damage(&path, |bytes| {
+            let first = memchr::memmem::find(bytes, b"a@acme.test");
+            first.into_iter().for_each(|at| bytes[at] ^= 1);
+        });
+    }
+    let epoch = lose_host_2(&world).await;
+    assert_eq!(Vec::from_iter(holder.take_over_from(2, epoch).await.unwrap().ids), [sent[1].id]);
+    assert_eq!(Vec::from_iter(holder.recorded(2, epoch).await.unwrap().ids), [sent[1].id]);
 }

@@ -144,7 +144,8 @@ impl Holder {
                 }
             }
             Call::Deliver { ids } => {
-                let copies = self.copies_of(owner).into_iter().filter(|(id, _)| ids.contains(id));
+                let copies = ids.into_iter().filter(is_copy);
+                let copies = copies.filter_map(|id| Some((id, self.spool().hold_of(id)?)));
                 self.deliver(owner, copies.collect()).await;
             }
             Call::List { after } => {

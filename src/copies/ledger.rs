@@ -206,7 +206,7 @@ impl Ledger {
     }
 
     /// All messages with copies.
-    pub(super) fn copied(&self) -> HashSet<EntryId> {
+    pub(super) fn copied(&self) -> Vec<EntryId> {
         self.holders.values().flat_map(|at| &at.held).copied().collect()
     }
 

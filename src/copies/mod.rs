@@ -227,9 +227,15 @@ impl Copies {
         let holder = Arc::new(Holder::new(Arc::clone(inner), queue.clone(), self.records.clone()));
         let handler: Weak<Holder> = Arc::downgrade(&holder);
         inner.cluster.answer_peers(Topic::COPIES, handler);
+        // In a task of its own: deliveries wait for reports, and the others scan the whole queue.
+        let reports = {
+            let (inner, queue, stop) = (Arc::clone(inner), queue.clone(), stop.clone());
+            tokio::spawn(async move {
+                stop.run_until_cancelled(Reporter { inner: &inner, queue: &queue }.run()).await
+            })
+        };
         let work = async {
             tokio::join!(
-                Reporter { inner, queue: &queue }.run(),
                 inner.review(&self.records),
                 inner.test_avoided(),
                 inner.watch_hosts(),
@@ -239,6 +245,7 @@ impl Copies {
             )
         };
         stop.run_until_cancelled(work).await;
+        let _ = reports.await; // a panic ends the process
         drop(self.replicator); // copies are made until here
     }
 

@@ -24,6 +24,8 @@ const LIST_EVERY: Duration = Duration::from_secs(600);
 /// Missing copies that are stored in one review, and at the same time: new mail comes first.
 const REPLACED_MAX: usize = 2000;
 const REPLACED_AT_ONCE: usize = 8;
+/// Messages that are looked up under one lock.
+const AT_ONCE: usize = 1000;
 /// A message that is younger is probably being copied.
 const YOUNG_US: u64 = 10_000_000;
 
@@ -114,37 +116,39 @@ impl Inner {
         };
         let own = self.own_messages();
         let on_hold = own.iter().filter(|(_, hold)| *hold == Hold::Operator).map(|(id, _)| *id);
-        let missing = {
-            let mut ledger = lock(&self.ledger);
-            ledger.forget(is_gone);
-            ledger.note_holds(on_hold.collect());
-            let copied = ledger.copied();
-            let has_left = |id: &&EntryId| !self.spool.has(**id);
-            copied.iter().filter(has_left).for_each(|id| ledger.finish(*id));
-            // IDs stay ahead of the wall clock if that was ahead once.
-            let last_us = self.spool.newest_id_us().saturating_sub(YOUNG_US);
-            // Whether a domain wants no copies is found out when its message is read.
-            let waiting = lock(&self.waiting);
-            let is_wanted = |id: &EntryId| match want_copies {
-                true => id.micros() < last_us && !waiting.contains(id),
-                false => copied.contains(id),
-            };
-            let wanted: Vec<EntryId> =
-                own.into_iter().map(|(id, _)| id).filter(is_wanted).collect();
-            ledger.missing(&wanted, hosts)
+        lock(&self.ledger).forget(is_gone);
+        let on_hold = on_hold.collect();
+        lock(&self.ledger).note_holds(on_hold);
+        let mut copied = lock(&self.ledger).copied();
+        copied.sort_unstable();
+        let has_left = copied.iter().filter(|id| !self.spool.has(**id));
+        has_left.for_each(|id| lock(&self.ledger).finish(*id));
+        // IDs stay ahead of the wall clock if that was ahead once.
+        let last_us = self.spool.newest_id_us().saturating_sub(YOUNG_US);
+        // Whether a domain wants no copies is found out when its message is read.
+        let is_wanted = |id: &EntryId| match want_copies {
+            true => id.micros() < last_us && !lock(&self.waiting).contains(id),
+            false => copied.binary_search(id).is_ok(),
         };
+        let wanted: Vec<EntryId> = own.into_iter().map(|(id, _)| id).filter(is_wanted).collect();
+        let missing = self.missing(&wanted, hosts);
         if !hosts.is_empty() {
             self.replace(&missing).await;
         }
         // A fleet of one host has nowhere to copy them.
         let alarming = match self.has_others() {
-            true => lock(&self.ledger).missing(&missing, hosts).len(),
+            true => self.missing(&missing, hosts).len(),
             false => 0,
         };
         METRICS.messages_without_copy.set(i64::try_from(alarming).unwrap_or(i64::MAX));
         let leaves = |id| !state.hosts().get(id).is_some_and(Host::is_in_service);
         lock(&self.ledger).release_others(hosts, leaves);
         if hosts.is_empty() { 0 } else { missing.len() }
+    }
+
+    /// Those of `ids` that need a copy on these hosts. Deliveries need the ledger meanwhile.
+    fn missing(&self, ids: &[EntryId], hosts: &HashSet<u64>) -> Vec<EntryId> {
+        ids.chunks(AT_ONCE).flat_map(|ids| lock(&self.ledger).missing(ids, hosts)).collect()
     }
 
     async fn replace(self: &Arc<Self>, missing: &[EntryId]) {

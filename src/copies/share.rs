@@ -18,8 +18,11 @@ use crate::spool::EntryId;
 use crate::telemetry::metrics::METRICS;
 
 const EVERY: Duration = Duration::from_secs(2);
+/// A call rewrites the whole record. So it waits until one in this number of messages is ready, but
+/// at most for this number of rounds.
+const PART: usize = 10;
 /// Messages in one call.
-const IDS_MAX: usize = 10_000;
+const IDS_MAX: usize = 50_000;
 
 /// Messages that only this host knows to be taken over, by their owner and the epoch of its loss.
 pub(super) type Unshared = BTreeMap<(u16, u64), BTreeSet<EntryId>>;
@@ -35,7 +38,7 @@ impl Holder {
             }),
             Err(error) => tracing::warn!(%error, "cannot read the records of earlier takeovers"),
         }
-        loop {
+        for round in (0..PART).cycle() {
             sleep(EVERY).await;
             if !self.inner.cluster.is_current() {
                 continue;
@@ -44,7 +47,8 @@ impl Holder {
             let mut unshared = std::mem::take(&mut *lock(&self.unshared));
             unshared.retain(|(owner, epoch), _| state.loss(u64::from(*owner)) == Some(*epoch));
             for (loss, mut ids) in unshared {
-                self.share(loss, &mut ids).await;
+                let least = if round == 0 { 1 } else { ids.len() / PART };
+                self.share(loss, &mut ids, least).await;
                 if !ids.is_empty() {
                     lock(&self.unshared).entry(loss).or_default().append(&mut ids);
                 }
@@ -52,8 +56,9 @@ impl Holder {
         }
     }
 
-    /// Pass on those of `ids` that are safe, and remove them if another host has recorded them.
-    async fn share(&self, (owner, epoch): (u16, u64), ids: &mut BTreeSet<EntryId>) {
+    /// Pass on those of `ids` that are safe, if there are at `least` as many. They are removed when
+    /// another host has recorded them.
+    async fn share(&self, (owner, epoch): (u16, u64), ids: &mut BTreeSet<EntryId>, least: usize) {
         let inner = &self.inner;
         let others = inner.others();
         let is_safe = |id: &EntryId| match inner.spool.has(*id) {
@@ -61,6 +66,9 @@ impl Holder {
             false => !inner.spool.is_damaged(*id),
         };
         let safe: Vec<EntryId> = ids.iter().copied().filter(is_safe).collect();
+        if safe.len() < least {
+            return;
+        }
         for part in safe.chunks(IDS_MAX) {
             let call = Call::Share { host: owner, epoch, ids: part.to_vec() }.encode();
             let replies = join_all(others.iter().map(|host| inner.ask(*host, call.clone()))).await;
@@ -84,9 +92,12 @@ impl Holder {
         let _turn = self.recording.lock().await;
         // The record of another epoch must not replace that of the current one.
         if self.inner.cluster.view().loss(u64::from(owner)) != Some(epoch) {
-            return Err(io::Error::other("this host has another state of the loss"));
+            return Err(io::Error::other("this host has a different epoch for this loss"));
         }
         let mut record = self.recorded(owner, epoch).await?;
+        if ids.iter().all(|id| record.elsewhere.contains(id)) {
+            return Ok(()); // the caller has restarted
+        }
         record.elsewhere.extend(ids);
         self.record(owner, record).await.map(drop)
     }

@@ -211,9 +211,14 @@ impl Copies {
 
     /// Copy a message to another host, if it needs a copy and has none.
     pub async fn protect(&self, id: EntryId) {
-        if self.holders(id).is_empty() && self.inner.has_others() {
+        if self.lacks_copy(id) {
             self.inner.copy_stored(id).await;
         }
+    }
+
+    /// Whether a queued message has no copy, although there are other hosts.
+    pub fn lacks_copy(&self, id: EntryId) -> bool {
+        self.holders(id).is_empty() && self.inner.has_others()
     }
 
     /// The hosts that have a copy of a message.

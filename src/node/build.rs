@@ -220,6 +220,7 @@ impl Node {
             node: name.clone(),
             trace: trace.clone(),
             queue: queue.clone(),
+            copies: copies.clone(),
             turns: Turns::default(),
         };
         let traces = QueryAll::new(cluster.clone(), name, traces);

@@ -8,6 +8,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 
+use crate::copies::Copies;
 use crate::fleet::peers::QueryHandler;
 use crate::spool::EntryId;
 use crate::trace::{
@@ -28,6 +29,8 @@ pub struct TraceHandler {
     pub trace: Trace,
     /// What happens next.
     pub queue: QueueManager,
+    /// Which queued messages have a copy.
+    pub copies: Copies,
     /// Limits searches, so that they do not slow down mail.
     pub turns: Turns,
 }
@@ -101,6 +104,8 @@ pub struct NextAttempt {
     pub address: String,
     /// An operator has stopped the delivery.
     pub is_held: bool,
+    /// The message would be lost with its host, although there are others.
+    pub lacks_copy: bool,
     /// Seconds until the next attempt; `None` if it is due, or the server does not answer.
     pub seconds: Option<u64>,
 }
@@ -252,6 +257,7 @@ impl TraceHandler {
         let waiting = entry.recipients.into_iter().filter(|one| one.is_waiting());
         let next = waiting.map(|recipient| NextAttempt {
             is_held: recipient.state == "held",
+            lacks_copy: self.copies.lacks_copy(id),
             seconds: recipient.due_seconds,
             address: stored_address(&recipient.address).into_owned(),
         });

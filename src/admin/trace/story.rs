@@ -41,7 +41,8 @@ impl Story {
             let mut events: Vec<String> = events.into_iter().map(|(_, event)| event).collect();
             let next = hosts.iter().find_map(|OnHost { host, row }| {
                 let next = row.next.iter().find(|next| next.address == address)?;
-                Some(next_step(host, next))
+                let risk = if next.lacks_copy { " No other host has a copy of it." } else { "" };
+                Some(next_step(host, next) + risk)
             });
             let mut states = hosts.iter().flat_map(|host| &host.row.history.recipients);
             let is_final = states.any(|one| one.address == address && one.status.is_final());
@@ -237,6 +238,7 @@ mod tests {
         let next = NextAttempt {
             address: "info@acme.test".to_owned(),
             is_held: false,
+            lacks_copy: false,
             seconds: Some(720),
         };
         let one = OnHost {

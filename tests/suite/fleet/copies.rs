@@ -37,6 +37,12 @@ pub(super) fn deliver(node: &Node, number: u64, to: &[&str]) {
     assert_eq!(reply.code, 250, "{reply:?}");
 }
 
+/// The first queue ID in a text.
+fn queue_id(text: &str) -> Option<&str> {
+    let is_id = |word: &&str| word.len() == 13 && word.bytes().all(|b| b.is_ascii_alphanumeric());
+    text.split([' ', '\t', '\r', '\n', ';']).find(is_id)
+}
+
 /// A server that defers all recipients but `early`, while this is set.
 pub(super) fn deferring(is_down: &Arc<AtomicBool>) -> SinkOptions {
     let is_down = Arc::clone(is_down);
@@ -200,8 +206,7 @@ fn a_message_that_a_lost_host_may_have_delivered_is_named() {
     assert_eq!(deliveries(&server), expected.into_iter().collect());
     for (to, is_possible) in [("late@acme.test", false), ("early@acme.test", true)] {
         let found = holder.admin(&["trace", "--to", to]);
-        let id = found.split_whitespace().find(|word| word.len() == 13 && word.is_ascii()).unwrap();
-        let history = holder.admin(&["trace", id]);
+        let history = holder.admin(&["trace", queue_id(&found).unwrap()]);
         assert!(history.contains("took it over from mx1"), "{history}");
         assert_eq!(history.contains("may have delivered it already"), is_possible, "{history}");
     }
@@ -269,6 +274,14 @@ fn copies_go_to_another_zone_and_domains_can_do_without() {
     let copies = |node: &Node| node.metric("mxfleet_message_copies");
     eventually("the copies", SOON, || copies(three) == MESSAGES as f64);
     assert_eq!(copies(two), 0.0, "it is in the same zone");
+    for (to, lacks_copy) in [("late@acme.test", false), ("late@plain.test", true)] {
+        eventually("the trace", SOON, || {
+            let found = one.try_admin(&["trace", "--to", to]).stdout;
+            let found = String::from_utf8(found).unwrap();
+            let history = queue_id(&found).map(|id| one.admin(&["trace", id]));
+            history.is_some_and(|text| text.contains("No other host has a copy") == lacks_copy)
+        });
+    }
 
     // Messages are not sent again to a host that has a copy.
     one.admin(&["host", "drain", "mx1"]);

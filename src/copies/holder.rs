@@ -278,6 +278,10 @@ impl Holder {
         // They share a sync.
         let results = futures_util::future::join_all(storing).await;
         if !known.is_empty() {
+            METRICS
+                .message_copies_total
+                .with_label_values(&["repeated"])
+                .inc_by(known.len() as u64);
             self.spool().flush().await.map_err(|error| error.to_string())?;
             let is_lost = |id: &EntryId| !self.is_copy_of(owner, *id);
             let lost = known.into_iter().filter(is_lost);

@@ -74,6 +74,7 @@ async fn copies_are_stored_once_and_deleted_only_for_their_owner() {
         assert!(failed(call(&holder, 2, &both, &[TEXT, TEXT].concat()).await).is_empty());
         assert_eq!(world.spool.stats().copies, 2);
     }
+    assert!(METRICS.message_copies_total.with_label_values(&["repeated"]).get() >= 2);
     let ids = vec![one.id];
     for other in [Call::Release { ids: ids.clone() }, Call::Deliver { ids: ids.clone() }] {
         call(&holder, 3, &other, &[]).await.unwrap();

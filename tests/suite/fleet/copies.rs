@@ -1,6 +1,6 @@
 //! Messages are copied to a second host before they are acknowledged, and survive the first one.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -40,7 +40,7 @@ pub(super) fn deliver(node: &Node, number: u64, to: &[&str]) {
 /// The first queue ID in a text.
 fn queue_id(text: &str) -> Option<&str> {
     let is_id = |word: &&str| word.len() == 13 && word.bytes().all(|b| b.is_ascii_alphanumeric());
-    text.split([' ', '\t', '\r', '\n', ';']).find(is_id)
+    text.split([' ', '\t', '\r', '\n', ';', ':']).find(is_id)
 }
 
 /// A server that defers all recipients but `early`, while this is set.
@@ -220,7 +220,7 @@ fn no_acknowledged_message_is_lost_with_any_host() {
     fleet.nodes[0].serve("acme.test", &server.route());
     fleet.nodes[0].admin(&["settings", "set", "spool.copies", "require"]);
     fleet.await_same_state();
-    let (mut acked, mut possible) = (Vec::new(), 0.0);
+    let (mut acked, mut named) = (Vec::new(), BTreeSet::new());
     for loss in 0..losses {
         let load = |(place, node): (u64, &Node)| {
             let first = (loss * 3 + place) * 1_000_000;
@@ -230,7 +230,6 @@ fn no_acknowledged_message_is_lost_with_any_host() {
         std::thread::sleep(Duration::from_millis(500 + dice.roll() % 3000));
         let mut lost = fleet.nodes.remove(dice.below(3));
         let survivors: Vec<&Node> = fleet.nodes.iter().collect();
-        let named = sum(&survivors, |node| count(node, "possible_duplicate"));
         lost.kill();
         std::fs::remove_dir_all(lost.folder()).unwrap();
         let retire = ["host", "retire", lost.name(), "--force"];
@@ -240,18 +239,28 @@ fn no_acknowledged_message_is_lost_with_any_host() {
             sum(&survivors, |node| node.metric("mxfleet_message_copies")) == 0.0
                 && queued(&survivors) == 0
         });
-        possible += sum(&survivors, |node| count(node, "possible_duplicate")) - named;
         let remove = ["cluster", "remove", lost.name(), "--force"];
         eventually("its removal", SOON, || fleet.nodes[0].try_admin(&remove).status.success());
         fleet.join(&on_loopback(&format!("mx{}", 4 + loss)));
         fleet.await_voters(3);
         fleet.await_same_state();
+        for node in &fleet.nodes {
+            let log = std::fs::read_to_string(node.delivery_log()).unwrap();
+            let marked = log.lines().filter(|line| line.contains("may have delivered it already"));
+            named.extend(marked.map(|line| queue_id(line).unwrap().to_owned()));
+        }
     }
     let tally = tally(&acked, &server, |_| 600);
-    let duplicated = tally.duplicated.len();
+    let (duplicated, possible) = (tally.duplicated.len(), named.len());
     println!("{} acknowledged, {duplicated} twice, {possible} possible", acked.len());
     assert_eq!(tally.lost, Vec::<u64>::new());
-    assert!(duplicated as f64 <= possible, "{duplicated} duplicates, {possible} named");
+    server.each(|message| {
+        if tally.duplicated.contains_key(&message.number().unwrap()) {
+            let text = String::from_utf8_lossy(&message.text);
+            let id = queue_id(text.split_once(" id ").unwrap().1).unwrap();
+            assert!(named.contains(id), "{id} arrived twice without a mark");
+        }
+    });
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Sends copies to their holder in batches. Messages that arrive shortly after the begin of a call
+//! Sends copies to their holder in batches. Messages that arrive shortly after the start of a call
 //! share the next one, and a sync at the holder.
 
 use std::sync::Arc;

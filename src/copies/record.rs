@@ -43,7 +43,7 @@ impl TakenOver {
     }
 }
 
-/// One host has begun to deliver messages of another one.
+/// A host has begun to deliver another host's messages.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Takeover {
     /// The name of the host that had accepted the messages.

@@ -134,7 +134,7 @@ pub struct HostRow {
     pub takeovers: Vec<TakeoverRow>,
 }
 
-/// One host has begun to deliver messages of another one.
+/// A host has begun to deliver another host's messages.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct TakeoverRow {
     /// The host that had accepted the messages.

@@ -59,9 +59,10 @@ def takeover(fleet):
 
 def retires(fleet):
     try:
-        return fleet.admin(1, "host", "retire", "mx1", "--force")
+        fleet.admin(1, "host", "retire", "mx1", "--force")
     except subprocess.CalledProcessError:
         return False
+    return True
 
 
 def delivered(node):

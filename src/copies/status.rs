@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use mxfleet_cluster::Member;
 use tokio::time::timeout;
 
 use super::holder::Holder;
@@ -30,8 +31,8 @@ pub struct CopyStatus {
 }
 
 impl Copies {
-    /// Ask all hosts. This takes a second at most.
-    pub async fn status(&self) -> CopyStatus {
+    /// Ask all `members` that are not down. This takes a second at most.
+    pub async fn status(&self, members: &[Member]) -> CopyStatus {
         let inner = &self.inner;
         let ask = |host| async move {
             if host == inner.node {
@@ -40,7 +41,7 @@ impl Copies {
             let reply = timeout(TIMEOUT, inner.ask(host, Call::Status.encode())).await;
             (host, reply.ok().and_then(Result::ok))
         };
-        let hosts = inner.others().into_iter().chain([inner.node]);
+        let hosts = members.iter().filter(|member| member.state != "down").map(|member| member.id);
         let mut all = CopyStatus::default();
         for (host, reply) in join_all(hosts.map(ask)).await {
             if let Some(Reply::Status { without_copy, takeovers, .. }) = reply {

@@ -116,7 +116,7 @@ impl Renderer {
             }
             self.render(copies.clone()).await;
             if round == 0 {
-                copies = self.copies.status().await;
+                copies = self.copies.status(&self.last().board.snapshot.members).await;
             }
         }
     }

@@ -7,6 +7,7 @@ mod votes;
 use std::net::IpAddr;
 
 use clap::Subcommand;
+use futures_util::future::OptionFuture;
 use mxfleet_cluster::{Fleet, HostCommand, State};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -180,15 +181,17 @@ pub(super) async fn answer(admin: &Admin, call: HostCall, options: &CallOptions)
     let command = match call {
         HostCall::List => return json(&rows::rows(&state, &members(admin).await?)),
         HostCall::Show { name } => {
-            let mut rows = rows::rows(&state, &members(admin).await?).into_iter();
+            let members = members(admin).await?;
+            let mut rows = rows::rows(&state, &members).into_iter();
             let row = rows.find(|row| row.name == name);
             let mut row = row.ok_or_else(|| ApiError::no_such("host", &name, "host list"))?;
-            if row.answers != "down" {
-                row.queue = queue_of_host(admin, &name).await;
-            }
-            let takeovers = admin.copies.status().await.takeovers;
+            let queue =
+                OptionFuture::from((row.answers != "down").then(|| queue_of_host(admin, &name)));
+            let (queue, copies) = tokio::join!(queue, admin.copies.status(&members));
+            row.queue = queue.flatten();
             let is_involved = |one: &&Takeover| one.from == name || one.by == name;
-            row.takeovers = takeovers.iter().filter(is_involved).map(TakeoverRow::from).collect();
+            row.takeovers =
+                copies.takeovers.iter().filter(is_involved).map(TakeoverRow::from).collect();
             return json(&row);
         }
         HostCall::Set { name, addresses, outbound, zone } => {

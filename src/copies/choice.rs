@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures_util::future::join_all;
-use mxfleet_cluster::Topic;
 use mxfleet_cluster::settings::CopyRule;
+use mxfleet_cluster::{Host, Topic};
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 
@@ -23,8 +23,8 @@ const TEST_EVERY: Duration = Duration::from_secs(2);
 static TEST_TEXT: [u8; 16 * 1024] = [0; 16 * 1024];
 
 impl Inner {
-    /// A host in another failure zone, if there is one; of these the next one after this host, so
-    /// that each host has the copies of one other. Hosts that failed recently are the last resort.
+    /// A host in another failure zone, if there is one. Of these the next one after this host, unless
+    /// it is short of space or far. Hosts that failed recently are the last resort.
     pub(super) fn choose_holder(&self, tried: &[u64], rule: CopyRule) -> Option<u64> {
         let state = self.cluster.view();
         if state.losses().epoch(self.node).is_some() {
@@ -39,11 +39,15 @@ impl Inner {
         let is_avoided = |id: u64| avoided.contains_key(&id);
         let is_required = rule == CopyRule::Require;
         let usable = others.filter(|host| is_required || !is_avoided(host.id));
-        let chosen = usable.min_by_key(|host| {
-            let shares_zone = host.zone.is_some() && host.zone.as_ref() == own_zone;
-            (is_avoided(host.id), shares_zone, host.id < self.node, host.id)
-        });
-        chosen.map(|host| host.id)
+        let class = |host: &Host| {
+            (is_avoided(host.id), host.zone.is_some() && host.zone.as_ref() == own_zone)
+        };
+        let usable: Vec<&Host> = usable.collect();
+        let best = usable.iter().map(|host| class(host)).min()?;
+        let mut equal: Vec<u64> =
+            usable.iter().filter(|h| class(h) == best).map(|h| h.id).collect();
+        equal.sort_unstable_by_key(|id| (*id < self.node, *id));
+        lock(&self.fitness).best(&equal)
     }
 
     /// A host has failed to store a copy in time.

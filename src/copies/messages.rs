@@ -71,9 +71,16 @@ pub(super) enum Reply {
     Copies { ids: Vec<EntryId> },
     /// Whether the host answers.
     Reached { answers: bool },
-    /// The number of messages without a copy, and recent takeovers. `process` is a random number that
-    /// changes with each start.
-    Status { process: u64, without_copy: u64, takeovers: Vec<Takeover> },
+    /// The state of the host.
+    Status {
+        /// A random number that changes with each start.
+        process: u64,
+        /// Free space for mail.
+        room_bytes: u64,
+        /// The number of its messages that lack a copy.
+        without_copy: u64,
+        takeovers: Vec<Takeover>,
+    },
     /// Nothing was changed.
     Refused { why: String },
 }

@@ -15,6 +15,7 @@ mod batch;
 mod choice;
 mod claim;
 mod detection;
+mod fitness;
 mod holder;
 mod isolation;
 mod ledger;
@@ -45,6 +46,7 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use self::batch::Outgoing;
+use self::fitness::Fitness;
 use self::holder::Holder;
 use self::ledger::Ledger;
 use self::messages::Reply;
@@ -94,6 +96,8 @@ struct Inner {
     outgoing: Mutex<HashMap<u64, Outgoing>>,
     /// Limits the large messages that are sent while they arrive. Raft shares the connection.
     streams: Arc<Semaphore>,
+    /// The free space and the latency of other hosts.
+    fitness: Mutex<Fitness>,
     /// Hosts that failed or were slow, and when.
     avoided: Mutex<HashMap<u64, Instant>>,
     /// Messages in the spool that another host may deliver.
@@ -131,6 +135,7 @@ impl Copies {
             announced: Notify::new(),
             outgoing: Mutex::default(),
             streams: Arc::new(Semaphore::new(STREAMS_MAX)),
+            fitness: Mutex::default(),
             avoided: Mutex::default(),
             waiting: Mutex::default(),
             has_waited_in_isolation: AtomicBool::new(false),

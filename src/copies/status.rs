@@ -1,7 +1,7 @@
 //! What operators and customers see of copies: messages without one, and recent takeovers.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 use mxfleet_cluster::Member;
@@ -60,15 +60,18 @@ impl Inner {
         let without_copy = u64::try_from(METRICS.messages_without_copy.get()).unwrap_or(0);
         let mut takeovers = lock(&self.takeovers).clone();
         takeovers.retain(|takeover| wall_ms().saturating_sub(takeover.at_ms) < SHOWN_MS);
-        Reply::Status { process: self.process, without_copy, takeovers }
+        let (process, room_bytes) = (self.process, self.spool.room_bytes());
+        Reply::Status { process, room_bytes, without_copy, takeovers }
     }
 
-    /// The number that identifies the running node of a host; `None` if it does not answer.
+    /// The number that identifies the running node of a host; `None` if it does not answer. This
+    /// also measures its fitness as a holder.
     pub(super) async fn process_of(&self, host: u64) -> Option<u64> {
-        match timeout(detection::TIMEOUT, self.ask(host, Call::Status.encode())).await {
-            Ok(Ok(Reply::Status { process, .. })) => Some(process),
-            _ => None,
-        }
+        let start = Instant::now();
+        let reply = timeout(detection::TIMEOUT, self.ask(host, Call::Status.encode())).await;
+        let Ok(Ok(Reply::Status { process, room_bytes, .. })) = reply else { return None };
+        lock(&self.fitness).record(host, room_bytes, start.elapsed());
+        Some(process)
     }
 }
 

@@ -379,6 +379,20 @@ fn hosts_that_cannot_store_copies_delay_new_mail_once() {
 }
 
 #[test]
+fn copies_go_to_a_host_with_much_more_free_space() {
+    let disk = Disk::memory(1000);
+    let small = Setup { data_dir: Some(disk.path().join("data")), ..on_loopback("mx2") };
+    let (server, fleet) =
+        (Sink::start(), Fleet::with(&[on_loopback("mx1"), small, on_loopback("mx3")]));
+    fleet.nodes[0].serve("acme.test", &server.route());
+    eventually("copies on the third host", SOON, || {
+        deliver(&fleet.nodes[0], 1, &["info@acme.test"]);
+        std::thread::sleep(Duration::from_millis(500));
+        count(&fleet.nodes[2], "released") > 0.0
+    });
+}
+
+#[test]
 fn a_copy_is_deleted_after_delivery() {
     let (server, fleet) = (Sink::start(), Fleet::start(2));
     let [one, two] = &fleet.nodes[..] else { panic!("two nodes") };

@@ -11,6 +11,7 @@ use tokio::sync::Notify;
 use tokio::time::timeout;
 
 use super::messages::{Call, Copied, Reply, Waiting};
+use super::postponed::Postponed;
 use super::record::Records;
 use super::share::Unshared;
 use super::{Inner, lock};
@@ -43,6 +44,8 @@ pub(super) struct Holder {
     pub(super) unshared: Mutex<Unshared>,
     /// Messages of a lost host that could not be read yet.
     pub(super) unread: Mutex<Vec<EntryId>>,
+    /// Possible duplicates that are not scheduled yet.
+    pub(super) postponed: Mutex<Vec<Postponed>>,
     /// Copies that their owners may be delivering, as far as this host knows. If an owner is lost,
     /// recipients may receive them twice.
     pub(super) active: Mutex<HashSet<EntryId>>,
@@ -99,6 +102,7 @@ impl Holder {
             failed_claims: AtomicU32::new(0),
             unshared: Mutex::default(),
             unread: Mutex::default(),
+            postponed: Mutex::default(),
             active: Mutex::new(active),
             texts: Mutex::default(),
             text_arrived: Notify::new(),

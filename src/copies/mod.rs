@@ -23,6 +23,7 @@ mod messages;
 #[cfg(test)]
 mod model;
 mod owner;
+mod postponed;
 mod protocol;
 mod record;
 mod report;

@@ -8,6 +8,7 @@ use tokio::time::sleep;
 
 use super::holder::{Holder, owner_of};
 use super::lock;
+use super::postponed::Postponed;
 use super::protocol::{Fate, fate};
 use super::record::TakenOver;
 use crate::spool::{EntryId, Hold, ReadError, SpoolError};
@@ -25,9 +26,12 @@ impl Holder {
             sleep(CHECK_EVERY).await;
             self.drop_texts();
             let unread = std::mem::take(&mut *lock(&self.unread));
-            for id in unread {
-                self.note_unread(id, self.queue.adopt(id).await.err());
-            }
+            self.adopt(unread).await;
+            let mut postponed = std::mem::take(&mut *lock(&self.postponed));
+            let ready = postponed.extract_if(.., |one| !one.must_wait(|id| self.spool().has(id)));
+            let ready: Vec<EntryId> = ready.flat_map(|one| one.possible).collect();
+            lock(&self.postponed).append(&mut postponed);
+            self.adopt(ready).await;
             let count = self.spool().stats().copies;
             METRICS.message_copies.set(i64::try_from(count).unwrap_or(i64::MAX));
             if count == 0 {
@@ -126,25 +130,40 @@ impl Holder {
         }
         let host = self.inner.name_of(u64::from(owner));
         tracing::warn!("taking over {count} messages of {host}");
-        let mut possible = 0;
+        let mut last = Postponed::default();
         for (ids, was_active) in [(at_rest, false), (active, true)] {
             for id in ids {
-                let scheduled = self.queue.take_over(id, &host, was_active).await;
-                possible += u64::from(matches!(scheduled, Ok(true)));
-                self.note_unread(id, scheduled.err());
+                match self.queue.take_over(id, &host, was_active).await {
+                    Ok(true) => last.possible.push(id),
+                    Ok(false) => last.others.push(id),
+                    Err(error) => self.note_unread(id, &error),
+                }
             }
+        }
+        let possible = last.possible.len() as u64;
+        match last.others.is_empty() {
+            true => self.adopt(last.possible).await,
+            false => lock(&self.postponed).push(last),
         }
         tracing::warn!("{host} may have delivered {possible} of these {count} messages already");
         self.note_takeover(host, count as u64, possible).await;
     }
 
-    fn note_unread(&self, id: EntryId, error: Option<ReadError>) {
+    /// Schedule messages that were taken over.
+    async fn adopt(&self, ids: Vec<EntryId>) {
+        for id in ids {
+            if let Err(error) = self.queue.adopt(id).await {
+                self.note_unread(id, &error);
+            }
+        }
+    }
+
+    fn note_unread(&self, id: EntryId, error: &ReadError) {
         match error {
-            None => {}
-            Some(error @ ReadError::Quarantined(_)) => {
+            ReadError::Quarantined(_) => {
                 tracing::error!(%id, %error, "the copy of a lost host's message is damaged");
             }
-            Some(error) => {
+            ReadError::Io { .. } => {
                 tracing::warn!(%id, %error, "cannot read a lost host's message yet");
                 lock(&self.unread).push(id);
             }

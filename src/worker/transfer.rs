@@ -70,8 +70,9 @@ impl QueueManager {
         Ok(())
     }
 
-    /// Schedule the message of a lost host. `was_active`: it may have been delivering the message.
-    /// Returns whether a recipient may have received it already, which the log mentions.
+    /// Log and schedule the message of a lost host. `was_active`: it may have been delivering the
+    /// message. Returns whether a recipient may have received it already. Such a message is not
+    /// scheduled before [`QueueManager::adopt`].
     pub async fn take_over(
         &self,
         id: EntryId,
@@ -90,7 +91,10 @@ impl QueueManager {
                 ((Status::Deferred, NO_ANSWER), format!("{TAKEN_OVER}{host}{also}"));
             self.engine.log_status(&message, *recipient, status, &text);
         }
-        self.adopt(id).await.map(|()| is_possible)
+        if !is_possible {
+            self.adopt(id).await?;
+        }
+        Ok(is_possible)
     }
 }
 

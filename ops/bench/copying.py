@@ -15,7 +15,7 @@ from mxfleet import DevFleet
 from processes import wait_for
 from servers import SINK
 from table import alternate, row
-from traffic import load, measure, sink, source
+from traffic import CONNECTIONS, load, measure, sink, source
 
 COUNT = 20_000
 QUEUED = 100_000
@@ -31,13 +31,14 @@ def add_domain(fleet):
     wait_for("the domain", lambda: "copies.test" in fleet.admin(0, "domain", "list"))
 
 
-def relay(fleet, rule):
+def relay(fleet, rule, connections=CONNECTIONS):
     """Relay messages through the first node, and measure all three."""
     fleet.admin(0, "settings", "set", "spool.copies", rule)
     time.sleep(1)  # until all nodes have the setting
     first = SimpleNamespace(port=fleet.nodes[0]["smtp"].rpartition(":")[2], cpu=fleet.cpu)
     with sink(COUNT) as receiver:
-        done = measure(first, lambda: source(first, COUNT, to="user@copies.test"), receiver)
+        done = measure(first, lambda: source(
+            first, COUNT, connections=connections, to="user@copies.test"), receiver)
     with sink(2000) as receiver:
         latency = load("latency", first, to="user@copies.test", rate=100, seconds=20)
         receiver.wait()

@@ -10,7 +10,9 @@ from table import alternate, row
 from traffic import LOAD
 
 PORT = 27_000
-ROUND_TRIPS_MS = 0, 10
+# The round trip in milliseconds, and the connections. The last two show why the rate drops: about
+# half of 50 connections wait for the other host at any time.
+CASES = (0, 50), (10, 50), (0, 25), (10, 100)
 
 
 def bench_distance(_servers, rounds):
@@ -23,18 +25,19 @@ def bench_distance(_servers, rounds):
                 fleet.advertise(number, PORT + number)
             add_domain(fleet)
 
-            def measure(round_trip_ms):
+            def measure(case):
+                round_trip_ms, connections = case
                 with subprocess.Popen([LOAD, "distance", f"listen={PORT}", f"to={ports}",
                                        f"ms={round_trip_ms // 2}"]) as network:
                     time.sleep(5)  # until connections through the previous process have timed out
                     try:
-                        return relay(fleet, "prefer")
+                        return relay(fleet, "prefer", connections)
                     finally:
                         network.kill()
-            results = alternate(rounds, ROUND_TRIPS_MS, measure)
+            results = alternate(rounds, CASES, measure)
         finally:
             fleet.stop()
-    for milliseconds, figures in results.items():
+    for (milliseconds, connections), figures in results.items():
         for key, unit in {"rate": "/s", "p50_ms": "p50 ms"}.items():
-            row(f"4 KiB with copies, {milliseconds} ms between hosts", unit,
-                {"mxfleet": figures[key]})
+            row(f"4 KiB with copies, {milliseconds} ms between hosts, {connections} connections",
+                unit, {"mxfleet": figures[key]})

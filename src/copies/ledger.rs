@@ -264,7 +264,12 @@ impl Ledger {
         self.holders.values_mut().for_each(|at| at.is_silent |= at.unannounced.contains(&id));
     }
 
-    /// Note whether a host has answered a report in time.
+    /// Whether deliveries may be waiting for a host.
+    pub(super) fn is_awaited(&self, holder: u64) -> bool {
+        self.holders.get(&holder).is_some_and(|at| !at.is_silent && !at.unannounced.is_empty())
+    }
+
+    /// Note whether a host has answered an announcement in time.
     pub(super) fn note_answer(&mut self, holder: u64, is_in_time: bool) {
         if let Some(at) = self.holders.get_mut(&holder) {
             at.is_silent = !is_in_time;

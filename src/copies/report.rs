@@ -72,14 +72,9 @@ impl Reporter<'_> {
             let uninformed = lock(&inner.ledger).uninformed(with_states);
             for holder in uninformed.into_iter().filter(|holder| busy.insert(*holder)) {
                 reports.push(async move {
-                    let start = Instant::now();
-                    let reported = self.report(holder, with_states).await;
-                    let is_in_time = reported.is_ok() && start.elapsed() < PATIENCE;
-                    lock(&inner.ledger).note_answer(holder, is_in_time);
-                    if let Err(why) = reported {
+                    if let Err(why) = self.report(holder, with_states).await {
                         tracing::debug!(holder, "cannot report to the holder of copies: {why}");
-                        inner.announced.notify_waiters();
-                        sleep(PAUSE).await;
+                        self.pause(holder).await;
                     }
                     holder
                 });
@@ -101,7 +96,6 @@ impl Reporter<'_> {
             let inform = |holder| async move {
                 while uninformed().contains(&holder) {
                     self.report(holder, with_states).await?;
-                    lock(&self.inner.ledger).note_answer(holder, true);
                 }
                 Ok::<(), String>(())
             };
@@ -149,19 +143,41 @@ impl Reporter<'_> {
 
     /// Send a host the next part of what it has yet to learn.
     async fn report(self, holder: u64, with_states: bool) -> Result<(), String> {
-        let unannounced = lock(&self.inner.ledger).unannounced(holder, IDS_MAX);
-        if let Some(ids) = unannounced {
-            self.inner.ask(holder, Call::Active { ids: ids.clone() }.encode()).await?;
-            lock(&self.inner.ledger).announced(holder, &ids);
-            self.inner.announced.notify_waiters();
-        }
+        // A host that refuses announcements, because this one is lost, still deletes copies.
+        let announced = self.announce(holder).await;
         self.release(holder).await?;
+        announced?;
         let most = if with_states { STATES_MAX } else { 0 };
         let ids = lock(&self.inner.ledger).take_outdated(holder, most);
         self.update(holder, ids.clone()).await.inspect_err(|_| {
             let mut ledger = lock(&self.inner.ledger);
             ids.into_iter().for_each(|id| ledger.outdate(id));
         })
+    }
+
+    /// Report which messages are being delivered.
+    async fn announce(self, holder: u64) -> Result<(), String> {
+        let Some(ids) = lock(&self.inner.ledger).unannounced(holder, IDS_MAX) else {
+            return Ok(());
+        };
+        let start = Instant::now();
+        let reply = self.inner.ask(holder, Call::Active { ids: ids.clone() }.encode()).await;
+        let mut ledger = lock(&self.inner.ledger);
+        ledger.note_answer(holder, reply.is_ok() && start.elapsed() < PATIENCE);
+        if reply.is_ok() {
+            ledger.announced(holder, &ids);
+        }
+        self.inner.announced.notify_waiters();
+        reply.map(drop)
+    }
+
+    /// Wait after a failed report, unless deliveries wait for the next one.
+    async fn pause(self, holder: u64) {
+        let start = Instant::now();
+        sleep(EVERY).await;
+        while start.elapsed() < PAUSE && !lock(&self.inner.ledger).is_awaited(holder) {
+            sleep(EVERY).await;
+        }
     }
 
     /// Let a host delete copies that are no longer needed. What this host has lost itself, that one

@@ -182,7 +182,7 @@ impl Wire {
         }
     }
 
-    /// Add data that has arrived to the inbox, without waiting. `false` if the connection is closed.
+    /// Add data that has arrived to the inbox, without waiting. `false` if the server has closed.
     fn receive_now(&mut self) -> Poll<bool> {
         let mut room = [0; 256];
         let mut room = ReadBuf::new(&mut room);

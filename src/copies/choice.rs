@@ -23,8 +23,8 @@ const TEST_EVERY: Duration = Duration::from_secs(2);
 static TEST_TEXT: [u8; 16 * 1024] = [0; 16 * 1024];
 
 impl Inner {
-    /// A host in another failure zone, if there is one. Of these the next one after this host, unless
-    /// it is short of space or far. Hosts that failed recently are the last resort.
+    /// A host in another failure zone, if there is one. Of these the next one after this host,
+    /// unless it is short of space or far. Hosts that failed recently are the last resort.
     pub(super) fn choose_holder(&self, tried: &[u64], rule: CopyRule) -> Option<u64> {
         let state = self.cluster.view();
         if state.losses().epoch(self.node).is_some() {

@@ -12,8 +12,7 @@ use tokio::time::timeout;
 
 use super::messages::{Call, Copied, Reply, Waiting};
 use super::postponed::Postponed;
-use super::record::Records;
-use super::share::Unshared;
+use super::record::{Records, Unshared};
 use super::{Inner, lock};
 use crate::fleet::messages::Texts;
 use crate::spool::{Draft, EntryId, Hold, Spool};

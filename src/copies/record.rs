@@ -1,7 +1,7 @@
 //! What this host must still know after a restart: the messages of lost hosts that it has taken
 //! over, the hosts that had its disk before, and the messages that its disk has lost.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::fs::File;
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
@@ -42,6 +42,9 @@ impl TakenOver {
         self.ids.union(&self.elsewhere).copied()
     }
 }
+
+/// Messages that only this host knows to be taken over, by their owner and the epoch of its loss.
+pub(super) type Unshared = BTreeMap<(u16, u64), BTreeSet<EntryId>>;
 
 /// A host has begun to deliver another host's messages.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -2,7 +2,7 @@
 //! failure of either side needs a procedure of its own.
 
 use std::collections::{HashMap, HashSet};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use mxfleet_cluster::settings::{self, CopyRule};
@@ -10,6 +10,7 @@ use mxfleet_cluster::{Host, Presence, State};
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval};
 
+use super::ledger::Ledger;
 use super::messages::{Call, Reply};
 use super::record::Records;
 use super::{Inner, lock};
@@ -131,24 +132,19 @@ impl Inner {
             false => copied.binary_search(id).is_ok(),
         };
         let wanted: Vec<EntryId> = own.into_iter().map(|(id, _)| id).filter(is_wanted).collect();
-        let missing = self.missing(&wanted, hosts);
+        let missing = without_copy(&self.ledger, &wanted, hosts);
         if !hosts.is_empty() {
             self.replace(&missing).await;
         }
         // A fleet of one host has nowhere to copy them.
         let alarming = match self.has_others() {
-            true => self.missing(&missing, hosts).len(),
+            true => without_copy(&self.ledger, &missing, hosts).len(),
             false => 0,
         };
         METRICS.messages_without_copy.set(i64::try_from(alarming).unwrap_or(i64::MAX));
         let leaves = |id| !state.hosts().get(id).is_some_and(Host::is_in_service);
         lock(&self.ledger).release_others(hosts, leaves);
         if hosts.is_empty() { 0 } else { missing.len() }
-    }
-
-    /// Those of `ids` that need a copy on these hosts. Deliveries need the ledger meanwhile.
-    fn missing(&self, ids: &[EntryId], hosts: &HashSet<u64>) -> Vec<EntryId> {
-        ids.chunks(AT_ONCE).flat_map(|ids| lock(&self.ledger).missing(ids, hosts)).collect()
     }
 
     async fn replace(self: &Arc<Self>, missing: &[EntryId]) {
@@ -208,6 +204,11 @@ impl Inner {
             is_own && id.micros() <= losses.until_us && !losses.found.contains(&id)
         })
     }
+}
+
+/// Those of `ids` that need a copy on these hosts. Deliveries need the ledger meanwhile.
+fn without_copy(ledger: &Mutex<Ledger>, ids: &[EntryId], hosts: &HashSet<u64>) -> Vec<EntryId> {
+    ids.chunks(AT_ONCE).flat_map(|ids| lock(ledger).missing(ids, hosts)).collect()
 }
 
 /// After all hosts have delivered what this one lost, a restart need not ask them again.

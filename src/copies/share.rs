@@ -4,7 +4,7 @@
 //! **Invariant:** a message is passed on only when it is delivered or has a new copy. Until then,
 //! the lost host's disk is its second copy.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::io;
 use std::time::Duration;
 
@@ -23,9 +23,6 @@ const EVERY: Duration = Duration::from_secs(2);
 const PART: usize = 10;
 /// Messages in one call.
 const IDS_MAX: usize = 50_000;
-
-/// Messages that only this host knows to be taken over, by their owner and the epoch of its loss.
-pub(super) type Unshared = BTreeMap<(u16, u64), BTreeSet<EntryId>>;
 
 impl Holder {
     /// Pass on what this host takes over. After a restart, everything is passed on again.

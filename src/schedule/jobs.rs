@@ -23,8 +23,8 @@ pub struct Jobs<I> {
     running: HashSet<u32>,
     /// Those of them that an operator wants to be attempted again at once.
     repeated: HashSet<u32>,
-    /// Messages whose delivery began since [`Jobs::take_active`] was last called, with the number of
-    /// the destination; `None` before the first call.
+    /// Messages whose delivery began since [`Jobs::take_active`] was last called, with the number
+    /// of the destination; `None` before the first call.
     started: Option<HashSet<(I, u32)>>,
     /// The slot at which [`Jobs::sweep`] continues.
     pub(super) sweep_cursor: u32,

@@ -231,9 +231,9 @@ declare! {
         "If this node is the leader: hosts that are lost, whose mail other hosts deliver";
     message_copies: gauge(), "Copies that this host has of other hosts' queued messages";
     message_copies_total: counters(&["event"]),
-        "Copies of queued messages on other hosts, by event: stored, failed, refused, repeated (sent \
-         twice and stored once), updated, released, taken_over, possible_duplicate, shared (other \
-         hosts have recorded the takeover)";
+        "Copies of queued messages on other hosts, by event: stored, failed, refused, repeated \
+         (sent twice and stored once), updated, released, taken_over, possible_duplicate, shared \
+         (other hosts have recorded the takeover)";
     messages_without_copy: gauge(),
         "Queued messages that have no copy on another host, if spool.copies is not off";
     dns_out_of_sync: gauge(),

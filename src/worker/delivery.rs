@@ -15,7 +15,9 @@ use super::Engine;
 use super::maintenance::maintenance;
 use super::servers::{Open, Servers, Tried};
 use super::state::{Job, Next};
-use crate::attempt::{self, Attempt, LoadedMessage, NextStep, Progress, Replies, Unavailable};
+use crate::attempt::{
+    self, Attempt, LoadedMessage, NextStep, Progress, Replies, ReturnPaths, Unavailable,
+};
 use crate::client::Hop;
 use crate::route::RouteFailure;
 use crate::schedule::{Cause, Permit, Rest};
@@ -94,7 +96,8 @@ impl Engine {
         let mut last: Option<(Attempt, Replies)> = None;
         while let Some(server) = servers.next(self, permit, &mut tried).await {
             let (now, later) = progress.recipients(server.server);
-            let mut replies = self.send(server, job.ticket.id, &message, now).await;
+            let mut replies =
+                send(&*self.parts.return_paths, server, job.ticket.id, &message, now).await;
             if replies.results.is_empty() {
                 servers.reopen(&mut tried).await;
                 continue;
@@ -130,24 +133,6 @@ impl Engine {
             None => self.update(|state, now| state.give_back(job, now)),
         }
         Next::Close
-    }
-
-    async fn send(
-        &self,
-        server: &mut Open,
-        id: EntryId,
-        message: &LoadedMessage,
-        recipients: &[u32],
-    ) -> Replies {
-        let return_paths = &*self.parts.return_paths;
-        let connection = &mut server.connection;
-        let replies = if return_paths.applies(message) {
-            attempt::send_separately(connection, return_paths, id, message, recipients).await
-        } else {
-            attempt::send(connection, message, recipients).await
-        };
-        server.sent += u32::from(!replies.results.is_empty());
-        replies
     }
 
     async fn deliver_locally(self: &Arc<Self>, permit: &Permit, mut job: Job) {
@@ -314,6 +299,24 @@ impl Engine {
         delays.due_us = total_us.saturating_sub(delays.total_us());
         Attempt { id, message, relay, offers_dsn: false, delays }
     }
+}
+
+/// Send a message to some of its recipients over an open connection.
+async fn send(
+    return_paths: &dyn ReturnPaths,
+    server: &mut Open,
+    id: EntryId,
+    message: &LoadedMessage,
+    recipients: &[u32],
+) -> Replies {
+    let connection = &mut server.connection;
+    let replies = if return_paths.applies(message) {
+        attempt::send_separately(connection, return_paths, id, message, recipients).await
+    } else {
+        attempt::send(connection, message, recipients).await
+    };
+    server.sent += u32::from(!replies.results.is_empty());
+    replies
 }
 
 /// The route that a connection was opened for. When the domain's route changes, the connection

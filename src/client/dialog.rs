@@ -22,8 +22,9 @@ pub(crate) enum Step {
     Send,
     /// Read one reply and pass it to [`Transaction::answer`].
     Read(Stage),
-    /// Read a further reply, if there is one soon, and pass it to [`Transaction::surplus`].
-    ReadSurplus,
+    /// Read a further reply, if there is one soon, and pass it to [`Transaction::surplus`]. After a
+    /// deferral, missing one does no harm.
+    ReadSurplus { is_deferred: bool },
     /// Write the text and the final dot.
     SendText,
     /// Nothing. [`Transaction::finish`] returns the responses.
@@ -200,8 +201,8 @@ impl<'a> Transaction<'a> {
         if self.closed {
             return Step::Done;
         }
-        if self.doubtful.is_some() {
-            return Step::ReadSurplus;
+        if let Some(last) = &self.doubtful {
+            return Step::ReadSurplus { is_deferred: last.is_transient() && self.refusals == 1 };
         }
         if let Some(command) = self.pending.front() {
             self.text_sent |= *command == Command::Text;

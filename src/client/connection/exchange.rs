@@ -1,5 +1,7 @@
 //! The input and output of one transaction.
 
+use std::time::Duration;
+
 use bytes::{Buf as _, Bytes};
 
 use super::Connection;
@@ -10,6 +12,8 @@ use crate::smtp::{Enhanced, Garbage, Reply, Response, Stage};
 
 /// A text is written in blocks of this size, each with its own timeout.
 const BLOCK_BYTES: usize = 64 * 1024;
+/// How long a surplus reply is awaited after DATA was deferred. The next server waits meanwhile.
+const AFTER_DEFERRAL: Duration = Duration::from_millis(200);
 
 impl Connection {
     pub(super) async fn run(
@@ -26,8 +30,10 @@ impl Connection {
                     self.receive(stage, &mut transaction).await;
                     continue;
                 }
-                Step::ReadSurplus => {
-                    transaction.surplus(self.last_words().await);
+                Step::ReadSurplus { is_deferred } => {
+                    let usual = self.limits.last_reply_timeout;
+                    let within = if is_deferred { usual.min(AFTER_DEFERRAL) } else { usual };
+                    transaction.surplus(self.wire.read_reply(within).await.ok());
                     continue;
                 }
                 Step::Send => {

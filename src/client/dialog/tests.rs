@@ -56,7 +56,7 @@ fn play(mut transaction: Transaction<'_>, replies: &[&str]) -> (String, Vec<Stri
                 Some(reply) => transaction.answer(reply),
                 None => transaction.hang_up("lost connection"),
             },
-            Step::ReadSurplus => transaction.surplus(replies.next()),
+            Step::ReadSurplus { .. } => transaction.surplus(replies.next()),
         }
     }
     let (responses, ending) = transaction.finish();

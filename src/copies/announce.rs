@@ -1,4 +1,4 @@
-//! A delivery begins only after the holders of the message know of it, so that they can name every
+//! A delivery begins only after it is announced to the holders, so that they can name every
 //! message that may arrive twice.
 //!
 //! This rarely takes a round trip: a new copy counts as active, and the messages that are next in

@@ -12,7 +12,7 @@ pub(crate) fn answer(
     local_ms: u64,
     (from, clock_ms): (NodeId, u64),
 ) -> Answer {
-    time.report(from, clock_ms, local_ms);
+    time.report(from, clock_ms);
     leader_position(proposer, time, local_ms)
 }
 

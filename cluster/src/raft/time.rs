@@ -41,8 +41,9 @@ struct Clocks {
     is_known: bool,
     /// Other hosts confirmed the agreed time.
     is_confirmed: bool,
-    /// On the leader: how far each clock is ahead of its own, and when that was reported.
-    others: BTreeMap<NodeId, (i64, Instant)>,
+    /// On the leader: the time that each host reported, and when. It advances with the monotonic
+    /// clock, so that it does not follow a jump of the leader's wall clock.
+    others: BTreeMap<NodeId, (u64, Instant)>,
     /// Since when the clock of a host without others is ahead.
     ahead_since: Option<Instant>,
     /// The operator was warned that the local clock is wrong.
@@ -65,7 +66,7 @@ impl FleetTime {
 
     /// Milliseconds since 1970, UTC. Until clocks are compared, this may be late but not early.
     pub(crate) fn now_ms(&self) -> u64 {
-        self.started_ms.load(Ordering::Relaxed).saturating_add(self.elapsed_ms())
+        self.started_ms.load(Ordering::Relaxed).saturating_add(ms_since(self.started))
     }
 
     /// The local clock, unless other hosts agree that it is wrong.
@@ -83,9 +84,8 @@ impl FleetTime {
     }
 
     /// On the leader: record the clock of another host.
-    pub(crate) fn report(&self, node: NodeId, theirs_ms: u64, local_ms: u64) {
-        let ahead = i64::try_from(theirs_ms).unwrap_or(i64::MAX).saturating_sub_unsigned(local_ms);
-        self.lock().others.insert(node, (ahead, Instant::now()));
+    pub(crate) fn report(&self, node: NodeId, theirs_ms: u64) {
+        self.lock().others.insert(node, (theirs_ms, Instant::now()));
     }
 
     /// On the leader of `voters` voters: compute the agreed time.
@@ -99,7 +99,7 @@ impl FleetTime {
             return;
         }
         let others = clocks.others.values();
-        let others = others.map(|(ahead, _)| local_ms.saturating_add_signed(*ahead));
+        let others = others.map(|(ms, reported)| ms.saturating_add(ms_since(*reported)));
         let mut shown: Vec<u64> = others.chain([local_ms]).collect();
         if 2 * shown.len() <= voters {
             return; // a new leader receives the other clocks within a second
@@ -161,16 +161,16 @@ impl FleetTime {
     }
 
     fn set(&self, ms: u64) {
-        self.started_ms.store(ms.saturating_sub(self.elapsed_ms()), Ordering::Relaxed);
-    }
-
-    fn elapsed_ms(&self) -> u64 {
-        u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX)
+        self.started_ms.store(ms.saturating_sub(ms_since(self.started)), Ordering::Relaxed);
     }
 
     fn lock(&self) -> MutexGuard<'_, Clocks> {
         self.clocks.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+fn ms_since(instant: Instant) -> u64 {
+    u64::try_from(instant.elapsed().as_millis()).unwrap_or(u64::MAX)
 }
 
 #[cfg(test)]
@@ -225,10 +225,10 @@ mod tests {
     async fn a_leader_with_a_wrong_clock_uses_the_time_of_the_others() {
         for wrong_ms in [THEN_MS + 10 * DAY_MS, THEN_MS - 9000 * DAY_MS] {
             let time = started();
-            time.report(2, THEN_MS, wrong_ms);
+            time.report(2, THEN_MS);
             time.update_as_leader(wrong_ms, 5);
             assert_eq!(time.correct(wrong_ms), wrong_ms, "two of five are not a majority");
-            time.report(3, THEN_MS + 1, wrong_ms);
+            time.report(3, THEN_MS + 1);
             time.update_as_leader(wrong_ms, 5);
             assert!(time.now_ms().abs_diff(THEN_MS) <= 1, "{wrong_ms}");
             assert!(time.correct(wrong_ms).abs_diff(THEN_MS) <= 1, "{wrong_ms}");
@@ -237,15 +237,27 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
+    async fn the_agreed_time_does_not_follow_a_jump_of_the_leaders_clock() {
+        for jumped_ms in [THEN_MS + DAY_MS, THEN_MS - DAY_MS] {
+            let time = started();
+            [2, 3].into_iter().for_each(|node| time.report(node, THEN_MS));
+            time.update_as_leader(THEN_MS, 3);
+            tokio::time::advance(Duration::from_secs(2)).await;
+            time.update_as_leader(jumped_ms, 3);
+            assert_eq!(time.now_ms(), THEN_MS + 2000, "{jumped_ms}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn the_earlier_of_two_clocks_counts_unless_it_is_far_behind() {
         for (one, other) in [(0, 10 * DAY_MS), (10 * DAY_MS, 0)] {
             let time = started();
-            time.report(2, THEN_MS + one, THEN_MS + other);
+            time.report(2, THEN_MS + one);
             time.update_as_leader(THEN_MS + other, 2);
             assert_eq!(time.now_ms(), THEN_MS);
         }
         let time = started();
-        time.report(2, 5, THEN_MS);
+        time.report(2, 5);
         time.update_as_leader(THEN_MS, 2);
         assert_eq!(time.now_ms(), THEN_MS);
     }

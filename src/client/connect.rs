@@ -85,9 +85,10 @@ pub(super) type Observer<'w> = &'w (dyn Fn(Progress<'_>) + Sync);
 pub(super) const IGNORE: Observer<'static> = &|_| ();
 
 impl Client {
-    /// What helped with this server before.
+    /// What helped with this server before, perhaps for a domain with another TLS policy.
     pub(super) fn known_workarounds(&self, hop: &Hop) -> Workarounds {
-        self.known.get(hop, Instant::now()).map(|(known, _)| known).unwrap_or_default()
+        let known = self.known.get(hop, Instant::now()).map(|(known, _)| known).unwrap_or_default();
+        if hop.tls == TlsPolicy::Opportunistic { known } else { known.with(Ehlo) }
     }
 
     /// Connect with these workarounds, and others that prove necessary. `client`: the original
@@ -110,6 +111,13 @@ impl Client {
                 Err(Failure::Ehlo(response)) if is_opportunistic && no_ehlo.is_none() => {
                     no_ehlo = Some(response);
                     workarounds = workarounds.without(Ehlo);
+                }
+                // EHLO may have failed only once, and some servers do not accept HELO.
+                Err(Failure::Final(Response { stage: Stage::Helo, .. }))
+                    if workarounds.lacks(Ehlo) && no_ehlo.is_none() =>
+                {
+                    self.known.forget(hop);
+                    workarounds = workarounds.with(Ehlo);
                 }
                 Err(Failure::Final(response) | Failure::Ehlo(response)) => {
                     // Some servers allow one connection, and notice late that the last one ended.

@@ -48,6 +48,12 @@ impl Workarounds {
     pub(crate) fn without(self, extension: Extension) -> Self {
         Self { without: self.without.with(extension), ..self }
     }
+
+    /// The same, but the extension is used again.
+    #[must_use]
+    pub(crate) fn with(self, extension: Extension) -> Self {
+        Self { without: self.without.except(extension), ..self }
+    }
 }
 
 impl fmt::Display for Workarounds {
@@ -146,22 +152,19 @@ pub(crate) fn suggest(tried: &Tried<'_>) -> Option<Workarounds> {
         Answer::Broken(_) => tried.may_drop_tls.then(|| now.without(Extension::StartTls)),
         Answer::Reply(reply) if reply.is_positive() => None,
         Answer::Reply(reply) if needs_tls(reply) => {
-            let without = now.without.except(Extension::StartTls).except(Extension::Ehlo);
-            (without != now.without && !tried.did_tls_fail)
-                .then_some(Workarounds { without, ..now })
+            let next = now.with(Extension::StartTls).with(Extension::Ehlo);
+            (next != now && !tried.did_tls_fail).then_some(next)
         }
         Answer::Reply(reply) if tried.may_drop_tls && is_tls_failure(*stage, reply) => {
             Some(now.without(Extension::StartTls))
         }
         // EHLO may have failed only once, and the server may have the missing extension.
-        Answer::Unsupported { .. } if now.lacks(Extension::Ehlo) => {
-            Some(Workarounds { without: now.without.except(Extension::Ehlo), ..now })
-        }
+        Answer::Unsupported { .. } if now.lacks(Extension::Ehlo) => Some(now.with(Extension::Ehlo)),
         // The server may offer it only with TLS.
         Answer::Unsupported { enhanced: Enhanced(5, 6, _), .. }
             if now.lacks(Extension::StartTls) && !tried.did_tls_fail =>
         {
-            Some(Workarounds { without: now.without.except(Extension::StartTls), ..now })
+            Some(now.with(Extension::StartTls))
         }
         Answer::Reply(reply) if tried.was_grouped && is_about_order(*stage, reply) => {
             Some(now.without(Extension::Pipelining))

@@ -247,6 +247,9 @@ impl Connection {
         };
         if self.is_trial && responses.iter().any(helped) {
             self.is_trial = false;
+            if self.workarounds == Workarounds::default() {
+                return self.client.known.forget(&self.hop);
+            }
             self.client.known.learn(&self.hop, self.workarounds, Instant::now());
             let relay = self.relay();
             tracing::info!(relay, "this server needs workarounds: {}", self.workarounds);

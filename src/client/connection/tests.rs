@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use mxfleet_cluster::SmtpOptions;
-use mxfleet_cluster::TlsPolicy::Opportunistic;
+use mxfleet_cluster::TlsPolicy::{Opportunistic, Require};
 
 use crate::client::testing::{Server, client_with, envelope, outgoing, short};
 use crate::client::{Client, Hop, Roots};
@@ -181,6 +181,35 @@ async fn a_workaround_is_kept_if_the_server_refuses_the_second_connection() {
     let responses = connection.deliver(outgoing(&envelope, &[0], "x\r\n")).await;
     assert_eq!(short(&responses), ["final-dot 250"]);
     connection.quit().await;
+    server.seen().await;
+}
+
+#[tokio::test]
+async fn a_server_that_hung_up_at_ehlo_once_gets_it_again_if_helo_fails() {
+    for refusal in ["> 502 5.5.1 not implemented", "> 451 later", "> 421 use EHLO", "reset"] {
+        let helo = format!("> 220 mx\n< HELO\n{refusal}");
+        let scripts = ["> 220 mx\n< EHLO\nreset", "reset", &helo, &format!("{HELLO}{TAKE}")];
+        let server = Server::start(&scripts).await;
+        let (client, hop) = (client(), server.hop(Opportunistic));
+        client.connect(&hop).await.unwrap_err();
+        let mut connection = client.connect(&hop).await.unwrap();
+        let envelope = envelope(&["a@example.test"]);
+        let responses = connection.deliver(outgoing(&envelope, &[0], "x\r\n")).await;
+        assert_eq!(short(&responses), ["final-dot 250"], "{refusal}");
+        assert_eq!(client.known(&hop), None, "{refusal}");
+        server.seen().await;
+    }
+}
+
+#[tokio::test]
+async fn a_domain_that_requires_tls_gets_ehlo_although_another_one_needed_helo() {
+    let helo = format!("> 220 mx\n< HELO\n> 250 mx\n{TAKE}");
+    let offer = "> 220 mx\n< EHLO\n> 250-mx\n> 250 STARTTLS\n< STARTTLS\n> 454 not now";
+    let server = Server::start(&["> 220 mx\n< EHLO\nreset", &helo, offer]).await;
+    let (client, envelope) = (client(), envelope(&["a@example.test"]));
+    let mut connection = client.connect(&server.hop(Opportunistic)).await.unwrap();
+    connection.deliver(outgoing(&envelope, &[0], "x\r\n")).await;
+    client.connect(&server.hop(Require)).await.unwrap_err();
     server.seen().await;
 }
 

@@ -11,7 +11,7 @@ use crate::client::commands::{self, Request};
 use crate::client::connect::IGNORE;
 use crate::client::dialog::{Before, Ending};
 use crate::client::workarounds::{Tried, Workarounds, is_about_parameters, needs_tls, suggest};
-use crate::smtp::{Answer, Enhanced, Response, Stage};
+use crate::smtp::{Answer, Enhanced, Reply, Response, Stage};
 
 /// The most attempts to send one message in other ways.
 const TRIES_MAX: u32 = 4;
@@ -47,7 +47,7 @@ impl Connection {
                 self.postpone_rejected_parameters(request, &mut responses);
                 self.suspect_tls(&mut responses);
             } else if tries < TRIES_MAX
-                && self.try_again(request, &responses, &mut transactions).await
+                && self.try_again(request, &mut responses, &mut transactions).await
             {
                 continue;
             }
@@ -68,7 +68,7 @@ impl Connection {
     async fn try_again(
         &mut self,
         request: Request<'_>,
-        responses: &[Response],
+        responses: &mut [Response],
         transactions: &mut Option<u32>,
     ) -> bool {
         *transactions = None;
@@ -81,14 +81,19 @@ impl Connection {
             self.capabilities.recipients_max = Some(half.clamp(1, accepted));
             return is_open;
         }
-        if let Some(next) = self.suggestion(request, responses) {
-            return self.reopen(next).await;
+        let next = match self.suggestion(request, responses) {
+            Some(next) => next,
+            None if self.may_be_worn(responses) => {
+                *transactions = Some(self.transactions - 1);
+                self.workarounds
+            }
+            None => return false,
+        };
+        let is_open = self.reopen(next).await;
+        if !is_open {
+            responses.iter_mut().for_each(defer);
         }
-        if !self.may_be_worn(responses) {
-            return false;
-        }
-        *transactions = Some(self.transactions - 1);
-        self.reopen(self.workarounds).await
+        is_open
     }
 
     /// Whether a refusal may be about this connection instead of the message. Servers limit the
@@ -96,9 +101,8 @@ impl Connection {
     fn may_be_worn(&self, responses: &[Response]) -> bool {
         let may_be = |response: &Response| match &response.answer {
             Answer::Broken(_) => true,
-            // X.1.X and X.2.X are about an address or a mailbox.
             Answer::Reply(reply) if response.stage == Stage::Rcpt => {
-                reply.is_transient() && !matches!(reply.enhanced, Some(Enhanced(_, 1 | 2, _)))
+                reply.is_transient() && !is_about_mailbox(response.stage, reply)
             }
             Answer::Reply(reply) => reply.code >= 400,
             Answer::Unclear(_) | Answer::Unsupported { .. } | Answer::NotTried => false,
@@ -255,6 +259,26 @@ impl Connection {
             tracing::info!(relay, "this server needs workarounds: {}", self.workarounds);
         }
     }
+}
+
+/// Make a rejection temporary: the server may accept the message on a new connection, and has
+/// refused one for now.
+fn defer(response: &mut Response) {
+    let may_change = match &response.answer {
+        Answer::Reply(reply) => reply.is_permanent() && !is_about_mailbox(response.stage, reply),
+        Answer::Unsupported { enhanced, .. } => enhanced.0 == 5,
+        Answer::Broken(_) | Answer::Unclear(_) | Answer::NotTried => false,
+    };
+    if may_change {
+        let why =
+            format!("could not reconnect to try again; the first reply was: {}", response.answer);
+        response.answer = Answer::Broken(why);
+    }
+}
+
+/// Whether a reply to RCPT is about the address (X.1.X) or the mailbox (X.2.X).
+fn is_about_mailbox(stage: Stage, reply: &Reply) -> bool {
+    stage == Stage::Rcpt && matches!(reply.enhanced, Some(Enhanced(_, 1 | 2, _)))
 }
 
 /// The response of a server that may require TLS, after TLS failed for `why`. A rejection for lack

@@ -213,6 +213,16 @@ async fn a_domain_that_requires_tls_gets_ehlo_although_another_one_needed_helo()
     server.seen().await;
 }
 
+#[tokio::test]
+async fn a_rejection_is_temporary_if_the_connection_for_another_try_is_refused() {
+    let busy = "> 421 too many connections from your address";
+    let parameter = format!("{HELLO}< MAIL\n> 555 SIZE not supported");
+    assert_eq!(deliver(&[&parameter, busy], 1).await.0, ["mail broken"]);
+    let limited = format!("{HELLO}{TAKE}< MAIL\n> 550 5.7.0 too many messages");
+    let got = deliver(&[&limited, busy], 2).await;
+    assert_eq!(got.0, ["final-dot 250", "mail broken"]);
+}
+
 /// Deliver a message of the client 10.0.0.7 with these options.
 async fn deliver_for_client(scripts: &[&str], smtp: SmtpOptions) -> Vec<String> {
     let server = Server::start(scripts).await;

@@ -173,7 +173,8 @@ fn a_stalled_log_reader_loses_lines_but_delays_neither_mail_nor_shutdown() {
     node.serve("acme.test", &sink.route());
     let load = Load::start(node.smtp(), &Plan::to(USER));
     let dropped = |node: &Node| node.metric("mxfleet_log_lines_dropped_total");
-    eventually("lines that are lost", SOON, || dropped(&node) > 0.0);
+    // This takes about 700 messages, and other tests leave little CPU time for them.
+    eventually("lines that are lost", 5 * SOON, || dropped(&node) > 0.0);
     let acked = load.stop();
     sink.await_count(acked.len(), SOON);
     assert_eq!(count_in_log(&mut node, "the delivery log is too slow, so lines"), 1);

@@ -115,6 +115,8 @@ pub struct Replies {
     pub results: Vec<RecipientResult>,
     /// Recipients that the server was not asked about.
     pub untried: Vec<u32>,
+    /// Untried recipients need not wait, even if none of `results` is final.
+    pub has_progress: bool,
     /// Some reply shows that the server works. A deferral of the whole message does not: the cause
     /// may be the message or the server.
     pub shows_working_server: bool,
@@ -132,6 +134,7 @@ impl Replies {
         Self {
             results: Vec::new(),
             untried: recipients.to_vec(),
+            has_progress: false,
             shows_working_server: false,
             has_hung_up: false,
             error: None,
@@ -166,6 +169,7 @@ impl Replies {
                 self.results.push(RecipientResult::new(recipient, verdict));
             }
         }
+        self.has_progress |= earlier.has_progress;
         self.shows_working_server |= earlier.shows_working_server;
     }
 

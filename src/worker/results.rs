@@ -44,6 +44,8 @@ struct Unrecorded {
     /// Results that must be reported first.
     unreported: Vec<RecipientResult>,
     untried: Vec<u32>,
+    /// Untried recipients need not wait, even if none of these results is final.
+    has_progress: bool,
     generated: Vec<Queued>,
 }
 
@@ -100,7 +102,8 @@ impl Engine {
             results.into_iter().partition(|result| result.verdict.may_try_next_server());
         replies.results = left;
         let retry = self.retry(attempt, &done);
-        let (unreported, _) = self.record_ready(attempt, done, &retry);
+        let (unreported, recorded) = self.record_ready(attempt, done, &retry);
+        replies.has_progress |= !recorded.is_empty();
         if unreported.is_empty() {
             return true;
         }
@@ -108,6 +111,7 @@ impl Engine {
         let (done, failed): (Vec<_>, Vec<_>) =
             results.into_iter().partition(|result| result.outcome().is_some());
         self.record_reported(attempt, &done, &retry);
+        replies.has_progress |= !done.is_empty();
         generated.into_iter().for_each(|message| self.accept(message));
         let is_settled = failed.is_empty();
         replies.results.extend(failed);
@@ -138,13 +142,22 @@ impl Engine {
         attempt: Attempt,
         replies: Replies,
     ) -> Unrecorded {
-        let Replies { mut results, untried, generated, .. } = replies;
+        let Replies { mut results, untried, has_progress, generated, .. } = replies;
         let retry = self.retry(&attempt, &results);
         if self.is_expired(&attempt, &results) {
             results.iter_mut().for_each(RecipientResult::expire);
         }
         let (unreported, recorded) = self.record_ready(&attempt, results, &retry);
-        Unrecorded { ticket, attempt, retry, recorded, unreported, untried, generated }
+        Unrecorded {
+            ticket,
+            attempt,
+            retry,
+            recorded,
+            unreported,
+            untried,
+            has_progress,
+            generated,
+        }
     }
 
     /// Returns whether every recipient of the job has a final outcome.
@@ -168,16 +181,25 @@ impl Engine {
         record: impl FnOnce(&mut QueueState, Instant),
         select: impl FnOnce(&mut QueueState, Instant) -> R,
     ) -> (bool, R) {
-        let Unrecorded { ticket, attempt, retry, recorded, mut untried, generated, .. } =
-            unrecorded;
+        let Unrecorded {
+            ticket,
+            attempt,
+            retry,
+            recorded,
+            mut untried,
+            has_progress,
+            generated,
+            ..
+        } = unrecorded;
         generated.into_iter().for_each(|message| self.accept(message));
         let (done, deferred): (Vec<_>, Vec<_>) =
             recorded.iter().partition(|result| result.outcome().is_some());
-        // Untried recipients are due at once, but only if the last attempt made progress.
-        let due = match untried.is_empty() || done.is_empty() {
-            true => retry.due,
-            false => Instant::now(),
-        };
+        // Untried recipients are due at once, but only if the last attempt made progress. Deferred
+        // ones go with them, so none of those may have received the message.
+        let is_due = !untried.is_empty()
+            && (has_progress || !done.is_empty())
+            && !deferred.iter().any(|result| result.is_unconfirmed());
+        let due = if is_due { Instant::now() } else { retry.due };
         untried.extend(deferred.iter().map(|result| result.recipient));
         untried.sort_unstable();
         let remaining = Recipients::new(&untried).map(|recipients| Rest {

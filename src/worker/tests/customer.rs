@@ -14,6 +14,8 @@ use tokio_util::sync::CancellationToken;
 pub(super) struct Manners {
     /// Sent instead of a greeting, before it closes.
     pub(super) greeting: Option<&'static str>,
+    /// The number of the only connection that it refuses, counted from 1.
+    pub(super) refuses: Option<usize>,
     /// A line of its answer to EHLO.
     pub(super) offer: Option<&'static str>,
     /// It closes instead of answering the final dot, though it keeps the message.
@@ -105,25 +107,27 @@ impl CustomerServer {
     }
 
     async fn connection(&self, stream: TcpStream) {
-        {
+        let number = {
             let mut seen = self.seen.lock().unwrap();
             seen.connections += 1;
             seen.open += 1;
             seen.open_max = seen.open_max.max(seen.open);
-        }
+            seen.connections
+        };
         let has_quit = tokio::select! {
-            ended = self.talk(stream) => ended.unwrap_or(false),
+            ended = self.talk(stream, number) => ended.unwrap_or(false),
             () = self.closed.cancelled() => false,
         };
         self.seen.lock().unwrap().open -= usize::from(!has_quit);
     }
 
     /// Returns whether the client has sent QUIT.
-    async fn talk(&self, stream: TcpStream) -> std::io::Result<bool> {
+    async fn talk(&self, stream: TcpStream, number: usize) -> std::io::Result<bool> {
         stream.set_nodelay(true)?;
         let (read, mut write) = stream.into_split();
         let mut lines = BufReader::new(read).lines();
-        let greeting = self.manners.lock().unwrap().greeting;
+        let Manners { greeting, refuses, .. } = *self.manners.lock().unwrap();
+        let greeting = greeting.or((refuses == Some(number)).then_some("421 4.3.2 busy"));
         write.write_all(format!("{}\r\n", greeting.unwrap_or("220 here")).as_bytes()).await?;
         if greeting.is_some() {
             return Ok(false);

@@ -91,6 +91,36 @@ async fn a_server_that_accepts_one_recipient_at_a_time_gets_all_in_one_attempt()
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn recipients_that_were_not_tried_for_lack_of_a_connection_wait_only_for_that() {
+    let offer = Some("LIMITS RCPTMAX=1 MAILMAX=1");
+    let manners = Manners { offer, refuses: Some(2), ..Manners::default() };
+    let server = CustomerServer::start(manners).await;
+    let mut world = World::new(&[("acme.test", server.address.to_string())]).await;
+    world.set("queue.retry_min", "1h").await;
+    world.send(&["a@acme.test", "b@acme.test"], "text\r\n").await;
+    world.empty().await;
+    assert_eq!(server.recipients(), ["a@acme.test", "b@acme.test"]);
+    assert_eq!(server.seen.lock().unwrap().connections, 3);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn untried_recipients_do_not_cause_an_early_duplicate() {
+    let rcpt = BTreeMap::from([("unknown", "550 5.1.1 unknown")]);
+    let offer = Some("LIMITS RCPTMAX=1");
+    let manners = Manners { offer, rcpt, forgets_to_answer: true, ..Manners::default() };
+    let server = CustomerServer::start(manners).await;
+    let mut world = World::new(&[("acme.test", server.address.to_string())]).await;
+    world.set("queue.retry_min", "1h").await;
+    let id = world.send(&["unknown@acme.test", "a@acme.test", "b@acme.test"], "text\r\n").await;
+    wait_until("it is deferred", || world.log_lines("status=deferred") > 0).await;
+    let state = async || world.deliveries.show(id).await.unwrap().recipients.remove(1).state;
+    while state().await == "running" {
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    assert_eq!((&*state().await, server.taken()), ("waiting", 1));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_421_for_one_message_delays_no_other() {
     let poison = Manners { text: Some(("POISON", "421 4.3.0 later")), ..Manners::default() };
     let server = CustomerServer::start(poison).await;

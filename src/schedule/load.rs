@@ -43,12 +43,14 @@ fn load<I: Id>(jobs: &Jobs<I>, server: &Server, now_ms: u64) -> Option<ServerLoa
             needed += destination.due().max(1);
         }
     }
+    // A failing server gets only a probe, and other hosts may be able to reach it.
+    let most = pace.failing().map_or(limit, |failing| u32::from(now_ms >= failing.probe_ms));
     Some(ServerLoad {
         address,
         limit,
         share: pace.share(),
         connections: pace.connections,
-        needed: u32::try_from(needed).unwrap_or(limit).min(limit),
+        needed: u32::try_from(needed).unwrap_or(most).min(most),
         is_short: needed > busy && pace.is_short(),
     })
 }

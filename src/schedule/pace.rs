@@ -146,11 +146,10 @@ impl Pace {
         self.share = share;
     }
 
-    /// The server would accept more connections than this host may use.
+    /// The share is less than the server would accept, or zero while the server needs a probe.
     pub(super) fn is_short(&self) -> bool {
-        self.failing.is_none()
-            && self.connections >= self.share
-            && self.share < self.window.min(self.limit.connections())
+        let useful = if self.failing.is_some() { 1 } else { self.window };
+        self.connections >= self.share && self.share < useful.min(self.limit.connections())
     }
 
     /// A destination with this limit leads here, too. The strictest one applies to the server.
@@ -371,6 +370,17 @@ mod tests {
         assert_eq!((pace.window(), pace.is_short()), (2, false));
         pace.set_share(0);
         assert_eq!((pace.window(), pace.is_short()), (0, true));
+    }
+
+    #[test]
+    fn a_host_asks_for_a_connection_to_probe_a_failing_server() {
+        let mut pace = busy(1, 2);
+        pace.failure(0, 0, &failure(1000));
+        pace.set_share(1);
+        assert!(!pace.is_short());
+        pace.close(0, 1000);
+        pace.set_share(0);
+        assert!(pace.is_short());
     }
 
     #[test]

@@ -143,6 +143,7 @@ pub(crate) struct Tried<'a> {
 pub(crate) fn suggest(tried: &Tried<'_>) -> Option<Workarounds> {
     let Response { stage, answer } = tried.response;
     let now = tried.workarounds;
+    let with_tls = now.with(Extension::StartTls).with(Extension::Ehlo);
     match answer {
         Answer::Broken(_) if !tried.is_first => None,
         Answer::Broken(_) if *stage == Stage::Mail && tried.may_drop_tls => {
@@ -152,8 +153,11 @@ pub(crate) fn suggest(tried: &Tried<'_>) -> Option<Workarounds> {
         Answer::Broken(_) => tried.may_drop_tls.then(|| now.without(Extension::StartTls)),
         Answer::Reply(reply) if reply.is_positive() => None,
         Answer::Reply(reply) if needs_tls(reply) => {
-            let next = now.with(Extension::StartTls).with(Extension::Ehlo);
-            (next != now && !tried.did_tls_fail).then_some(next)
+            (with_tls != now && !tried.did_tls_fail).then_some(with_tls)
+        }
+        // A server may identify this relay by its certificate.
+        Answer::Reply(reply) if denies_relaying(reply) && with_tls != now => {
+            (!tried.did_tls_fail).then_some(with_tls)
         }
         Answer::Reply(reply) if tried.may_drop_tls && is_tls_failure(*stage, reply) => {
             Some(now.without(Extension::StartTls))
@@ -192,6 +196,11 @@ pub(crate) fn needs_tls(reply: &Reply) -> bool {
     reply.code == 530
         || matches!(reply.enhanced, Some(Enhanced(5, 7, 10)))
         || (reply.code >= 400 && mentions(reply, &PHRASES))
+}
+
+/// Whether a reply denies relaying or asks for a certificate.
+fn denies_relaying(reply: &Reply) -> bool {
+    mentions(reply, &["relay access", "relaying", "relay not", "to relay", "certificate"])
 }
 
 /// Whether a server reports after the handshake that TLS has failed, as Sendmail and Exim do.

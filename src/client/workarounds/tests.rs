@@ -125,7 +125,10 @@ fn a_workaround_ends_if_it_prevents_a_delivery() {
         (StartTls, reply(Stage::Rcpt, "450 4.7.1 Session encryption is required")),
         (StartTls, reply(Stage::Rcpt, "550 TLS required")),
         (Ehlo, reply(Stage::Rcpt, "530 5.7.0 Must issue a STARTTLS command first")),
-        (Ehlo, no_smtputf8),
+        (StartTls, reply(Stage::Rcpt, "454 4.7.1 <a@b.test>: Relay access denied")),
+        (Ehlo, reply(Stage::Rcpt, "550 relay not permitted")),
+        (Ehlo, no_smtputf8.clone()),
+        (StartTls, no_smtputf8),
     ] {
         let used = |tried: &mut Tried<'_>| tried.workarounds = tried.workarounds.without(extension);
         assert_eq!(suggested(&response, used), Some(String::new()), "{response:?}");

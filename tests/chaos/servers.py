@@ -61,7 +61,7 @@ class Servers:
     async def serve(self, port, reader, writer):
         self.writers[port].add(writer)
         with contextlib.suppress(OSError, EOFError, asyncio.LimitOverrunError):
-            await Session(self, self.modes[port], reader, writer).run()
+            await Session(self, port, reader, writer).run()
         self.writers[port].discard(writer)
         writer.transport.abort()
 
@@ -69,10 +69,14 @@ class Servers:
 class Session:
     """One SMTP connection. EOFError closes it."""
 
-    def __init__(self, servers, mode, reader, writer):
-        self.servers, self.mode, self.reader, self.writer = servers, mode, reader, writer
+    def __init__(self, servers, port, reader, writer):
+        self.servers, self.port, self.reader, self.writer = servers, port, reader, writer
         self.random, self.log = servers.random, servers.write
         self.message, self.recipients, self.client = None, [], "?"
+
+    @property
+    def mode(self):
+        return self.servers.modes[self.port]
 
     async def reply(self, text, delay=True):
         if self.mode == "slow" and delay:
@@ -104,6 +108,8 @@ class Session:
         await self.reply("220 customer.test")
         while True:
             line = (await self.reader.readuntil(b"\r\n")).decode("latin-1").strip()
+            if self.mode == "silent":
+                continue
             verb, _, rest = line.partition(" ")
             if verb == "QUIT":
                 return await self.reply("221 2.0.0 bye")

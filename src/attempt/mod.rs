@@ -117,6 +117,9 @@ pub struct Replies {
     pub untried: Vec<u32>,
     /// Untried recipients need not wait, even if none of `results` is final.
     pub has_progress: bool,
+    /// The attempt was to go on, but got no connection. What the replies show about their server
+    /// has been recorded.
+    pub is_interrupted: bool,
     /// Some reply shows that the server works. A deferral of the whole message does not: the cause
     /// may be the message or the server.
     pub shows_working_server: bool,
@@ -135,6 +138,7 @@ impl Replies {
             results: Vec::new(),
             untried: recipients.to_vec(),
             has_progress: false,
+            is_interrupted: false,
             shows_working_server: false,
             has_hung_up: false,
             error: None,
@@ -170,7 +174,6 @@ impl Replies {
             }
         }
         self.has_progress |= earlier.has_progress;
-        self.shows_working_server |= earlier.shows_working_server;
     }
 
     /// Whether the server rejects this relay instead of the message.

@@ -13,6 +13,7 @@ use tokio::sync::oneshot;
 
 use super::Engine;
 use super::maintenance::maintenance;
+use super::results::record_server;
 use super::servers::{Open, Servers, Tried};
 use super::state::{Job, Next};
 use crate::attempt::{
@@ -117,7 +118,12 @@ impl Engine {
                 replies.merge(earlier);
             }
             let goes_on = goes_on && self.settle(&attempt, &mut replies).await;
-            last = Some((attempt, replies));
+            if goes_on {
+                // The next connection may be to another server, or fail.
+                let (error, works) = (replies.error.as_deref(), replies.shows_working_server);
+                self.update(|state, now| record_server(state, permit, error, works, now));
+            }
+            last = Some((attempt, Replies { is_interrupted: goes_on, ..replies }));
             if !goes_on {
                 break;
             }

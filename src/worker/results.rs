@@ -64,13 +64,13 @@ impl Engine {
         sent: Option<u32>,
     ) -> Next {
         let (error, works) = (replies.error.take(), replies.shows_working_server);
-        let sent = sent.filter(|_| error.is_none());
+        let (sent, is_recorded) = (sent.filter(|_| error.is_none()), replies.is_interrupted);
         let mut unrecorded = self.begin_recording(job.ticket, attempt, replies);
         unrecorded.retry.cause = if error.is_some() { Cause::Server } else { Cause::Message };
-        let record = |state: &mut QueueState, now: Instant| match error {
-            Some(error) => state.schedule.record_failure(permit, &error, now),
-            None if works => state.schedule.record_success(permit, now),
-            None => state.schedule.record_deferral(permit, now),
+        let record = |state: &mut QueueState, now: Instant| {
+            if !is_recorded {
+                record_server(state, permit, error.as_deref(), works, now);
+            }
         };
         let select = |state: &mut QueueState, now: Instant| state.next(permit, sent, now);
         if unrecorded.unreported.is_empty() {
@@ -334,6 +334,22 @@ impl Engine {
             status,
             reply: &reply,
         });
+    }
+}
+
+/// Record what replies show about the server that `permit` is connected to. `error`: its reply, if
+/// it rejects everybody.
+pub(super) fn record_server(
+    state: &mut QueueState,
+    permit: &Permit,
+    error: Option<&str>,
+    works: bool,
+    now: Instant,
+) {
+    match error {
+        Some(error) => state.schedule.record_failure(permit, error, now),
+        None if works => state.schedule.record_success(permit, now),
+        None => state.schedule.record_deferral(permit, now),
     }
 }
 

@@ -170,3 +170,21 @@ async fn recipients_at_which_a_server_hangs_up_do_not_block_those_after_them() {
         assert_eq!(server.recipients(), ["jane@acme.test", "joe@acme.test"]);
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_replies_of_one_server_do_not_count_for_the_next_one() {
+    let rcpt = BTreeMap::from([("", "450 4.7.1 greylisted")]);
+    let first = CustomerServer::start(Manners { rcpt, ..Manners::default() }).await;
+    let down = Manners { greeting: Some("421 4.3.2 down"), ..Manners::default() };
+    let second = CustomerServer::start(down).await;
+    let pause = Duration::from_hours(1);
+    let limits = Limits { probe_pause_min: pause, probe_pause_max: pause, ..limits() };
+    let route = format!("{},{}", first.address, second.address);
+    let mut world = World::with(&[("acme.test", route)], limits).await;
+    world.set("queue.retry_min", "1h").await;
+    for number in 1..=3 {
+        world.send(&["a@acme.test"], "text\r\n").await;
+        wait_until("it is deferred", || world.log_lines("status=deferred") == number).await;
+    }
+    assert_eq!(second.seen.lock().unwrap().connections, 1, "it is known to be down");
+}

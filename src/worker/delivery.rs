@@ -128,7 +128,10 @@ impl Engine {
                 break;
             }
         }
-        if let Some((attempt, replies)) = last {
+        if let Some((attempt, mut replies)) = last {
+            // They come first in the next attempt, so this does not repeat endlessly.
+            let has_new = replies.untried.iter().any(|one| message.attempts(*one) == 0);
+            replies.has_progress |= replies.is_interrupted && has_new;
             let replies = replies.with_unreachable_server(tried.is_incomplete());
             let sent = servers.reusable(&tried, messages_max);
             return self.finish(permit, job, attempt, replies, sent).await;

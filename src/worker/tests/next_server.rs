@@ -92,15 +92,17 @@ async fn a_server_that_accepts_one_recipient_at_a_time_gets_all_in_one_attempt()
 
 #[tokio::test(flavor = "multi_thread")]
 async fn recipients_that_were_not_tried_for_lack_of_a_connection_wait_only_for_that() {
-    let offer = Some("LIMITS RCPTMAX=1 MAILMAX=1");
-    let manners = Manners { offer, refuses: Some(2), ..Manners::default() };
-    let server = CustomerServer::start(manners).await;
-    let mut world = World::new(&[("acme.test", server.address.to_string())]).await;
-    world.set("queue.retry_min", "1h").await;
-    world.send(&["a@acme.test", "b@acme.test"], "text\r\n").await;
-    world.empty().await;
-    assert_eq!(server.recipients(), ["a@acme.test", "b@acme.test"]);
-    assert_eq!(server.seen.lock().unwrap().connections, 3);
+    for (first, delivered) in [("a@acme.test", 2), ("full@acme.test", 1), ("bad@acme.test", 1)] {
+        let rcpt = BTreeMap::from([("full", "452 4.2.2 full"), ("bad", "421 4.7.0 goodbye")]);
+        let offer = Some("LIMITS RCPTMAX=1 MAILMAX=1");
+        let manners = Manners { offer, rcpt, refuses: Some(2), ..Manners::default() };
+        let server = CustomerServer::start(manners).await;
+        let mut world = World::new(&[("acme.test", server.address.to_string())]).await;
+        world.set("queue.retry_min", "1h").await;
+        world.send(&[first, "b@acme.test"], "text\r\n").await;
+        wait_until(first, || server.taken() == delivered).await;
+        assert!(server.seen.lock().unwrap().connections >= 3, "{first}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -25,6 +25,16 @@ pub fn broke_over_tls(result: &str) -> bool {
         && result.contains(&format!("{OVER_TLS} (at "))
 }
 
+/// What was tried for one message.
+#[derive(Default)]
+struct Tries {
+    count: u32,
+    /// The last suggestion. The server may have made the client fall back from it.
+    suggested: Option<Workarounds>,
+    /// The messages that the server accepted on the last connection, if it may limit them.
+    transactions: Option<u32>,
+}
+
 impl Connection {
     /// Run a transaction. Without a text it is a callout. If the server may accept the message in
     /// another way, and cannot have received the text, try that at once.
@@ -34,9 +44,9 @@ impl Connection {
         mut text: Option<Text>,
     ) -> Vec<Response> {
         let (is_callout, count) = (text.is_none(), request.recipients.len());
-        let (mut tries, mut transactions) = (0, None);
+        let mut tries = Tries::default();
         loop {
-            tries += 1;
+            tries.count += 1;
             if let Err(response) = self.introduce(&request.envelope.origin).await {
                 (self.closed, self.before) = (true, Before::Kept);
                 return vec![response; count];
@@ -46,12 +56,12 @@ impl Connection {
             if was_sent {
                 self.postpone_rejected_parameters(request, &mut responses);
                 self.suspect_tls(&mut responses);
-            } else if tries < TRIES_MAX
-                && self.try_again(request, &mut responses, &mut transactions).await
+            } else if tries.count < TRIES_MAX
+                && self.try_again(request, &mut responses, &mut tries).await
             {
                 continue;
             }
-            self.learn(&responses, transactions);
+            self.learn(&responses, tries.transactions);
             if self.ending == Ending::ClosedAt(0) {
                 // The cause may be this recipient, which must not stop the mail for the others.
                 responses.iter_mut().skip(1).for_each(|other| other.answer = Answer::NotTried);
@@ -63,15 +73,14 @@ impl Connection {
         }
     }
 
-    /// Open a new connection if the server may accept the message in another way. If it may limit
-    /// the messages on one connection, `transactions` is set to the number that it has accepted.
+    /// Open a new connection if the server may accept the message in another way.
     async fn try_again(
         &mut self,
         request: Request<'_>,
         responses: &mut [Response],
-        transactions: &mut Option<u32>,
+        tries: &mut Tries,
     ) -> bool {
-        *transactions = None;
+        tries.transactions = None;
         if let Ending::ClosedAt(accepted @ 1..) = self.ending {
             // Some servers hang up at one recipient too many. The others follow in the next
             // transaction.
@@ -81,10 +90,11 @@ impl Connection {
             self.capabilities.recipients_max = Some(half.clamp(1, accepted));
             return is_open;
         }
-        let next = match self.suggestion(request, responses) {
-            Some(next) => next,
+        let suggested = self.suggestion(request, responses);
+        let next = match suggested.filter(|_| suggested != tries.suggested) {
+            Some(next) => *tries.suggested.insert(next),
             None if self.may_be_worn(responses) => {
-                *transactions = Some(self.transactions - 1);
+                tries.transactions = Some(self.transactions - 1);
                 self.workarounds
             }
             None => return false,

@@ -223,6 +223,13 @@ async fn a_rejection_is_temporary_if_the_connection_for_another_try_is_refused()
     assert_eq!(got.0, ["final-dot 250", "mail broken"]);
 }
 
+#[tokio::test]
+async fn a_way_that_has_just_failed_is_not_tried_again() {
+    let ehlo = "> 220 mx\n< EHLO\nreset";
+    let helo = "> 220 mx\n< HELO\n> 250 mx\n< MAIL\n> 250 m\n< RCPT\n> 550 relay not permitted";
+    assert_eq!(deliver(&[ehlo, helo, ehlo, helo], 1).await.0, ["rcpt 550"]);
+}
+
 /// Deliver a message of the client 10.0.0.7 with these options.
 async fn deliver_for_client(scripts: &[&str], smtp: SmtpOptions) -> Vec<String> {
     let server = Server::start(scripts).await;

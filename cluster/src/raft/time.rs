@@ -19,6 +19,9 @@ pub type Clock = Arc<dyn Fn() -> u64 + Send + Sync>;
 
 /// Clocks that differ by less are considered equal. With NTP they differ by milliseconds.
 const SKEW_MS_MAX: u64 = 300_000;
+/// How far a majority of clocks that agree can set the agreed time back. Hosts without a battery
+/// that boot together agree, too, but are further behind.
+const SET_BACK_MS_MAX: u64 = 30 * 24 * 3_600_000;
 /// How long a host without others distrusts a clock that is ahead. NTP corrects a wrong clock
 /// within minutes of the start, and mail may expire an hour late.
 const DISTRUSTED_FOR: Duration = Duration::from_hours(1);
@@ -104,12 +107,14 @@ impl FleetTime {
         if 2 * shown.len() <= voters {
             return; // a new leader receives the other clocks within a second
         }
+        shown.sort_unstable();
         // Ignore clocks that are far behind, as after a boot without a battery.
-        let oldest_ms = self.now_ms().saturating_sub(SKEW_MS_MAX);
+        let is_plausible = |ms: &u64| ms.saturating_add(SET_BACK_MS_MAX) >= self.now_ms();
+        let majority_ms = majority_ms(&shown, voters).filter(is_plausible).unwrap_or(u64::MAX);
+        let oldest_ms = self.now_ms().saturating_sub(SKEW_MS_MAX).min(majority_ms);
         if shown.iter().any(|clock| *clock >= oldest_ms) {
             shown.retain(|clock| *clock >= oldest_ms);
         }
-        shown.sort_unstable();
         // Of two clocks, the earlier one: it is better to expire mail late than early.
         if let Some(median) = shown.get((shown.len() - 1) / 2) {
             self.set(*median);
@@ -167,6 +172,14 @@ impl FleetTime {
     fn lock(&self) -> MutexGuard<'_, Clocks> {
         self.clocks.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// The earliest of these sorted clocks with which a majority of them, and of the voters, agrees.
+fn majority_ms(clocks: &[u64], voters: usize) -> Option<u64> {
+    clocks.windows(voters.max(clocks.len()) / 2 + 1).find_map(|some| match some {
+        [first, .., last] if last - first <= SKEW_MS_MAX => Some(*first),
+        _ => None,
+    })
 }
 
 fn ms_since(instant: Instant) -> u64 {
@@ -246,6 +259,22 @@ mod tests {
             time.update_as_leader(jumped_ms, 3);
             assert_eq!(time.now_ms(), THEN_MS + 2000, "{jumped_ms}");
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_majority_sets_the_time_back_unless_it_is_far_behind() {
+        for (theirs_ms, agreed_ms) in [(THEN_MS - DAY_MS, THEN_MS - DAY_MS), (5, THEN_MS)] {
+            let time = started();
+            [2, 3].into_iter().for_each(|node| time.report(node, theirs_ms));
+            time.update_as_leader(THEN_MS, 3);
+            assert_eq!(time.now_ms(), agreed_ms);
+        }
+        let time = started();
+        for (node, days) in [(2, 0), (3, 1), (4, 10)] {
+            time.report(node, THEN_MS - days * DAY_MS);
+        }
+        time.update_as_leader(THEN_MS, 3);
+        assert_eq!(time.now_ms(), THEN_MS, "the clocks that are behind do not agree");
     }
 
     #[tokio::test(start_paused = true)]

@@ -198,9 +198,6 @@ impl<I: Id> Schedule<I> {
     pub fn record_failure(&mut self, permit: &Permit, error: &str, now: Instant) {
         let now_ms = self.epoch.floor_ms(now);
         let entropy = self.seed ^ self.serial.rotate_left(32) ^ permit.serial;
-        if let Some(destination) = self.jobs.destinations.get_mut(permit.number) {
-            destination.deferred_since_ms = None;
-        }
         let Some(number) = server_at(&self.open, permit) else { return };
         let newest = self.serial;
         self.servers.record(number, |pace, bounds| {

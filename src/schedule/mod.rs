@@ -14,6 +14,7 @@
 //! **Invariant:** a server never waits for another, unless all connections of the node are in use.
 //! Then each gets a fair share. The destinations of one server take turns.
 
+mod backup;
 mod connections;
 mod destination;
 mod heap;
@@ -47,6 +48,7 @@ use servers::Servers;
 
 use crate::smtp::Destination;
 
+pub use backup::avoid_failing;
 pub use job::Recipients;
 pub use jobs::Jobs;
 pub use load::{ServerLoad, loads};

@@ -129,12 +129,14 @@ impl Engine {
             }
         }
         if let Some((attempt, mut replies)) = last {
-            // They come first in the next attempt, so this does not repeat endlessly.
+            // New recipients come first in the next attempt, so this does not repeat endlessly.
             let has_new = replies.untried.iter().any(|one| message.attempts(*one) == 0);
-            replies.has_progress |= replies.is_interrupted && has_new;
+            replies.has_progress |= replies.is_interrupted && !tried.has_moved && has_new;
             let replies = replies.with_unreachable_server(tried.is_incomplete());
             let sent = servers.reusable(&tried, messages_max);
-            return self.finish(permit, job, attempt, replies, sent).await;
+            let next = self.finish(permit, job, attempt, replies, sent).await;
+            servers.avoid_failing(self, permit, &tried);
+            return next;
         }
         job.message = Some(message);
         match tried.unavailable {

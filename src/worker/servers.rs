@@ -8,7 +8,7 @@ use std::time::Instant;
 use super::Engine;
 use crate::attempt::Unavailable;
 use crate::client::{Connection, Hop, Response, Stage};
-use crate::schedule::Permit;
+use crate::schedule::{self, Permit};
 use crate::verdict::Verdict;
 
 /// The servers of a destination. At most one connection is open at a time.
@@ -33,7 +33,7 @@ pub(super) struct Open {
 pub(super) struct Tried {
     servers: BTreeSet<usize>,
     /// One of them answered, and was left for the next one.
-    has_moved: bool,
+    pub(super) has_moved: bool,
     /// One of them was not tried, because it fails or has too many connections.
     has_skipped: bool,
     /// The last server that could not be reached, and why.
@@ -95,6 +95,7 @@ impl Servers {
             let servers: Vec<SocketAddr> =
                 untried.iter().map(|server| self.hops[*server].server).collect();
             let chosen = engine.enter(permit, &servers);
+            self.avoid_failing(engine, permit, tried);
             tried.has_skipped |= chosen != Some(0);
             let server = untried[chosen?];
             let hop = &self.hops[server];
@@ -162,6 +163,18 @@ impl Servers {
             self.close().await;
         }
         has_next
+    }
+
+    /// After a message has gone on to a further server, other mail does not wait for that one if it
+    /// fails.
+    pub(super) fn avoid_failing(&self, engine: &Arc<Engine>, permit: &Permit, tried: &Tried) {
+        if tried.has_moved {
+            let servers: Vec<SocketAddr> = self.hops.iter().map(|hop| hop.server).collect();
+            let share = |server, limit| engine.parts.connections.share(server, limit);
+            engine.update(|state, now| {
+                schedule::avoid_failing(&mut state.schedule, permit, &servers, share, now);
+            });
+        }
     }
 
     /// The number of messages sent over the connection, if it can send more. Once a server deferred

@@ -14,6 +14,8 @@ use tokio_util::sync::CancellationToken;
 pub(super) struct Manners {
     /// Sent instead of a greeting, before it closes.
     pub(super) greeting: Option<&'static str>,
+    /// It accepts connections, and sends nothing.
+    pub(super) is_silent: bool,
     /// The number of the only connection that it refuses, counted from 1.
     pub(super) refuses: Option<usize>,
     /// A line of its answer to EHLO.
@@ -126,7 +128,10 @@ impl CustomerServer {
         stream.set_nodelay(true)?;
         let (read, mut write) = stream.into_split();
         let mut lines = BufReader::new(read).lines();
-        let Manners { greeting, refuses, .. } = *self.manners.lock().unwrap();
+        let Manners { greeting, refuses, is_silent, .. } = *self.manners.lock().unwrap();
+        if is_silent {
+            return lines.next_line().await.map(|_| false);
+        }
         let greeting = greeting.or((refuses == Some(number)).then_some("421 4.3.2 busy"));
         write.write_all(format!("{}\r\n", greeting.unwrap_or("220 here")).as_bytes()).await?;
         if greeting.is_some() {

@@ -189,4 +189,27 @@ async fn the_replies_of_one_server_do_not_count_for_the_next_one() {
         wait_until("it is deferred", || world.log_lines("status=deferred") == number).await;
     }
     assert_eq!(second.seen.lock().unwrap().connections, 1, "it is known to be down");
+    first.behave(|manners| manners.rcpt.clear());
+    world.send(&["b@acme.test"], "text\r\n").await;
+    wait_until("mail does not wait for the second server", || first.taken() == 1).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn mail_does_not_wait_for_the_probe_of_a_backup_server() {
+    let down = Manners { greeting: Some("421 4.3.2 down"), ..Manners::default() };
+    let rcpt = BTreeMap::from([("gray", "450 4.7.1 greylisted")]);
+    let first = CustomerServer::start(Manners { rcpt, ..Manners::default() }).await;
+    let second = CustomerServer::start(down).await;
+    let pause = Duration::from_secs(1);
+    let (reply_timeout, shutdown_timeout) = (Duration::from_hours(1), Duration::ZERO);
+    let limits = Limits { probe_pause_min: pause, probe_pause_max: pause, ..limits() };
+    let limits = Limits { reply_timeout, shutdown_timeout, ..limits };
+    let route = format!("{},{}", first.address, second.address);
+    let world = World::with(&[("acme.test", route)], limits).await;
+    world.send(&["gray@acme.test"], "text\r\n").await;
+    wait_until("it is deferred", || world.log_lines("status=deferred") > 0).await;
+    second.behave(|manners| manners.is_silent = true);
+    wait_until("it is probed", || second.seen.lock().unwrap().open > 0).await;
+    world.send(&["a@acme.test"], "text\r\n").await;
+    wait_until("it is delivered", || first.taken() == 1).await;
 }

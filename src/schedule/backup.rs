@@ -1,0 +1,36 @@
+//! A backup server that fails does not stop the mail for a server that works.
+//!
+//! A message that one server defers is offered to the next one, and the jobs of its destination
+//! then wait for that one, so that they do not arrive faster than it can accept them.
+
+use std::net::SocketAddr;
+use std::time::Instant;
+
+use super::server::Server;
+use super::{Id, Permit, Schedule};
+
+/// If the jobs of a destination wait for a server that fails, let them wait for the first of its
+/// `servers` that works instead. The arguments are those of [`Schedule::enter`].
+pub fn avoid_failing<I: Id>(
+    schedule: &mut Schedule<I>,
+    permit: &Permit,
+    servers: &[SocketAddr],
+    share: impl Fn(SocketAddr, u32) -> u32,
+    now: Instant,
+) {
+    let now_ms = schedule.epoch.floor_ms(now);
+    let fails = |schedule: &Schedule<I>, number| {
+        schedule.servers.rows.get(number).is_some_and(Server::is_failing)
+    };
+    let Some(destination) = schedule.jobs.destinations.get(permit.number) else { return };
+    if !fails(schedule, destination.server) {
+        return;
+    }
+    let is_generated = permit.destination.relayed_domain().is_none();
+    let numbers = schedule.servers.find(servers, is_generated, destination.limit, share);
+    if let Some(working) = numbers.iter().find(|number| !fails(schedule, **number)) {
+        schedule.lead(permit.number, *working, now_ms);
+    }
+    schedule.update(permit.number, now_ms);
+    numbers.into_iter().for_each(|number| schedule.servers.update(number, now_ms));
+}

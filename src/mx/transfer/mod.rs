@@ -25,7 +25,7 @@ use std::sync::{Arc, Mutex, Weak};
 use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
-use mxfleet_cluster::{Cluster, Command, HostCommand, HostState, State, Topic};
+use mxfleet_cluster::{Cluster, Command, HostCommand, HostState, Presence, State, Topic};
 use tokio::time::interval;
 use tokio_util::sync::CancellationToken;
 
@@ -173,7 +173,12 @@ impl Inner {
             }
             Some(HostState::Retired { .. }) => ServingState::Closed,
             Some(_) if !state.accepts_mail(self.parts.node, now_ms) => ServingState::Closed,
-            _ => ServingState::Serving,
+            Some(_) => ServingState::Serving,
+            None => match state.hosts().presence(self.parts.node) {
+                // The node stops soon, and an operator may delete its disk.
+                Presence::RemovedEmpty | Presence::RemovedLost => ServingState::Closed,
+                Presence::Member | Presence::Unknown => ServingState::Serving,
+            },
         };
         if now != before {
             tracing::info!(from = ?before, to = ?now, "service state changed");

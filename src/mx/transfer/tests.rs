@@ -5,7 +5,7 @@ use std::sync::mpsc;
 use std::thread;
 
 use bytes::Bytes;
-use mxfleet_cluster::{ClusterCommand, Presence};
+use mxfleet_cluster::ClusterCommand;
 
 use super::messages::{Offer, Receipt, Reply};
 use super::protocol::Fate;
@@ -20,10 +20,10 @@ use crate::worker::tests::{World, envelope, limits, wait_until};
 
 /// The transfers of a node on this file system.
 fn node(fs: &SimFs) -> (Arc<Inner>, World) {
-    node_with(fs, Arc::new(|_| Box::pin(async {})))
+    node_with(fs, 1, Arc::new(|_| Box::pin(async {})))
 }
 
-fn node_with(fs: &SimFs, protect: Protect) -> (Arc<Inner>, World) {
+fn node_with(fs: &SimFs, node: u64, protect: Protect) -> (Arc<Inner>, World) {
     let dir = Arc::new(tempfile::tempdir().unwrap());
     let world = World::on(Arc::new(fs.clone()), dir, Cluster::detached(), limits());
     let parts = Parts {
@@ -32,7 +32,7 @@ fn node_with(fs: &SimFs, protect: Protect) -> (Arc<Inner>, World) {
         deliveries: world.deliveries.clone(),
         blacklist: world.blacklist.clone(),
         serving: Serving::default(),
-        node: 1,
+        node,
         holders: Arc::new(|_| Vec::new()),
         waits: Arc::new(|_| false),
         protect,
@@ -103,6 +103,17 @@ async fn a_host_is_not_empty_before_the_fleet_has_counted_its_rejections() {
     let event = Event::rejected(id, 0, address, wall_ms(), "550 5.1.1 unknown");
     world.blacklist.record(vec![event]).await;
     assert_eq!(inner.remaining(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_host_accepts_no_mail_after_it_was_removed() {
+    for commands in [&empty()[..], &lost()] {
+        let (inner, world) = node_with(&SimFs::new(), 2, Arc::new(|_| Box::pin(async {})));
+        assert!(inner.parts.serving.is_serving());
+        with_host_2(&world.cluster, commands).await;
+        inner.update_service();
+        assert_eq!(inner.parts.serving.state(), ServingState::Closed);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -183,7 +194,7 @@ async fn a_message_is_copied_before_its_sender_deletes_it() {
         lock(&copied).push(id);
         Box::pin(async {})
     });
-    let (inner, world) = node_with(&SimFs::new(), protect);
+    let (inner, world) = node_with(&SimFs::new(), 1, protect);
     let id = copy(&world, Hold::Incoming { from: 9, held: false }).await;
     assert_eq!(receipt(&inner, 9, id).await, Receipt::Accepted);
     assert_eq!(*lock(&protected), [id]);

@@ -243,7 +243,7 @@ async fn hold_copies(dir: &Path, copies: u64) {
         task.await.unwrap();
     }
     tokio::time::sleep(Duration::from_secs(12)).await; // the allocator returns unused memory
-    let held = spool.copies().len() as u64;
+    let held = spool.with_hold(Hold::is_copy).len() as u64;
     let bytes = (resident_kib() - before) * 1024 / held;
     println!("{held} copies: {bytes} bytes of memory each");
     spool.close().await.unwrap();

@@ -50,7 +50,7 @@ const MAY_USE: &[(&str, &str)] = &[
     ("connection", "authentication config filter policy session smtp spool system telemetry"),
     // Features.
     ("fleet", "config schedule smtp spool system telemetry worker"),
-    ("copies", "fleet smtp spool system telemetry worker"),
+    ("copies", "fleet schedule smtp spool system telemetry worker"),
     (
         "operators",
         "attempt bounce client config policy smtp spool system telemetry trace verdict worker",
@@ -60,8 +60,8 @@ const MAY_USE: &[(&str, &str)] = &[
     ("probe", "client config fleet resolver route smtp system verdict"),
     (
         "mx",
-        "blacklist connection customers fleet policy resolver route smtp spool system telemetry \
-         worker",
+        "blacklist connection copies customers fleet policy resolver route smtp spool system \
+         telemetry worker",
     ),
     ("retention", "bounce fleet operators system telemetry trace"),
     // Interfaces.

@@ -463,7 +463,7 @@ fn messages_keep_their_format() {
         Ask::Members,
         Ask::KeepKey { pem: "pem".to_owned() },
         Ask::Join(joining),
-        Ask::Peer { topic: Topic::TRANSFER, body: vec![1, 2] },
+        Ask::Peer { topic: Topic::COPIES, body: vec![1, 2] },
         Ask::Keys,
         Ask::Hosts,
         Ask::Position { clock_ms: 5 },

@@ -114,7 +114,9 @@ impl Admin {
                 Call::Notice(call) => notices::answer(self, call, options).await,
                 Call::Operator(call) => operators::answer(self, call, options).await,
                 Call::Probe(call) => probe::answer(self, &call).await,
-                Call::Queue(call) => queue::answer(&self.deliveries, call, &options.actor).await,
+                Call::Queue(call) => {
+                    queue::answer(&self.deliveries, &self.copies, call, &options.actor).await
+                }
                 Call::Queues(call) => queue::answer_of_fleet(self, call, &options.actor).await,
                 Call::Settings(call) => settings::answer(self, call, options).await,
                 Call::Top => top::answer(self).await,

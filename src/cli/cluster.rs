@@ -162,7 +162,11 @@ pub(super) fn run(call: ClusterCall, client: &AdminClient, output: Output) -> an
             return output.message(&row, &message);
         }
         ClusterCall::Remove { name, force } => {
-            let queue = if *force { "; the mail in its queue is only on its disk" } else { "" };
+            let queue = if *force {
+                "; they deliver the mail in its queue that they have copies of"
+            } else {
+                ""
+            };
             format!(
                 "{name} removed; the other hosts no longer accept connections from it{queue}. If \
                  its disk was stolen, also run `mxfleet cluster rotate-ca`"

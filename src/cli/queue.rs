@@ -44,8 +44,15 @@ pub(super) fn run(call: QueuesCall, client: &AdminClient, output: Output) -> any
             ("bounced", "held, release them first or name them by ID")
         }
     };
-    let FromHosts { result: counts, problems } = client.call(&Call::Queues(call))?;
-    let QueueChanged { changed, unchanged: kept, busy } = counts;
+    let FromHosts { result: counts, mut problems } = client.call(&Call::Queues(call))?;
+    let QueueChanged { changed, unchanged: kept, busy, unconfirmed } = counts;
+    if unconfirmed > 0 {
+        problems.push(format!(
+            "the change of {} has not reached every host with a copy; it does when that host \
+             answers, and is lost if the owner is lost before",
+            counted(unconfirmed, "message")
+        ));
+    }
     let mut message = format!("{} {done}", counted(changed, "message"));
     if kept > 0 {
         message += &format!("; {kept} unchanged ({unchanged})");

@@ -135,6 +135,9 @@ limits! {
     /// Text of delivered messages is removed from the disk after this time. Compaction takes up to
     /// 15 minutes more, so that no text is left an hour after delivery.
     delivered_text_retention: Duration = 45 * MINUTE, Duration::ZERO..;
+    /// Size of the record of ended messages, 16 bytes for each one of this host and each copy. A
+    /// host that is away until its copies are no longer in the record delivers them again.
+    ended_bytes_max: u64 = 128 * MIB, 64 * KIB as u64..;
     /// Bytes per second that compaction may write.
     compact_bytes_per_second: u64 = 16 * MIB, 1..;
 

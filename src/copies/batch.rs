@@ -39,11 +39,13 @@ pub(super) enum Source {
 }
 
 /// Why a copy was not stored.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, thiserror::Error)]
 pub(super) enum NotStored {
     /// The host failed, or cannot store any copies.
+    #[error("{0}")]
     Host(String),
     /// The host cannot store this one.
+    #[error("{0}")]
     Message(String),
 }
 
@@ -60,6 +62,7 @@ pub(super) struct Outgoing {
 /// A message that waits for the next call.
 struct Pending {
     message: SentMessage,
+    is_at_rest: bool,
     source: Source,
     result: oneshot::Sender<Result<(), NotStored>>,
 }
@@ -75,13 +78,14 @@ impl Inner {
         self: &Arc<Self>,
         holder: u64,
         message: SentMessage,
+        is_at_rest: bool,
         source: Source,
     ) -> Result<(), NotStored> {
         let (result, stored) = oneshot::channel();
         let is_sending = {
             let mut outgoing = lock(&self.outgoing);
             let outgoing = outgoing.entry(holder).or_default();
-            outgoing.pending.push(Pending { message, source, result });
+            outgoing.pending.push(Pending { message, is_at_rest, source, result });
             std::mem::replace(&mut outgoing.is_sending, true)
         };
         if !is_sending {
@@ -120,9 +124,9 @@ impl Inner {
     async fn send_batch(self: Arc<Self>, holder: u64, batch: Vec<Pending>) {
         let bytes = batch.iter().map(|pending| pending.message.bytes).sum();
         let (mut messages, mut sources, mut results) = (Vec::new(), Vec::new(), Vec::new());
-        for Pending { message, source, result } in batch {
+        for Pending { message, is_at_rest, source, result } in batch {
             results.push((message.id, result));
-            messages.push(Copied { message, has_text: matches!(source, Source::Sent) });
+            messages.push(Copied { message, has_text: matches!(source, Source::Sent), is_at_rest });
             sources.push(source);
         }
         let call = Call::Store { messages };
@@ -166,14 +170,9 @@ impl Inner {
         let call = self.cluster.ask_peer(holder, Topic::COPIES, call.encode(), Some(tail));
         let (sent, reply) = tokio::join!(send, call);
         sent?;
-        match read(reply)? {
-            Reply::Stored { failed } => Ok(failed),
-            Reply::Done
-            | Reply::Copies { .. }
-            | Reply::Reached { .. }
-            | Reply::Status { .. }
-            | Reply::Refused { .. } => Err("the reply is of another kind".to_owned()),
-        }
+        let reply = read(reply)?;
+        let Reply::Stored { failed } = reply else { return Err(reply.unexpected()) };
+        Ok(failed)
     }
 }
 

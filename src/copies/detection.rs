@@ -1,10 +1,13 @@
-//! Finds hosts that are lost: no other host can reach them, including their port 25.
+//! Finds hosts that are lost: they answer no other host, and do not greet on port 25.
 
 use std::collections::HashMap;
+use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
+use futures_util::future::join_all;
 use mxfleet_cluster::settings;
-use mxfleet_cluster::{Host, HostState, LossCommand, PeerError, Topic};
+use mxfleet_cluster::{Host, HostState, LossCommand};
+use tokio::io::AsyncReadExt as _;
 use tokio::net::TcpStream;
 use tokio::time::{interval, timeout};
 
@@ -43,7 +46,7 @@ impl Inner {
                 host.id != self.node && !is_retired(host) && state.losses().epoch(host.id).is_none()
             };
             for host in state.hosts().iter().filter(is_watched) {
-                if self.answers(host.id).await {
+                if self.status_of(host.id).await.is_some() {
                     silent_since.remove(&host.id);
                     continue;
                 }
@@ -78,27 +81,48 @@ impl Inner {
         self.reaches(host.id).await
     }
 
-    /// Whether a host answers here or on port 25.
+    /// Whether the node of a host answers here, or greets on port 25. One that refuses calls does
+    /// not count: it may be failing to start, again and again.
     pub(super) async fn reaches(&self, id: u64) -> bool {
-        if self.answers(id).await {
+        if self.status_of(id).await.is_some() {
             return true;
         }
         let state = self.cluster.view();
         let addresses = state.hosts().get(id).map(|host| host.addresses.clone());
-        for address in addresses.unwrap_or_default() {
-            let connected = timeout(TIMEOUT, TcpStream::connect((address, SMTP_PORT))).await;
-            if matches!(connected, Ok(Ok(_))) {
-                return true;
-            }
-        }
-        false
+        let greet = |address| greets(SocketAddr::new(address, SMTP_PORT));
+        join_all(addresses.unwrap_or_default().into_iter().map(greet)).await.contains(&true)
     }
+}
 
-    /// Whether the node of a host answers.
-    pub(super) async fn answers(&self, id: u64) -> bool {
-        let call = Call::Release { ids: Vec::new() }.encode();
-        let call = self.cluster.ask_peer(id, Topic::COPIES, call, None);
-        // A node that is starting refuses the call.
-        matches!(timeout(TIMEOUT, call).await, Ok(Ok(_) | Err(PeerError::Refused(_))))
+/// Whether a server is ready for mail (RFC 5321 section 4.3.1). An open port shows nothing: the
+/// kernel accepts connections for a process that hangs, and systemd for one that is dead.
+async fn greets(server: SocketAddr) -> bool {
+    let greeting = async {
+        let mut code = [0; 3];
+        TcpStream::connect(server).await?.read_exact(&mut code).await.map(|_| code)
+    };
+    matches!(timeout(TIMEOUT, greeting).await, Ok(Ok(code)) if code == *b"220")
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::AsyncWriteExt as _;
+    use tokio::net::TcpListener;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn only_a_server_that_is_ready_greets() {
+        for (greeting, is_ready) in
+            [("220 mx1\r\n", true), ("421 no backend\r\n", false), ("", false)]
+        {
+            let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+            let serve = async {
+                let mut client = listener.accept().await.unwrap().0;
+                client.write_all(greeting.as_bytes()).await.unwrap();
+                client
+            };
+            assert_eq!(tokio::join!(greets(listener.local_addr().unwrap()), serve).0, is_ready);
+        }
     }
 }

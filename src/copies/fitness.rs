@@ -11,7 +11,7 @@ const ROOM_FACTOR: u64 = 4;
 /// A host is far if another one answers faster by this time.
 const FAR: Duration = Duration::from_millis(5);
 /// The latency is the shortest of this number of calls, because load delays single ones.
-const SAMPLES: usize = 6;
+const SAMPLES: usize = 30;
 
 /// What recent calls have shown about other hosts, by their ID.
 #[derive(Debug, Default)]

@@ -17,15 +17,23 @@ pub(super) struct Ledger {
     /// Messages that are being delivered, or are about to be, and when they last were. If this host
     /// is lost now, a recipient may receive them twice.
     active: HashMap<EntryId, Instant>,
-    /// Active messages that are about to leave the spool.
-    ended: Vec<EntryId>,
-    /// Messages held by an operator, as far as their holders know.
-    on_hold: HashSet<EntryId>,
     /// Messages that need no copy.
     exempt: HashSet<EntryId>,
-    /// After a start, messages up to this time in their ID may have copies that their holders have
-    /// not listed yet. Microseconds since 1970, UTC.
-    pub(super) unlisted_until_us: Option<u64>,
+    /// Messages that need a copy, and have none on a host that answers.
+    uncopied: HashSet<EntryId>,
+    /// Messages that must not be delivered before the other hosts were asked about them.
+    pub(super) unverified: HashSet<EntryId>,
+    /// The other hosts were asked about the messages of the last process.
+    pub(super) is_checked: bool,
+}
+
+/// Why a copy is not needed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Release {
+    /// This host has the message, and another copy if it needs one.
+    Surplus,
+    /// The message has ended.
+    Ended,
 }
 
 /// Whether the holders of a message know that it is being delivered.
@@ -37,6 +45,8 @@ pub(super) enum Announcement {
     Awaited,
     /// One does not answer.
     Unanswered,
+    /// One lacks its copy, perhaps because the message has ended.
+    Unverified,
 }
 
 /// The copies on one host.
@@ -44,7 +54,7 @@ pub(super) enum Announcement {
 struct AtHolder {
     held: HashSet<EntryId>,
     /// Copies that it has yet to delete.
-    released: HashSet<EntryId>,
+    released: HashMap<EntryId, Release>,
     /// Active messages that it considers waiting.
     unannounced: HashSet<EntryId>,
     /// Waiting messages whose state it lacks.
@@ -61,15 +71,28 @@ impl AtHolder {
         self.held.remove(&id)
     }
 
-    fn release(&mut self, id: EntryId) {
+    fn release(&mut self, id: EntryId, why: Release) {
         self.remove(id);
-        self.released.insert(id);
+        if why == Release::Ended || !self.released.contains_key(&id) {
+            self.released.insert(id, why);
+        }
+    }
+
+    fn may_hold(&self, id: EntryId) -> bool {
+        self.held.contains(&id) || self.released.contains_key(&id)
     }
 }
 
 impl Ledger {
-    /// A host has stored a copy, which it considers active.
-    pub(super) fn add(&mut self, holder: u64, id: EntryId, now: Instant) {
+    /// A host has stored a copy. `active`: the time, if it considers the message active.
+    pub(super) fn add(&mut self, holder: u64, id: EntryId, active: Option<Instant>) {
+        self.uncopied.remove(&id);
+        let Some(now) = active else {
+            let at = self.holders.entry(holder).or_default();
+            at.released.remove(&id);
+            at.held.insert(id);
+            return at.unannounced.extend(self.active.contains_key(&id).then_some(id));
+        };
         self.activate(id, now);
         self.active.insert(id, now);
         let at = self.holders.entry(holder).or_default();
@@ -80,8 +103,7 @@ impl Ledger {
     /// A host has listed a copy. If it is new to the ledger, its state there is unknown.
     pub(super) fn add_listed(&mut self, holder: u64, id: EntryId) {
         let at = self.holders.entry(holder).or_default();
-        at.released.remove(&id);
-        if at.held.insert(id) {
+        if !at.released.contains_key(&id) && at.held.insert(id) {
             let is_active = self.active.contains_key(&id);
             if is_active { &mut at.unannounced } else { &mut at.outdated }.insert(id);
         }
@@ -93,30 +115,45 @@ impl Ledger {
     }
 
     /// A host should delete a copy that it has, or may have.
-    pub(super) fn release(&mut self, holder: u64, id: EntryId) {
-        self.holders.entry(holder).or_default().release(id);
+    pub(super) fn release(&mut self, holder: u64, id: EntryId, why: Release) {
+        self.holders.entry(holder).or_default().release(id, why);
     }
 
-    /// A message is about to leave the spool. Returns whether it is the first one with a copy since
-    /// the last call of [`Ledger::take_ended`].
-    pub(super) fn end(&mut self, id: EntryId) -> bool {
-        let has_copy = self.active.contains_key(&id);
-        self.ended.extend(has_copy.then_some(id));
-        has_copy && self.ended.len() == 1
-    }
-
-    /// The messages that have probably left the spool.
-    pub(super) fn take_ended(&mut self) -> Vec<EntryId> {
-        std::mem::take(&mut self.ended)
-    }
-
-    /// A message has left the queue.
-    pub(super) fn finish(&mut self, id: EntryId) {
+    /// A message has ended. The `witness` learns of it if no holder does.
+    pub(super) fn finish(&mut self, id: EntryId, witness: Option<u64>) {
         self.active.remove(&id);
-        self.on_hold.remove(&id);
-        for at in self.holders.values_mut().filter(|at| at.held.contains(&id)) {
-            at.release(id);
+        self.uncopied.remove(&id);
+        let mut is_witnessed = false;
+        for at in self.holders.values_mut().filter(|at| at.may_hold(id)) {
+            at.release(id, Release::Ended);
+            is_witnessed |= !at.is_silent;
         }
+        if let Some(witness) = witness.filter(|_| !is_witnessed) {
+            self.release(witness, id, Release::Ended);
+        }
+    }
+
+    /// A message has left this host without an end. Returns its holders, which are forgotten.
+    pub(super) fn depart(&mut self, id: EntryId) -> Vec<u64> {
+        self.active.remove(&id);
+        self.uncopied.remove(&id);
+        self.holders
+            .iter_mut()
+            .filter_map(|(holder, at)| at.remove(id).then_some(*holder))
+            .collect()
+    }
+
+    /// Add messages without a copy, and keep those that `is_kept` and that still have none.
+    pub(super) fn recount(&mut self, uncopied: Vec<EntryId>, is_kept: impl Fn(EntryId) -> bool) {
+        let holders = &self.holders;
+        let is_held = |id: &EntryId| holders.values().any(|at| at.held.contains(id));
+        self.uncopied.retain(|id| is_kept(*id) && !is_held(id));
+        self.uncopied.extend(uncopied);
+    }
+
+    /// The messages that need a copy and have none.
+    pub(super) fn uncopied(&mut self) -> &mut HashSet<EntryId> {
+        &mut self.uncopied
     }
 
     /// A message is being delivered, or is about to be.
@@ -130,11 +167,6 @@ impl Ledger {
             at.outdated.remove(&id);
             at.unannounced.insert(id);
         }
-    }
-
-    /// Active messages that are not being delivered now. They have left the queue, or will wait.
-    pub(super) fn at_rest(&self, now: Instant) -> Vec<EntryId> {
-        self.active.iter().filter(|(_, at)| **at < now).map(|(id, _)| *id).collect()
     }
 
     /// Messages that have waited for a while are no longer active.
@@ -163,15 +195,9 @@ impl Ledger {
         }
     }
 
-    /// Compare what an operator holds with what the holders know.
-    pub(super) fn note_holds(&mut self, on_hold: HashSet<EntryId>) {
-        let changed: Vec<EntryId> = on_hold.symmetric_difference(&self.on_hold).copied().collect();
-        changed.into_iter().for_each(|id| self.outdate(id));
-        self.on_hold = on_hold;
-    }
-
     /// A message needs no copy.
     pub(super) fn exempt(&mut self, id: EntryId) {
+        self.uncopied.remove(&id);
         self.exempt.insert(id);
     }
 
@@ -185,6 +211,21 @@ impl Ledger {
         self.hosts_where(|at| at.held.contains(&id))
     }
 
+    /// Whether a host has a copy of a message, or has not confirmed that it has deleted it.
+    pub(super) fn may_hold(&self, holder: u64, id: EntryId) -> bool {
+        self.holders.get(&holder).is_some_and(|at| at.may_hold(id))
+    }
+
+    /// The hosts that do not answer.
+    pub(super) fn silent(&self) -> Vec<u64> {
+        self.hosts_where(|at| at.is_silent)
+    }
+
+    /// Whether a host that answers has yet to delete copies.
+    pub(super) fn must_release(&self) -> bool {
+        self.holders.values().any(|at| !at.is_silent && !at.released.is_empty())
+    }
+
     /// The hosts with copies.
     pub(super) fn hosts(&self) -> Vec<u64> {
         self.hosts_where(|at| !at.held.is_empty())
@@ -196,7 +237,7 @@ impl Ledger {
         self.hosts_where(|at| {
             !at.unannounced.is_empty()
                 || !at.released.is_empty()
-                || (at.is_silent && !at.held.is_empty())
+                || at.is_silent
                 || (with_states && !at.outdated.is_empty())
         })
     }
@@ -228,14 +269,14 @@ impl Ledger {
         hosts.iter().any(|host| self.holders.get(host).is_some_and(|at| at.held.contains(&id)))
     }
 
-    /// Release copies on other hosts than these, if these have one, too. If there are no such
-    /// hosts, copies on hosts that leave service are released nevertheless.
+    /// Release copies on other hosts than these, if these have one, too. Copies on a host that
+    /// `leaves` and cannot be replaced are released nevertheless.
     pub(super) fn release_others(&mut self, hosts: &HashSet<u64>, leaves: impl Fn(u64) -> bool) {
         for holder in self.hosts().into_iter().filter(|holder| !hosts.contains(holder)) {
-            let is_last = hosts.is_empty() && leaves(holder);
+            let is_last = leaves(holder);
             for id in self.held_at(holder) {
                 if is_last || self.exempt.contains(&id) || self.is_held(id, hosts) {
-                    self.release(holder, id);
+                    self.release(holder, id, Release::Surplus);
                 }
             }
         }
@@ -248,11 +289,17 @@ impl Ledger {
         Some(at?.unannounced.iter().copied().take(most).collect())
     }
 
-    /// The delivery of a message is about to begin.
-    pub(super) fn announce(&mut self, id: EntryId, now: Instant) -> Announcement {
+    /// The delivery of a message is about to begin. `is_older`: it is from the last process.
+    pub(super) fn announce(&mut self, id: EntryId, is_older: bool, now: Instant) -> Announcement {
+        if self.unverified.contains(&id) {
+            return Announcement::Unverified;
+        }
+        if is_older && !self.is_checked {
+            return Announcement::Awaited;
+        }
         self.activate(id, now);
         let uninformed = || self.holders.values().filter(|at| at.unannounced.contains(&id));
-        if Some(id.micros()) <= self.unlisted_until_us || uninformed().any(|at| !at.is_silent) {
+        if uninformed().any(|at| !at.is_silent) {
             return Announcement::Awaited;
         }
         uninformed().next().map_or(Announcement::Confirmed, |_| Announcement::Unanswered)
@@ -260,7 +307,6 @@ impl Ledger {
 
     /// A message has waited too long for its holders. Others do not wait for them.
     pub(super) fn stop_awaiting(&mut self, id: EntryId) {
-        self.unlisted_until_us = None;
         self.holders.values_mut().for_each(|at| at.is_silent |= at.unannounced.contains(&id));
     }
 
@@ -269,10 +315,13 @@ impl Ledger {
         self.holders.get(&holder).is_some_and(|at| !at.is_silent && !at.unannounced.is_empty())
     }
 
-    /// Note whether a host has answered an announcement in time.
-    pub(super) fn note_answer(&mut self, holder: u64, is_in_time: bool) {
-        if let Some(at) = self.holders.get_mut(&holder) {
-            at.is_silent = !is_in_time;
+    /// Note whether a host has answered in time. If not, the `witness` learns of its ends.
+    pub(super) fn note_answer(&mut self, holder: u64, is_in_time: bool, witness: Option<u64>) {
+        let Some(at) = self.holders.get_mut(&holder) else { return };
+        at.is_silent = !is_in_time;
+        if let Some(witness) = witness {
+            let ended = self.released(holder, usize::MAX).1;
+            ended.into_iter().for_each(|id| self.release(witness, id, Release::Ended));
         }
     }
 
@@ -296,10 +345,17 @@ impl Ledger {
         ids
     }
 
-    /// At most `most` copies that a host should delete.
-    pub(super) fn released(&self, holder: u64, most: usize) -> Vec<EntryId> {
-        let at = self.holders.get(&holder).into_iter();
-        at.flat_map(|at| &at.released).copied().take(most).collect()
+    /// At most `most` copies that a host should delete: surplus ones, and those of ended messages.
+    pub(super) fn released(&self, holder: u64, most: usize) -> (Vec<EntryId>, Vec<EntryId>) {
+        let released = self.holders.get(&holder).into_iter().flat_map(|at| &at.released);
+        let (mut surplus, mut ended) = (Vec::new(), Vec::new());
+        for (id, why) in released.take(most) {
+            match why {
+                Release::Surplus => surplus.push(*id),
+                Release::Ended => ended.push(*id),
+            }
+        }
+        (surplus, ended)
     }
 
     /// The copies that a host has.
@@ -316,13 +372,16 @@ impl Ledger {
         }
     }
 
-    /// A host has deleted these copies.
-    pub(super) fn confirm(&mut self, holder: u64, ids: &[EntryId]) {
+    /// A host has deleted these copies for this reason.
+    pub(super) fn confirm(&mut self, holder: u64, ids: &[EntryId], why: Release) {
         let Some(at) = self.holders.get_mut(&holder) else { return };
         for id in ids {
-            // It was copied there again meanwhile, and that copy may be deleted, too.
-            if !at.released.remove(id) {
-                at.remove(*id);
+            match at.released.get(id) {
+                Some(now) if *now == why => drop(at.released.remove(id)),
+                // It has ended meanwhile, which the host has yet to record.
+                Some(_) => {}
+                // It was copied there again meanwhile, and that copy may be deleted, too.
+                None => drop(at.remove(*id)),
             }
         }
     }

@@ -1,10 +1,16 @@
 //! Calls between owner and holder, in JSON.
 
+use std::ops::Range;
+
 use serde::{Deserialize, Serialize};
 
+use super::evidence::{Activity, Found};
 use super::record::Takeover;
 use crate::fleet::messages::SentMessage;
 use crate::spool::{EntryId, RecipientState};
+
+/// Messages in one call that changes them, so that it is answered in time.
+pub(super) const IDS_MAX: usize = 1000;
 
 /// A call from the owner of messages to a host that has copies, or will have them.
 #[derive(Debug, Serialize, Deserialize)]
@@ -18,26 +24,40 @@ pub(super) enum Call {
     Test,
     /// These messages wait, and this is their state.
     Update { messages: Vec<Waiting> },
-    /// The caller delivers these messages now.
+    /// The caller delivers these messages now. Of which do you have no copy?
     Active { ids: Vec<EntryId> },
-    /// These copies are no longer needed.
-    Release { ids: Vec<EntryId> },
-    /// The caller's disk has lost these messages: deliver them.
-    Deliver { ids: Vec<EntryId> },
+    /// Delete the copies of `ids`, which the caller has, and of messages that have `ended`. Record
+    /// these ends, also of messages without a copy.
+    Release {
+        ids: Vec<EntryId>,
+        #[serde(default)]
+        ended: Vec<EntryId>,
+    },
+    /// An operator has changed these messages. Answer when that is on stable storage.
+    Operated { held: Vec<EntryId>, released: Vec<EntryId>, ended: Vec<EntryId> },
+    /// No host has these messages: deliver them. `is_possible`: they may have been delivered.
+    Deliver {
+        ids: Vec<EntryId>,
+        #[serde(default)]
+        is_possible: bool,
+    },
+    /// These messages belong to another host now: keep the copies for it.
+    Assign { to: u16, ids: Vec<EntryId> },
+    /// These messages are yours, and the caller has their copies. Which do you lack?
+    HandOver { messages: Vec<Waiting> },
     /// Which copies of the caller's messages do you have, after this one?
     List { after: Option<EntryId> },
-    /// Which messages of `host`, whose disk the caller has, have you taken over in this epoch?
-    /// Continue after `after`.
-    TakenOver { host: u16, epoch: u64, after: Option<EntryId> },
-    /// The same from a host that is about to take over its copies. If your ID is lower, claim yours
-    /// first.
-    Recorded { host: u16, epoch: u64, after: Option<EntryId> },
-    /// Which messages of `host` have others reported with `Share`? Continue after `after`.
-    Shared { host: u16, epoch: u64, after: Option<EntryId> },
-    /// The caller has taken over these messages of `host`, and has delivered or copied them.
-    Share { host: u16, epoch: u64, ids: Vec<EntryId> },
+    /// Take over your copies of `host`, which was lost in this epoch. The caller has the disk of
+    /// that host (`is_owner`), or takes over its own copies next.
+    TakeOver { host: u16, epoch: u64, is_owner: bool },
+    /// What do you know about these messages of `owner`?
+    Find { owner: u16, ids: Vec<EntryId> },
+    /// Has a message ended that the caller accepted in this period?
+    HasEnded { period_us: Range<u64> },
     /// Which of your messages lack a copy, and what have you taken over recently?
     Status,
+    /// How many messages do only you have?
+    Exposure,
     /// Can you reach this host?
     Reach { host: u64 },
 }
@@ -48,6 +68,9 @@ pub(super) struct Copied {
     pub(super) message: SentMessage,
     /// The text came with `Call::Text`.
     pub(super) has_text: bool,
+    /// Its delivery will be announced. Otherwise it may begin at once.
+    #[serde(default)]
+    pub(super) is_at_rest: bool,
 }
 
 /// The state of a message that is not being delivered.
@@ -59,6 +82,32 @@ pub(super) struct Waiting {
     pub(super) states: Vec<RecipientState>,
 }
 
+/// A copy in the answer to `Call::List`.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(super) struct Listed {
+    pub(super) id: EntryId,
+    pub(super) activity: Activity,
+    /// Its recipients without an outcome.
+    pub(super) open: u64,
+    /// The holder is about to hand the message over to the caller.
+    pub(super) is_outgoing: bool,
+}
+
+/// The state of a host.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct Status {
+    /// A random number that changes with each start.
+    pub(super) process: u64,
+    /// Changes when it has copies of which their owner does not know.
+    #[serde(default)]
+    pub(super) version: u64,
+    /// Free space for mail.
+    pub(super) room_bytes: u64,
+    /// The number of its messages that lack a copy.
+    pub(super) without_copy: u64,
+    pub(super) takeovers: Vec<Takeover>,
+}
+
 /// The answer.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(tag = "reply", rename_all = "snake_case")]
@@ -66,23 +115,40 @@ pub(super) enum Reply {
     /// The call was carried out.
     Done,
     /// The copies survive a power loss, except these, with the reason.
-    Stored { failed: Vec<(EntryId, String)> },
-    /// Messages, in order. None: there are no more.
-    Copies { ids: Vec<EntryId> },
-    /// Whether the host answers.
-    Reached { answers: bool },
-    /// The state of the host.
-    Status {
-        /// A random number that changes with each start.
-        process: u64,
-        /// Free space for mail.
-        room_bytes: u64,
-        /// The number of its messages that lack a copy.
-        without_copy: u64,
-        takeovers: Vec<Takeover>,
+    Stored {
+        failed: Vec<(EntryId, String)>,
     },
+    /// The call was carried out, except for the messages that are `missing`. `queued`: the number
+    /// of messages in the queue, after `Call::HandOver`.
+    Missing {
+        missing: Vec<EntryId>,
+        queued: u64,
+    },
+    /// Copies, in order. None: there are no more.
+    Listed {
+        copies: Vec<Listed>,
+    },
+    /// The messages of which something is known.
+    Found {
+        found: Vec<(EntryId, Found)>,
+    },
+    /// The answer to a question.
+    Answer {
+        yes: bool,
+    },
+    /// Whether the host answers.
+    Reached {
+        answers: bool,
+    },
+    /// A number of messages.
+    Count {
+        messages: u64,
+    },
+    Status(Status),
     /// Nothing was changed.
-    Refused { why: String },
+    Refused {
+        why: String,
+    },
 }
 
 impl Call {
@@ -95,5 +161,11 @@ impl Call {
 impl Reply {
     pub(super) fn encode(&self) -> Vec<u8> {
         serde_json::to_vec(self).unwrap_or_default()
+    }
+
+    /// The error if this is not the answer to the call.
+    pub(super) fn unexpected(&self) -> String {
+        tracing::debug!(reply = ?self, "unexpected reply");
+        "the reply is of another kind".to_owned()
     }
 }

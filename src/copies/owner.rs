@@ -9,7 +9,8 @@ use mxfleet_cluster::{State, Topic};
 use tokio::sync::mpsc;
 
 use super::batch::{NotStored, Source, timeout_of};
-use super::choice::SLOW;
+use super::choice::{Fault, SLOW};
+use super::ledger::Release;
 use super::messages::Call;
 use super::{Inner, lock};
 use crate::fleet::messages::{PIECES, SentMessage};
@@ -52,12 +53,20 @@ impl Replica for Replicator {
             if rule == CopyRule::Off {
                 return Ok(());
             }
-            let is_copied = self.0.copy_new(queued, text, rule).await;
-            // Alerts and letters of this relay must leave when no other host answers.
-            match rule == CopyRule::Require && !queued.envelope.is_generated() {
-                true if !is_copied => Err(SpoolError::NotCopied),
-                _ => Ok(()),
+            if self.0.copy_new(queued, text, rule).await {
+                return Ok(());
             }
+            // Alerts and letters of this relay must leave when no other host answers.
+            if rule == CopyRule::Require && !queued.envelope.is_generated() {
+                return Err(SpoolError::NotCopied);
+            }
+            // A fleet of one host has nowhere to copy them.
+            if self.0.has_others() {
+                lock(&self.0.ledger).uncopied().insert(queued.id);
+                METRICS.messages_without_copy.inc();
+                METRICS.messages_accepted_without_copy_total.inc();
+            }
+            Ok(())
         })
     }
 }
@@ -95,7 +104,7 @@ impl Inner {
     pub(super) async fn copy_stored(self: &Arc<Self>, id: EntryId) -> bool {
         let spool = self.spool.clone();
         match tokio::task::spawn_blocking(move || spool.load(id)).await {
-            Ok(Ok(Some(message))) => {
+            Ok(Ok(Some(message))) if message.hold.is_ours() => {
                 let rule = rule_for(&self.cluster.view(), &message.envelope);
                 if rule == CopyRule::Off {
                     lock(&self.ledger).exempt(id);
@@ -104,7 +113,7 @@ impl Inner {
                 let message = Arc::new(message);
                 self.copy((&*message).into(), rule, || Source::Spool(Arc::clone(&message))).await
             }
-            Ok(Ok(None)) => false, // it has left the queue
+            Ok(Ok(_)) => false, // it has left the queue
             Ok(Err(error)) => {
                 tracing::warn!(%id, %error, "cannot read a message that should be copied");
                 false
@@ -134,7 +143,8 @@ impl Inner {
         false
     }
 
-    async fn copy_to(
+    /// Store a copy on a host.
+    pub(super) async fn copy_to(
         self: &Arc<Self>,
         holder: u64,
         message: SentMessage,
@@ -143,18 +153,23 @@ impl Inner {
         let (id, start) = (message.id, Instant::now());
         let limit = SLOW + timeout_of(message.bytes).saturating_sub(timeout_of(0));
         let mut copy = Unconfirmed { inner: self, holder, id: Some(id) };
-        let stored = self.store_at(holder, message, source).await;
+        let is_active = {
+            let (sending, envelope) = (lock(&self.sending), &message.envelope);
+            let mut recipients = envelope.recipients.iter();
+            !message.held && recipients.any(|to| sending.works(&envelope.destination(to)))
+        };
+        let stored = self.store_at(holder, message, !is_active, source).await;
         match &stored {
             Ok(()) => {
                 copy.id = None;
                 if start.elapsed() > limit {
-                    self.avoid(holder, "it is slow");
+                    self.avoid(holder, Fault::Slow, "it is slow");
                 }
-                lock(&self.ledger).add(holder, id, Instant::now());
+                lock(&self.ledger).add(holder, id, is_active.then(Instant::now));
                 self.copied.notify_one();
                 METRICS.message_copies_total.with_label_values(&["stored"]).inc();
             }
-            Err(NotStored::Host(why)) => self.avoid(holder, why),
+            Err(NotStored::Host(why)) => self.avoid(holder, Fault::Failed, why),
             Err(NotStored::Message(why)) => tracing::debug!(%id, holder, "cannot copy: {why}"),
         }
         stored
@@ -177,7 +192,8 @@ struct Unconfirmed<'a> {
 impl Drop for Unconfirmed<'_> {
     fn drop(&mut self) {
         if let Some(id) = self.id {
-            lock(&self.inner.ledger).release(self.holder, id);
+            lock(&self.inner.ledger).release(self.holder, id, Release::Surplus);
+            self.inner.list_again(self.holder);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The decisions of owner and holder. Pure; `model.rs` explores every order of events with them.
+//! The decisions of owner and holder. Pure; `model` explores every order of events with them.
 
 use std::time::Duration;
 
@@ -15,10 +15,8 @@ const HOSTS_MIN: usize = 3;
 pub(super) enum Fate {
     /// The owner delivers the messages.
     Keep,
-    /// The owner left after it had delivered everything.
-    Delete,
-    /// The owner is lost in this epoch, or was removed. Deliver the messages, and record that for
-    /// its return.
+    /// The owner is lost in this epoch, or was removed. Deliver the messages, unless another host
+    /// has them or knows of their end.
     TakeOver(u64),
 }
 
@@ -29,7 +27,7 @@ pub(super) enum Fate {
 /// state, or the owner itself, permits that.
 pub(super) fn fate(owner: Presence, loss: Option<u64>) -> Fate {
     match (owner, loss) {
-        (Presence::RemovedEmpty, _) => Fate::Delete,
+        (Presence::RemovedEmpty, _) => Fate::TakeOver(0),
         (Presence::Member | Presence::RemovedLost, Some(epoch)) => Fate::TakeOver(epoch),
         (Presence::Member | Presence::RemovedLost, None) | (Presence::Unknown, _) => Fate::Keep,
     }
@@ -67,6 +65,8 @@ pub(super) struct Contact {
     pub(super) hosts: usize,
     /// Since it last delivered with a current state.
     pub(super) silent: Duration,
+    /// The part of that time in which it was running, and so trying to reach the others.
+    pub(super) waited: Duration,
     /// The setting `host.lost_after`.
     pub(super) lost_after: Duration,
     /// The setting `spool.isolation_wait`.
@@ -75,11 +75,11 @@ pub(super) struct Contact {
 
 /// What an owner does with its messages that have a copy.
 pub(super) fn duty(contact: Contact) -> Duty {
-    let Contact { is_current, loss, hosts, silent, lost_after, isolation_wait } = contact;
+    let Contact { is_current, loss, hosts, silent, waited, lost_after, isolation_wait } = contact;
     match loss {
         Some(loss) if is_current => Duty::Ask(loss),
         None if is_current => Duty::Deliver,
-        _ if silent >= isolation_wait => Duty::Deliver,
+        _ if waited >= isolation_wait => Duty::Deliver,
         _ if silent < lost_after / PART || hosts < HOSTS_MIN => Duty::Continue,
         _ => Duty::Suspend,
     }

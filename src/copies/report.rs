@@ -14,13 +14,15 @@ use std::time::{Duration, Instant};
 use futures_util::StreamExt as _;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
+use mxfleet_cluster::settings::CopyRule;
 use tokio::time::{sleep, sleep_until, timeout};
 
 use super::announce::PATIENCE;
-use super::ledger::SETTLED_AFTER;
-use super::messages::{Call, Waiting};
+use super::ledger::{Release, SETTLED_AFTER};
+use super::messages::{Call, IDS_MAX, Reply, Waiting};
 use super::{Inner, lock};
-use crate::spool::EntryId;
+use crate::spool::{EntryId, Spool};
+use crate::telemetry::metrics::METRICS;
 use crate::worker::QueueManager;
 
 /// How often the ledger is compared with the deliveries.
@@ -34,8 +36,6 @@ const GATHER: Duration = Duration::from_millis(10);
 const PAUSE: Duration = Duration::from_secs(3);
 /// How long the last report may delay the end of the process.
 const LAST_MAX: Duration = Duration::from_secs(2);
-/// Messages in one call.
-const IDS_MAX: usize = 1000;
 /// Waiting messages in one report. Each must be read.
 const STATES_MAX: usize = 200;
 /// Recipients in one call, whose states must fit into its body.
@@ -74,6 +74,7 @@ impl Reporter<'_> {
                 reports.push(async move {
                     if let Err(why) = self.report(holder, with_states).await {
                         tracing::debug!(holder, "cannot report to the holder of copies: {why}");
+                        self.note_failure(holder).await;
                         self.pause(holder).await;
                     }
                     holder
@@ -88,6 +89,7 @@ impl Reporter<'_> {
         let report = async {
             // The spool contains the last results only after it has written them.
             self.inner.spool.flush().await.map_err(|error| error.to_string())?;
+            self.inner.collect_ends();
             self.compare(Instant::now());
             // Nothing is running any more, so there is no reason to wait until messages settle.
             self.compare(Instant::now() + SETTLED_AFTER);
@@ -109,30 +111,22 @@ impl Reporter<'_> {
 
     /// Wait for the end of some messages, and release their copies.
     async fn gather(self) {
-        self.inner.ended.notified().await;
-        sleep(GATHER).await;
-        let ended = lock(&self.inner.ledger).take_ended();
-        self.release_finished(ended);
-    }
-
-    /// Release the copies of those messages that have left the spool.
-    fn release_finished(self, mut ids: Vec<EntryId>) {
-        ids.retain(|id| !self.inner.spool.has(*id));
-        let mut ledger = lock(&self.inner.ledger);
-        ids.into_iter().for_each(|id| ledger.finish(id));
+        self.inner.spool.ended().await;
+        let is_awaited = !lock(&self.inner.ledger).hosts().is_empty();
+        sleep(if is_awaited { GATHER } else { EVERY }).await;
+        self.inner.collect_ends();
     }
 
     /// Note in the ledger what has happened to messages since the last call.
     fn compare(self, now: Instant) {
-        let ledger = &self.inner.ledger;
-        let active = self.queue.take_active();
-        let at_rest = {
-            let mut ledger = lock(ledger);
-            active.into_iter().for_each(|id| ledger.activate(id, now));
-            ledger.at_rest(now)
-        };
-        self.release_finished(at_rest);
-        lock(ledger).settle(now);
+        let sending = lock(&self.inner.sending);
+        let active = self.queue.take_active(|to| sending.works(to));
+        drop(sending);
+        let mut ledger = lock(&self.inner.ledger);
+        active.into_iter().for_each(|id| ledger.activate(id, now));
+        ledger.settle(now);
+        let uncopied = ledger.uncopied().len();
+        METRICS.messages_without_copy.set(i64::try_from(uncopied).unwrap_or(i64::MAX));
     }
 
     /// Whether holders may rely on the states of messages. Others may be taking them over already,
@@ -162,13 +156,39 @@ impl Reporter<'_> {
         };
         let start = Instant::now();
         let reply = self.inner.ask(holder, Call::Active { ids: ids.clone() }.encode()).await;
+        let missing = match reply? {
+            Reply::Missing { missing, .. } => missing,
+            _ => Vec::new(),
+        };
+        let is_ours = |id: &EntryId| self.inner.spool.owns(*id);
+        let missing: Vec<EntryId> = missing.into_iter().filter(is_ours).collect();
         let mut ledger = lock(&self.inner.ledger);
-        ledger.note_answer(holder, reply.is_ok() && start.elapsed() < PATIENCE);
-        if reply.is_ok() {
-            ledger.announced(holder, &ids);
+        ledger.note_answer(holder, start.elapsed() < PATIENCE, None);
+        ledger.announced(holder, &ids);
+        ledger.remove(holder, missing.iter().copied());
+        ledger.unverified.extend(&missing);
+        drop(ledger);
+        // One of the two has gone back in time, like a virtual machine with its memory.
+        if !missing.is_empty() {
+            self.inner.list_again(holder);
+            self.inner.review.notify_one();
         }
         self.inner.announced.notify_waiters();
-        reply.map(drop)
+        Ok(())
+    }
+
+    /// Let deliveries go on without a holder.
+    async fn note_failure(self, holder: u64) {
+        let inner = self.inner;
+        let mut silent = lock(&inner.ledger).silent();
+        if !silent.contains(&holder) {
+            // A host that was frozen may take its state for current, although it is lost.
+            inner.cluster.catch_up(PATIENCE).await;
+            silent.push(holder);
+            let witness = inner.choose_holder(&silent, CopyRule::Prefer);
+            lock(&inner.ledger).note_answer(holder, false, witness);
+            inner.announced.notify_waiters();
+        }
     }
 
     /// Wait after a failed report, unless deliveries wait for the next one.
@@ -180,38 +200,29 @@ impl Reporter<'_> {
         }
     }
 
-    /// Let a host delete copies that are no longer needed. What this host has lost itself, that one
-    /// delivers.
+    /// Let a host delete copies that are no longer needed.
     async fn release(self, holder: u64) -> Result<(), String> {
-        let released = lock(&self.inner.ledger).released(holder, IDS_MAX);
-        let (lost, done) = released.into_iter().partition(|id| self.inner.spool.is_damaged(*id));
-        for call in [Call::Release { ids: done }, Call::Deliver { ids: lost }] {
-            if let Call::Release { ids } | Call::Deliver { ids } = &call
-                && !ids.is_empty()
-            {
-                self.inner.ask(holder, call.encode()).await?;
-                lock(&self.inner.ledger).confirm(holder, ids);
-            }
+        let (surplus, ended) = lock(&self.inner.ledger).released(holder, IDS_MAX);
+        let (ids, departed): (Vec<_>, Vec<_>) =
+            surplus.into_iter().partition(|id| self.inner.spool.owns(*id));
+        if !departed.is_empty() {
+            lock(&self.inner.ledger).confirm(holder, &departed, Release::Surplus);
+            self.inner.list_again(holder); // their copies may be the only ones now
+        }
+        if !ids.is_empty() || !ended.is_empty() {
+            let call = Call::Release { ids: ids.clone(), ended: ended.clone() };
+            self.inner.ask(holder, call.encode()).await?;
+            let mut ledger = lock(&self.inner.ledger);
+            ledger.confirm(holder, &ids, Release::Surplus);
+            ledger.confirm(holder, &ended, Release::Ended);
         }
         Ok(())
     }
 
     /// Report the state of messages that wait for another attempt.
-    async fn update(self, holder: u64, ids: Vec<EntryId>) -> Result<(), String> {
-        if ids.is_empty() {
-            return Ok(());
-        }
-        let spool = self.inner.spool.clone();
-        let read = tokio::task::spawn_blocking(move || {
-            let load = |id| spool.load(id).ok().flatten(); // the review repeats what fails
-            let waiting = ids.into_iter().filter_map(load).map(|message| Waiting {
-                id: message.id,
-                held: message.hold.is_held(),
-                states: message.states,
-            });
-            waiting.collect::<Vec<_>>()
-        });
-        let mut messages = read.await.map_err(|error| error.to_string())?;
+    async fn update(self, holder: u64, mut ids: Vec<EntryId>) -> Result<(), String> {
+        ids.retain(|id| self.inner.spool.owns(*id));
+        let mut messages = read_states(&self.inner.spool, ids).await;
         while !messages.is_empty() {
             let call = Call::Update { messages: first_part(&mut messages) };
             self.inner.ask(holder, call.encode()).await?;
@@ -220,8 +231,26 @@ impl Reporter<'_> {
     }
 }
 
+/// The states of those messages that can be read now.
+pub(super) async fn read_states(spool: &Spool, ids: Vec<EntryId>) -> Vec<Waiting> {
+    if ids.is_empty() {
+        return Vec::new();
+    }
+    let spool = spool.clone();
+    let read = tokio::task::spawn_blocking(move || {
+        let load = |id| spool.load(id).ok().flatten(); // the next delivery reports an error
+        let waiting = ids.into_iter().filter_map(load).map(|message| Waiting {
+            id: message.id,
+            held: message.hold.is_held(),
+            states: message.states,
+        });
+        waiting.collect()
+    });
+    read.await.unwrap_or_default() // it fails only when the node stops
+}
+
 /// The first messages whose states fit into one call.
-fn first_part(messages: &mut Vec<Waiting>) -> Vec<Waiting> {
+pub(super) fn first_part(messages: &mut Vec<Waiting>) -> Vec<Waiting> {
     let mut recipients = 0;
     let fitting = messages.iter().take_while(|message| {
         let is_first = recipients == 0;

@@ -2,24 +2,29 @@
 //! failure of either side needs a procedure of its own.
 
 use std::collections::{HashMap, HashSet};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use futures_util::future::join_all;
 use mxfleet_cluster::settings::{self, CopyRule};
 use mxfleet_cluster::{Host, Presence, State};
 use tokio::task::JoinSet;
-use tokio::time::{MissedTickBehavior, interval};
+use tokio::time::{sleep, timeout};
 
 use super::ledger::Ledger;
-use super::messages::{Call, Reply};
-use super::record::Records;
-use super::{Inner, lock};
-use crate::spool::{EntryId, Hold};
-use crate::telemetry::metrics::METRICS;
+use super::listing::{Listing, list};
+use super::verify::{self, Reports};
+use super::{Inner, lock, orphans};
+use crate::spool::EntryId;
+use crate::worker::QueueManager;
 
-const EVERY: Duration = Duration::from_secs(10);
-/// The pause if many copies are missing, for example after a drain.
-const SOON: Duration = Duration::from_secs(1);
+/// How often the other hosts are asked whether they have restarted.
+const SURVEY_EVERY: Duration = Duration::from_secs(2);
+/// The shortest pause between two reviews, since each one reads the whole index.
+const PAUSE: Duration = Duration::from_millis(250);
+/// How often the queue is compared with the copies if nothing has happened.
+const COMPARE_EVERY: Duration = Duration::from_secs(10);
 /// How often the holders are asked which copies they have.
 const LIST_EVERY: Duration = Duration::from_secs(600);
 /// Missing copies that are stored in one review, and at the same time: new mail comes first.
@@ -27,11 +32,6 @@ const REPLACED_MAX: usize = 2000;
 const REPLACED_AT_ONCE: usize = 8;
 /// Messages that are looked up under one lock.
 const AT_ONCE: usize = 1000;
-/// A message that is younger is probably being copied.
-const YOUNG_US: u64 = 10_000_000;
-
-/// The hosts whose copies are in the ledger, with the number of the process that has listed them.
-type Listed = HashMap<u64, u64>;
 
 /// Which mail is copied.
 #[derive(PartialEq, Eq)]
@@ -53,174 +53,167 @@ impl Rules {
     }
 }
 
-impl Inner {
-    pub(super) async fn review(self: &Arc<Self>, records: &Records) {
-        let mut rounds = interval(EVERY);
-        rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let (mut listed, start) = (Listed::new(), Instant::now());
-        let (mut rules, mut listed_at) = (Rules::of(&self.cluster.view()), Instant::now());
+/// The reviews of a host.
+pub(super) struct Review<'a> {
+    inner: &'a Arc<Inner>,
+    queue: &'a QueueManager,
+    rules: Rules,
+    /// The hosts that were listed since the start.
+    met: HashSet<u64>,
+    /// The hosts that could store copies in the last review.
+    hosts: HashSet<u64>,
+    /// No host answered in it.
+    is_cut_off: bool,
+}
+
+impl<'a> Review<'a> {
+    pub(super) fn new(inner: &'a Arc<Inner>, queue: &'a QueueManager) -> Self {
+        let rules = Rules::of(&inner.cluster.view());
+        Self { inner, queue, rules, met: HashSet::new(), hosts: HashSet::new(), is_cut_off: false }
+    }
+
+    pub(super) async fn run(mut self) {
+        let inner = self.inner;
+        let (mut compared, mut listed, mut is_due) = (Instant::now(), Instant::now(), true);
         loop {
-            rounds.tick().await;
-            let former = std::mem::replace(&mut rules, Rules::of(&self.cluster.view()));
-            if former != rules {
-                lock(&self.ledger).keep_exempt(|_| false);
+            if listed.elapsed() >= LIST_EVERY {
+                listed = Instant::now();
+                lock(&inner.listed).values_mut().for_each(|listing| listing.version = None);
+                lock(&inner.ledger).keep_exempt(|id| inner.spool.owns(id));
             }
-            if listed_at.elapsed() >= LIST_EVERY {
-                listed_at = Instant::now();
-                listed.clear();
-                lock(&self.ledger).keep_exempt(|id| self.spool.has(id));
+            is_due |= self.survey().await;
+            let unverified = Vec::from_iter(lock(&inner.ledger).unverified.iter().copied());
+            verify::check(inner, self.queue, &unverified).await;
+            if is_due || compared.elapsed() >= COMPARE_EVERY {
+                compared = Instant::now();
+                is_due = self.compare().await;
             }
-            let hosts = self.holders_that_answer(&mut listed).await;
-            lock(&self.ledger).unlisted_until_us = None;
-            self.announced.notify_waiters();
-            forget_losses(self, records, &listed).await;
-            // Hosts that start together do not answer at first.
-            let is_early = start.elapsed() < EVERY && listed.len() < self.others().len();
-            if self.compare(&hosts, rules.want_copies()).await > REPLACED_MAX || is_early {
-                rounds.reset_after(SOON);
-            }
+            sleep(PAUSE).await;
+            is_due = is_due || timeout(SURVEY_EVERY, inner.review.notified()).await.is_ok();
         }
     }
 
-    /// The hosts that can store copies now.
-    async fn holders_that_answer(&self, listed: &mut Listed) -> HashSet<u64> {
-        let state = self.cluster.view();
-        let mut hosts = HashSet::new();
-        for host in state.hosts().iter().filter(|host| host.id != self.node) {
-            let (before, now) = (listed.remove(&host.id), self.process_of(host.id).await);
-            if before.is_some() && before != now {
-                // After a restart it considers all its copies active.
-                lock(&self.ledger).outdate_all(host.id);
-            }
-            let Some(process) = now else { continue };
-            if before != now && !self.list(host.id).await {
-                continue;
-            }
-            listed.insert(host.id, process);
-            if host.is_in_service() {
-                hosts.insert(host.id);
-            }
+    /// Find the hosts that answer, and list their copies if these may have changed. Returns whether
+    /// anything is new.
+    async fn survey(&mut self) -> bool {
+        let (inner, state) = (self.inner, self.inner.cluster.view());
+        let others: Vec<&Host> = state.hosts().iter().filter(|h| h.id != inner.node).collect();
+        let answers = join_all(others.iter().map(|host| inner.status_of(host.id))).await;
+        let is_cut_off = answers.iter().all(Option::is_none) && !inner.cluster.is_current();
+        if !std::mem::replace(&mut self.is_cut_off, is_cut_off) && is_cut_off {
+            inner.forget_activity();
         }
-        hosts
-    }
-
-    /// Compare all messages with their copies, and store those that are missing. Returns their
-    /// number.
-    pub(super) async fn compare(
-        self: &Arc<Self>,
-        hosts: &HashSet<u64>,
-        want_copies: bool,
-    ) -> usize {
-        let state = self.cluster.view();
-        let is_gone = |id| {
-            matches!(state.hosts().presence(id), Presence::RemovedEmpty | Presence::RemovedLost)
-        };
-        let own = self.own_messages();
-        let on_hold = own.iter().filter(|(_, hold)| *hold == Hold::Operator).map(|(id, _)| *id);
-        lock(&self.ledger).forget(is_gone);
-        let on_hold = on_hold.collect();
-        lock(&self.ledger).note_holds(on_hold);
-        let mut copied = lock(&self.ledger).copied();
-        copied.sort_unstable();
-        let has_left = copied.iter().filter(|id| !self.spool.has(**id));
-        has_left.for_each(|id| lock(&self.ledger).finish(*id));
-        // IDs stay ahead of the wall clock if that was ahead once.
-        let last_us = self.spool.newest_id_us().saturating_sub(YOUNG_US);
-        // Whether a domain wants no copies is found out when its message is read.
-        let is_wanted = |id: &EntryId| match want_copies {
-            true => id.micros() < last_us && !lock(&self.waiting).contains(id),
-            false => copied.binary_search(id).is_ok(),
-        };
-        let wanted: Vec<EntryId> = own.into_iter().map(|(id, _)| id).filter(is_wanted).collect();
-        let missing = without_copy(&self.ledger, &wanted, hosts);
-        if !hosts.is_empty() {
-            self.replace(&missing).await;
-        }
-        // A fleet of one host has nowhere to copy them.
-        let alarming = match self.has_others() {
-            true => without_copy(&self.ledger, &missing, hosts).len(),
-            false => 0,
-        };
-        METRICS.messages_without_copy.set(i64::try_from(alarming).unwrap_or(i64::MAX));
-        let leaves = |id| !state.hosts().get(id).is_some_and(Host::is_in_service);
-        lock(&self.ledger).release_others(hosts, leaves);
-        if hosts.is_empty() { 0 } else { missing.len() }
-    }
-
-    async fn replace(self: &Arc<Self>, missing: &[EntryId]) {
-        let mut copying = JoinSet::new();
-        for id in missing.iter().copied().take(REPLACED_MAX) {
-            if copying.len() >= REPLACED_AT_ONCE
-                && matches!(copying.join_next().await, Some(Ok(false)))
-            {
-                break; // no host can store copies at the moment
-            }
-            let inner = Arc::clone(self);
-            copying.spawn(async move {
-                let is_copied = inner.copy_stored(id).await;
-                // It may have been delivered in the meantime.
-                is_copied || inner.spool.hold_of(id).is_none()
-            });
-        }
-        while copying.join_next().await.is_some() {}
-    }
-
-    /// Compare the ledger with the copies that a host has. Returns whether it has answered.
-    async fn list(&self, holder: u64) -> bool {
-        let (mut after, mut known) = (None, lock(&self.ledger).held_at(holder));
-        loop {
-            let found = self.ask(holder, Call::List { after }.encode()).await;
-            let Ok(Reply::Copies { ids }) = found else { return false };
-            let Some(last) = ids.last() else { break };
-            after = Some(*last);
-            for id in &ids {
-                known.remove(id);
-            }
-            let (here, gone): (Vec<EntryId>, Vec<EntryId>) =
-                ids.into_iter().partition(|id| self.spool.has(*id));
-            let (lost, done): (Vec<EntryId>, Vec<EntryId>) =
-                gone.into_iter().partition(|id| self.was_lost(*id) || self.spool.is_damaged(*id));
-            done.into_iter().for_each(|id| lock(&self.ledger).release(holder, id));
-            if !lost.is_empty() {
-                // They may have been delivered, but a duplicate is better than a loss.
-                tracing::warn!("another host delivers {} messages that this one lost", lost.len());
-                if self.ask(holder, Call::Deliver { ids: lost }.encode()).await.is_err() {
-                    return false;
+        let (mut hosts, mut reports, mut is_new) = (HashSet::new(), Reports::new(), false);
+        let (mut is_complete, mut new_hosts) = (true, Vec::new());
+        for (host, status) in others.into_iter().zip(answers) {
+            let Some(status) = status else { continue };
+            let now = Listing { process: status.process, version: Some(status.version) };
+            let before = lock(&inner.listed).get(&host.id).copied();
+            if before != Some(now) {
+                is_new = true;
+                if before.is_some_and(|before| before.process != now.process) {
+                    lock(&inner.ledger).outdate_all(host.id); // it has forgotten their activity
                 }
+                let is_first = !self.met.contains(&host.id);
+                if let Err(why) = list(inner, host.id, is_first.then_some(&mut reports)).await {
+                    tracing::debug!(host = host.name, "cannot compare its copies yet: {why}");
+                    is_complete = false;
+                    continue;
+                }
+                lock(&inner.listed).insert(host.id, now);
+                new_hosts.extend(self.met.insert(host.id).then_some(host.id));
             }
-            let mut ledger = lock(&self.ledger);
-            here.into_iter().for_each(|id| ledger.add_listed(holder, id));
+            hosts.extend(host.is_in_service().then_some(host.id));
         }
-        // What is left was there before, and is not there any more.
-        lock(&self.ledger).remove(holder, known.into_iter());
-        true
+        self.check_start(&new_hosts, &reports).await;
+        inner.is_reviewed.store(is_complete, Ordering::Relaxed);
+        is_new | (std::mem::replace(&mut self.hosts, hosts) != self.hosts)
     }
 
-    /// Whether the disk of this host has lost a message that it had before the start.
-    fn was_lost(&self, id: EntryId) -> bool {
-        lock(&self.losses).as_ref().is_some_and(|losses| {
-            let is_own =
-                u64::from(id.node()) == self.node || self.former().any(|host| host == id.node());
-            is_own && id.micros() <= losses.until_us && !losses.found.contains(&id)
-        })
+    /// Check the messages of the last process against hosts that have answered for the first time.
+    /// They are not delivered before the first check.
+    async fn check_start(&self, new_hosts: &[u64], reports: &Reports) {
+        let inner = self.inner;
+        if !new_hosts.is_empty() {
+            join_all(new_hosts.iter().map(|host| verify::check_gap(inner, *host))).await;
+            let mut ids = inner.own_messages();
+            ids.retain(|id| inner.restart.is_older(*id) && !reports.contains_key(id));
+            verify::check(inner, self.queue, &ids).await;
+        }
+        if !lock(&inner.ledger).is_checked {
+            verify::mark_survivors(inner, self.queue, reports).await;
+            lock(&inner.ledger).is_checked = true;
+            inner.announced.notify_waiters();
+        }
     }
+
+    /// Compare all messages with their copies, and store those that are missing. Returns whether
+    /// there is more to store.
+    async fn compare(&mut self) -> bool {
+        let (inner, state) = (self.inner, self.inner.cluster.view());
+        if std::mem::replace(&mut self.rules, Rules::of(&state)) != self.rules {
+            lock(&inner.ledger).keep_exempt(|_| false);
+        }
+        lock(&inner.ledger).forget(|id| {
+            matches!(state.hosts().presence(id), Presence::RemovedEmpty | Presence::RemovedLost)
+        });
+        let copied = resolve_departed(inner).await;
+        // Whether a domain wants no copies is found out when its message is read.
+        let mut wanted = if self.rules.want_copies() { inner.own_messages() } else { copied };
+        wanted.retain(|id| !inner.spool.is_storing(*id));
+        let mut missing = without_copy(&inner.ledger, &wanted, &self.hosts);
+        // A fleet of one host has nowhere to copy them.
+        let is_alarming = self.rules.want_copies() && inner.has_others();
+        let alarming = if is_alarming { missing.clone() } else { Vec::new() };
+        lock(&inner.ledger).recount(alarming, |id| is_alarming && inner.spool.owns(id));
+        missing.retain(|id| !lock(&inner.waiting).contains(id));
+        let has_more = !self.hosts.is_empty() && replace(inner, &missing).await;
+        let can_hold = |id| state.hosts().get(id).is_some_and(Host::is_in_service);
+        let is_alone = !inner.others().into_iter().any(can_hold);
+        lock(&inner.ledger).release_others(&self.hosts, |id| is_alone && !can_hold(id));
+        has_more
+    }
+}
+
+/// Decide about the copies of messages that have left this host without an end. Returns the other
+/// messages with copies.
+async fn resolve_departed(inner: &Arc<Inner>) -> Vec<EntryId> {
+    let copied = lock(&inner.ledger).copied();
+    let (copied, departed): (Vec<_>, Vec<_>) =
+        copied.into_iter().partition(|id| inner.spool.owns(*id));
+    inner.collect_ends();
+    let mut by_holder: HashMap<u64, Vec<EntryId>> = HashMap::new();
+    for id in departed {
+        let holders = lock(&inner.ledger).depart(id);
+        holders.into_iter().for_each(|holder| by_holder.entry(holder).or_default().push(id));
+    }
+    for (holder, ids) in by_holder {
+        let is_lost = inner.loss(&inner.cluster.view()).is_some();
+        if is_lost || orphans::resolve(inner, holder, &ids).await.is_err() {
+            inner.list_again(holder);
+        }
+    }
+    copied
+}
+
+/// Store missing copies. Returns whether more are missing, and hosts can store them.
+async fn replace(inner: &Arc<Inner>, missing: &[EntryId]) -> bool {
+    let (mut copying, mut works) = (JoinSet::new(), true);
+    for id in missing.iter().copied().take(REPLACED_MAX) {
+        if copying.len() >= REPLACED_AT_ONCE && matches!(copying.join_next().await, Some(Ok(false)))
+        {
+            works = false;
+            break;
+        }
+        let inner = Arc::clone(inner);
+        // It may be delivered in the meantime.
+        copying.spawn(async move { inner.copy_stored(id).await || !inner.spool.owns(id) });
+    }
+    while copying.join_next().await.is_some() {}
+    works && missing.len() > REPLACED_MAX
 }
 
 /// Those of `ids` that need a copy on these hosts. Deliveries need the ledger meanwhile.
 fn without_copy(ledger: &Mutex<Ledger>, ids: &[EntryId], hosts: &HashSet<u64>) -> Vec<EntryId> {
     ids.chunks(AT_ONCE).flat_map(|ids| lock(ledger).missing(ids, hosts)).collect()
-}
-
-/// After all hosts have delivered what this one lost, a restart need not ask them again.
-async fn forget_losses(inner: &Inner, records: &Records, listed: &Listed) {
-    let is_current = inner.cluster.is_current();
-    let state = inner.cluster.view();
-    let mut others = state.hosts().iter().filter(|host| host.id != inner.node);
-    if is_current && lock(&inner.losses).is_some() && others.all(|h| listed.contains_key(&h.id)) {
-        let records = records.clone();
-        let forgotten = tokio::task::spawn_blocking(move || records.forget_losses()).await;
-        if let Ok(Err(error)) = forgotten {
-            tracing::warn!(%error, "cannot delete the record of lost messages");
-        }
-    }
 }

@@ -1,23 +1,22 @@
 //! What operators and customers see of copies: messages without one, and recent takeovers.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 use mxfleet_cluster::Member;
 use tokio::time::timeout;
 
-use super::holder::Holder;
-use super::messages::{Call, Reply};
+use super::messages::{Call, Reply, Status};
 use super::record::Takeover;
 use super::{Copies, Inner, detection, lock};
+use crate::spool::Hold;
 use crate::system::clock::wall_ms;
 use crate::telemetry::metrics::METRICS;
 
 /// How long a takeover is shown, in milliseconds.
 const SHOWN_MS: u64 = 86_400_000;
-/// The most takeovers that a host shows.
-const SHOWN_MAX: usize = 20;
 /// Time for the answer of a host. Somebody waits for it.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -36,7 +35,7 @@ impl Copies {
         let inner = &self.inner;
         let ask = |host| async move {
             if host == inner.node {
-                return (host, Some(inner.status()));
+                return (host, Some(Reply::Status(inner.status())));
             }
             let reply = timeout(TIMEOUT, inner.ask(host, Call::Status.encode())).await;
             (host, reply.ok().and_then(Result::ok))
@@ -44,7 +43,7 @@ impl Copies {
         let hosts = members.iter().filter(|member| member.state != "down").map(|member| member.id);
         let mut all = CopyStatus::default();
         for (host, reply) in join_all(hosts.map(ask)).await {
-            if let Some(Reply::Status { without_copy, takeovers, .. }) = reply {
+            if let Some(Reply::Status(Status { without_copy, takeovers, .. })) = reply {
                 all.without_copy.insert(host, without_copy);
                 all.takeovers.extend(takeovers);
             }
@@ -52,52 +51,61 @@ impl Copies {
         all.takeovers.sort_by_key(|takeover| std::cmp::Reverse(takeover.at_ms));
         all
     }
+
+    /// The number of messages that only this host has: its own without a copy on a host that
+    /// answers now, and its copies of hosts that do not. The error states why that is unknown.
+    pub async fn exposure(&self, host: u64) -> Result<u64, String> {
+        if host == self.inner.node {
+            return Ok(exposure(&self.inner).await);
+        }
+        let reply = self.inner.ask(host, Call::Exposure.encode()).await?;
+        let Reply::Count { messages } = reply else { return Err(reply.unexpected()) };
+        Ok(messages)
+    }
+}
+
+/// The number of messages that only this host has.
+pub(super) async fn exposure(inner: &Inner) -> u64 {
+    let answer = async |host| Some((host, inner.status_of(host).await?.process));
+    let answers = join_all(inner.others().into_iter().map(answer)).await;
+    let up: Vec<(u64, u64)> = answers.into_iter().flatten().collect();
+    // A host that has restarted since it was listed may have lost its copies.
+    let is_listed = |host: u64, process: u64| {
+        lock(&inner.listed).get(&host).is_some_and(|l| l.process == process)
+    };
+    let holders: HashSet<u64> =
+        up.iter().filter(|(host, process)| is_listed(*host, *process)).map(|up| up.0).collect();
+    let is_up = |owner: u16| up.iter().any(|(host, _)| *host == u64::from(owner));
+    let copies =
+        inner.spool.with_hold(|hold: Hold| hold.owner().is_some_and(|owner| !is_up(owner)));
+    let mut own = inner.own_messages();
+    // In this order, because a message may be stored or end meanwhile.
+    own.retain(|id| {
+        !inner.spool.is_storing(*id)
+            && !lock(&inner.ledger).holders(*id).iter().any(|host| holders.contains(host))
+            && inner.spool.owns(*id)
+    });
+    (own.len() + copies.len()) as u64
 }
 
 impl Inner {
     /// The status of this host.
-    pub(super) fn status(&self) -> Reply {
+    pub(super) fn status(&self) -> Status {
         let without_copy = u64::try_from(METRICS.messages_without_copy.get()).unwrap_or(0);
         let mut takeovers = lock(&self.takeovers).clone();
         takeovers.retain(|takeover| wall_ms().saturating_sub(takeover.at_ms) < SHOWN_MS);
-        let (process, room_bytes) = (self.process, self.spool.room_bytes());
-        Reply::Status { process, room_bytes, without_copy, takeovers }
+        let (process, room_bytes) = (self.process.load(Ordering::Relaxed), self.spool.room_bytes());
+        let version = self.version.load(Ordering::Relaxed);
+        Status { process, version, room_bytes, without_copy, takeovers }
     }
 
-    /// The number that identifies the running node of a host; `None` if it does not answer. This
-    /// also measures its fitness as a holder.
-    pub(super) async fn process_of(&self, host: u64) -> Option<u64> {
+    /// The status of a host; `None` if it does not answer. This also measures its fitness as a
+    /// holder.
+    pub(super) async fn status_of(&self, host: u64) -> Option<Status> {
         let start = Instant::now();
         let reply = timeout(detection::TIMEOUT, self.ask(host, Call::Status.encode())).await;
-        let Ok(Ok(Reply::Status { process, room_bytes, .. })) = reply else { return None };
-        lock(&self.fitness).record(host, room_bytes, start.elapsed());
-        Some(process)
-    }
-}
-
-impl Holder {
-    /// Count a takeover, and keep it for the status.
-    pub(super) async fn note_takeover(
-        &self,
-        from: String,
-        messages: u64,
-        possible_duplicates: u64,
-    ) {
-        let (by, at_ms) = (self.inner.name_of(self.inner.node), wall_ms());
-        let _turn = self.recording.lock().await;
-        let takeovers = {
-            let mut takeovers = lock(&self.inner.takeovers);
-            takeovers.insert(0, Takeover { from, by, at_ms, messages, possible_duplicates });
-            takeovers.truncate(SHOWN_MAX);
-            takeovers.clone()
-        };
-        let events = &METRICS.message_copies_total;
-        events.with_label_values(&["possible_duplicate"]).inc_by(possible_duplicates);
-        events.with_label_values(&["taken_over"]).inc_by(messages);
-        let records = self.records.clone();
-        let written = tokio::task::spawn_blocking(move || records.write_takeovers(&takeovers));
-        if let Ok(Err(error)) = written.await {
-            tracing::warn!(%error, "cannot store the list of recent takeovers");
-        }
+        let Ok(Ok(Reply::Status(status))) = reply else { return None };
+        lock(&self.fitness).record(host, status.room_bytes, start.elapsed());
+        Some(status)
     }
 }

@@ -1,34 +1,51 @@
 //! The holder delivers the messages of lost hosts.
+//!
+//! A message may have two holders, if one was away while the owner replaced its copies.
+//!
+//! **Invariant:** a holder takes over a message only after all hosts with lower IDs that answer
+//! have taken over theirs, and if no host has the message or knows of its end.
 
 use std::collections::BTreeSet;
-use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use tokio::time::sleep;
+use futures_util::future::join_all;
+use mxfleet_cluster::Presence;
+use tokio::time::{sleep, timeout};
 
-use super::holder::{Holder, owner_of};
-use super::lock;
+use super::evidence::{self, Orphan};
+use super::holder::Holder;
+use super::messages::Call;
 use super::postponed::Postponed;
 use super::protocol::{Fate, fate};
-use super::record::TakenOver;
+use super::record::Takeover;
+use super::{find, lock};
 use crate::spool::{EntryId, Hold, ReadError, SpoolError};
+use crate::system::clock::wall_ms;
 use crate::telemetry::metrics::METRICS;
 
 /// How often this host checks whether the owners of its copies are lost.
 const CHECK_EVERY: Duration = Duration::from_secs(2);
 /// Pause before a failed write is repeated.
 const PAUSE: Duration = Duration::from_secs(1);
+/// Time for this host to apply the loss that another one has seen already.
+const CATCH_UP: Duration = Duration::from_secs(1);
+/// How often a takeover is postponed because a host that is up fails to answer.
+const RETRIES_MAX: u32 = 3;
+/// The most takeovers that a host shows.
+const SHOWN_MAX: usize = 20;
 
 impl Holder {
     /// Deliver the messages of lost hosts.
-    pub(super) async fn watch_owners(&self) {
+    pub(super) async fn watch_owners(self: &Arc<Self>) {
         loop {
             sleep(CHECK_EVERY).await;
             self.drop_texts();
             let unread = std::mem::take(&mut *lock(&self.unread));
             self.adopt(unread).await;
             let mut postponed = std::mem::take(&mut *lock(&self.postponed));
-            let ready = postponed.extract_if(.., |one| !one.must_wait(|id| self.spool().has(id)));
+            let ready = postponed.extract_if(.., |one| !one.must_wait(|id| self.spool().owns(id)));
             let ready: Vec<EntryId> = ready.flat_map(|one| one.possible).collect();
             lock(&self.postponed).append(&mut postponed);
             self.adopt(ready).await;
@@ -37,101 +54,147 @@ impl Holder {
             if count == 0 {
                 continue; // to look for them takes long in a large queue
             }
-            let copies = self.spool().copies();
+            let copies = self.spool().with_hold(Hold::is_copy);
             let owners: BTreeSet<u16> =
-                copies.iter().filter_map(|(_, hold)| owner_of(*hold)).collect();
+                copies.iter().filter_map(|(_, hold)| hold.owner()).collect();
             for owner in owners {
-                let state = self.inner.cluster.view();
-                let id = u64::from(owner);
-                if let Ok(successor) = u16::try_from(state.losses().successor(id))
-                    && successor != owner
-                {
-                    match u64::from(successor) == self.inner.node {
-                        true => self.deliver(owner, self.copies_of(owner)).await,
-                        false => self.assign(owner, successor),
-                    }
-                    continue;
-                }
-                match fate(state.hosts().presence(id), state.loss(id)) {
-                    Fate::Keep => {}
-                    Fate::Delete => {
-                        let copies = self.copies_of(owner).into_iter();
-                        copies.for_each(|(id, _)| self.release(owner, id));
-                    }
-                    // A host whose own mail waits takes over nothing unless it is asked.
-                    Fate::TakeOver(_) if self.inner.loss(&state).is_some() => {}
-                    Fate::TakeOver(epoch) => {
-                        if let Err(error) = self.take_over_from(owner, epoch).await {
-                            tracing::warn!(owner, %error, "cannot take over a host's mail yet");
-                        }
-                    }
-                }
+                self.watch(owner).await;
             }
         }
     }
 
-    /// Hold copies for the new host that has the disk of their removed owner.
-    fn assign(&self, removed: u16, owner: u16) {
-        for (id, hold) in self.copies_of(removed) {
-            self.hold_for(owner, id, removed, hold);
+    async fn watch(self: &Arc<Self>, owner: u16) {
+        let (state, id) = (self.inner.cluster.view(), u64::from(owner));
+        let successor = u16::try_from(state.losses().successor(id)).unwrap_or(owner);
+        if successor != owner && successor != self.inner.number {
+            return self.assign(owner, successor, self.copies_of(owner));
+        }
+        let epoch = match fate(state.hosts().presence(id), state.loss(id)) {
+            _ if successor != owner => 0,
+            Fate::Keep => return,
+            Fate::TakeOver(epoch) => epoch,
+        };
+        // A host whose own mail waits takes over nothing unless it is asked.
+        if self.inner.loss(&state).is_none()
+            && let Err(why) = self.take_over_from(owner, epoch).await
+        {
+            tracing::warn!(owner, "cannot take over a host's mail yet: {why}");
         }
     }
 
-    /// Hold a copy of `former` for another owner.
-    pub(super) fn hold_for(&self, owner: u16, id: EntryId, former: u16, hold: Hold) {
-        let hold = Hold::Copy { owner, held: hold.is_held() };
-        self.spool().update_copy(id, Some(former), &[], hold);
+    /// Answer `Call::TakeOver`.
+    pub(super) async fn take_over_for(
+        self: &Arc<Self>,
+        (host, epoch): (u16, u64),
+        is_owner: bool,
+    ) -> Result<(), String> {
+        let (cluster, id) = (&self.inner.cluster, u64::from(host));
+        let is_lost = || {
+            let state = cluster.view();
+            fate(state.hosts().presence(id), state.loss(id)) == Fate::TakeOver(epoch)
+        };
+        let mut changes = cluster.watch();
+        let caught_up = async { while !is_lost() && changes.changed().await.is_ok() {} };
+        if timeout(CATCH_UP, caught_up).await.is_err() || !is_lost() {
+            return Err("this host has not caught up with the replicated state".to_owned());
+        }
+        match is_owner || self.inner.loss(&cluster.view()).is_none() {
+            true => self.take_over_from(host, epoch).await,
+            false => Ok(()),
+        }
     }
 
-    /// Deliver the copies of a lost host that may return. Returns all messages that were taken over
-    /// since it was lost.
-    pub(super) async fn take_over_from(&self, owner: u16, epoch: u64) -> io::Result<TakenOver> {
-        let _turn = self.taking_over.lock().await;
-        // The host must learn of a message before it is delivered here.
-        let record = self.claim(owner, epoch).await?;
-        let mut copies = self.copies_of(owner);
-        copies.retain(|(id, _)| record.ids.contains(id));
-        self.deliver(owner, copies).await;
-        if !record.ids.iter().any(|id| self.spool().is_damaged(*id)) {
-            return Ok(record);
+    /// Take over the copies of a lost host, unless another host has done so or they have ended.
+    pub(super) async fn take_over_from(
+        self: &Arc<Self>,
+        owner: u16,
+        epoch: u64,
+    ) -> Result<(), String> {
+        let (inner, _turn) = (&self.inner, self.taking_over.lock().await);
+        let ids = self.copies_of(owner);
+        if ids.is_empty() {
+            return Ok(());
         }
-        // The owner's disk has the only intact copy of these, so it must not delete them.
-        let _turn = self.recording.lock().await;
-        let mut record = self.recorded(owner, epoch).await?;
-        record.ids.retain(|id| !self.spool().is_damaged(*id));
-        self.record(owner, record).await
+        let others = inner.others();
+        let go_first = async |host| {
+            inner.status_of(host).await?;
+            inner
+                .ask(host, Call::TakeOver { host: owner, epoch, is_owner: false }.encode())
+                .await
+                .err()
+        };
+        let lower = others.iter().copied().filter(|host| *host < inner.node);
+        let mut failures: Vec<String> =
+            join_all(lower.map(go_first)).await.into_iter().flatten().collect();
+        let findings = find::ask(inner, &others, owner, &ids).await;
+        failures.extend(findings.failures.iter().cloned());
+        if let Some(why) = failures.first()
+            && self.failed_takeovers.fetch_add(1, Ordering::Relaxed) < RETRIES_MAX
+        {
+            return Err(format!("another host did not answer: {why}"));
+        }
+        self.failed_takeovers.store(0, Ordering::Relaxed);
+        // A host that left with an empty queue has probably delivered them.
+        let presence = inner.cluster.view().hosts().presence(u64::from(owner));
+        let is_doubtful = !failures.is_empty() || presence == Presence::RemovedEmpty;
+        let mut taken = Vec::new();
+        for id in ids {
+            match evidence::of_lost_owner(findings.of(id)) {
+                Orphan::Release => self.release_ended(owner, vec![id]),
+                Orphan::Assign(to) => self.assign(owner, to, vec![id]),
+                Orphan::Deliver { is_possible } => taken.push((id, is_possible || is_doubtful)),
+                Orphan::Keep => {}
+            }
+        }
+        self.deliver(owner, taken).await;
+        Ok(())
     }
 
-    /// Deliver copies. Those that their owner may have delivered already come last.
-    pub(super) async fn deliver(&self, owner: u16, copies: Vec<(EntryId, Hold)>) {
-        if copies.is_empty() {
-            return;
-        }
-        for (id, hold) in &copies {
-            self.spool().update_copy(*id, Some(owner), &[], hold.after_transfer());
-        }
+    /// Make copies of `owner` messages of this host, on stable storage. Returns those for which
+    /// that was done. The caller must have locked `taking_over`.
+    pub(super) async fn acquire(&self, owner: u16, mut ids: Vec<EntryId>) -> Vec<EntryId> {
+        ids.retain(|id| {
+            let hold = self.spool().hold_of(*id).filter(|hold| hold.owner() == Some(owner));
+            let own = hold.map(Hold::after_transfer);
+            own.inspect(|own| self.spool().update_copy(*id, Some(owner), &[], *own)).is_some()
+        });
         // Otherwise a restart would deliver them again.
         while let Err(error) = self.spool().flush().await {
             if matches!(error, SpoolError::Closed) {
-                return;
+                return Vec::new();
             }
-            tracing::warn!(%error, "cannot record the messages of a lost host yet");
+            tracing::warn!(%error, "cannot record the messages of another host yet");
             sleep(PAUSE).await;
         }
-        let (at_rest, active): (Vec<EntryId>, Vec<EntryId>) = {
-            let mut active = lock(&self.active);
-            let is_ours = |id: &EntryId| self.spool().hold_of(*id).is_some_and(Hold::is_ours);
-            let ids = copies.into_iter().map(|(id, _)| id).filter(is_ours);
-            ids.partition(|id| !active.remove(id))
-        };
-        let count = at_rest.len() + active.len();
-        if count == 0 {
-            return; // their owner has released them
+        ids.retain(|id| self.spool().owns(*id));
+        if !ids.is_empty() {
+            self.inner.review.notify_one(); // they need a copy
         }
-        let host = self.inner.name_of(u64::from(owner));
+        ids
+    }
+
+    /// Deliver copies, each with whether it is a possible duplicate for a reason other than its
+    /// activity. The caller must have locked `taking_over`.
+    pub(super) async fn deliver(self: &Arc<Self>, owner: u16, copies: Vec<(EntryId, bool)>) {
+        let possible: BTreeSet<EntryId> =
+            copies.iter().filter(|(_, is_possible)| *is_possible).map(|(id, _)| *id).collect();
+        let ids = self.acquire(owner, copies.into_iter().map(|(id, _)| id).collect()).await;
+        let (active, at_rest): (Vec<EntryId>, Vec<EntryId>) =
+            ids.into_iter().partition(|id| self.settle(*id) || possible.contains(id));
+        if !active.is_empty() || !at_rest.is_empty() {
+            let holder = Arc::clone(self);
+            self.queue.spawn(async move { holder.schedule(owner, at_rest, active).await });
+        }
+    }
+
+    /// Schedule messages that were taken over. Those that their owner may have delivered already
+    /// come last.
+    async fn schedule(&self, owner: u16, at_rest: Vec<EntryId>, active: Vec<EntryId>) {
+        let (host, count) = (self.inner.name_of(u64::from(owner)), at_rest.len() + active.len());
         tracing::warn!("taking over {count} messages of {host}");
         let mut last = Postponed::default();
-        for (ids, was_active) in [(at_rest, false), (active, true)] {
+        // They are marked first, since a restart would not know of them.
+        for (ids, was_active) in [(active, true), (at_rest, false)] {
             for id in ids {
                 match self.queue.take_over(id, &host, was_active).await {
                     Ok(true) => last.possible.push(id),
@@ -149,8 +212,8 @@ impl Holder {
         self.note_takeover(host, count as u64, possible).await;
     }
 
-    /// Schedule messages that were taken over.
-    async fn adopt(&self, ids: Vec<EntryId>) {
+    /// Schedule messages that have become this host's.
+    pub(super) async fn adopt(&self, ids: Vec<EntryId>) {
         for id in ids {
             if let Err(error) = self.queue.adopt(id).await {
                 self.note_unread(id, &error);
@@ -161,12 +224,32 @@ impl Holder {
     fn note_unread(&self, id: EntryId, error: &ReadError) {
         match error {
             ReadError::Quarantined(_) => {
-                tracing::error!(%id, %error, "the copy of a lost host's message is damaged");
+                tracing::error!(%id, %error, "the copy of another host's message is damaged");
             }
             ReadError::Io { .. } => {
-                tracing::warn!(%id, %error, "cannot read a lost host's message yet");
+                tracing::warn!(%id, %error, "cannot read another host's message yet");
                 lock(&self.unread).push(id);
             }
+        }
+    }
+
+    /// Count a takeover, and keep it for the status.
+    async fn note_takeover(&self, from: String, messages: u64, possible_duplicates: u64) {
+        let (by, at_ms) = (self.inner.name_of(self.inner.node), wall_ms());
+        let _turn = self.recording.lock().await;
+        let takeovers = {
+            let mut takeovers = lock(&self.inner.takeovers);
+            takeovers.insert(0, Takeover { from, by, at_ms, messages, possible_duplicates });
+            takeovers.truncate(SHOWN_MAX);
+            takeovers.clone()
+        };
+        let events = &METRICS.message_copies_total;
+        events.with_label_values(&["possible_duplicate"]).inc_by(possible_duplicates);
+        events.with_label_values(&["taken_over"]).inc_by(messages);
+        let records = self.inner.records.clone();
+        let written = tokio::task::spawn_blocking(move || records.write_takeovers(&takeovers));
+        if let Ok(Err(error)) = written.await {
+            tracing::warn!(%error, "cannot store the list of recent takeovers");
         }
     }
 }

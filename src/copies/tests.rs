@@ -4,29 +4,38 @@ use bytes::Bytes;
 use mxfleet_cluster::{Command, HostCommand, Request};
 use serde_json::json;
 
+use super::evidence::Found;
 use super::messages::{Call, Copied, Reply, Waiting};
 use super::*;
 use crate::fleet::messages::{SentMessage, Texts};
 use crate::fleet::tests::with_host_2;
 use crate::spool::RecipientState;
-use crate::spool::sim_fs::SimFs;
+use crate::spool::sim_fs::{EIO, SimFs};
 use crate::system::clock::wall_ms;
-use crate::worker::tests::{World, envelope, limits};
+use crate::worker::tests::{World, envelope, limits, wait_until};
 
 const TEXT: &[u8] = b"Subject: x\r\n\r\nhello\r\n";
 
 /// Host 1, in a fleet with host 2.
-async fn holder() -> (Holder, World) {
+async fn holder() -> (Arc<Holder>, World) {
     holder_on(&SimFs::new()).await
 }
 
-async fn holder_on(fs: &SimFs) -> (Holder, World) {
+async fn holder_on(fs: &SimFs) -> (Arc<Holder>, World) {
     let dir = Arc::new(tempfile::tempdir().unwrap());
-    let records = Records { dir: dir.path().join("copies") };
     let world = World::on(Arc::new(fs.clone()), dir, Cluster::detached(), limits());
     with_host_2(&world.cluster, &[]).await;
-    let copies = Copies::new(world.cluster.clone(), world.spool.clone(), 1, records.dir.clone());
-    (Holder::new(copies.inner, world.deliveries.clone(), records), world)
+    (Holder::new(settled(&world).inner, world.deliveries.clone()), world)
+}
+
+/// The copies of host 1, after a review.
+pub(crate) fn settled(world: &World) -> Copies {
+    let (cluster, spool) = (world.cluster.clone(), world.spool.clone());
+    let (dir, ended_bytes_max) = (world.dir.path().join("copies"), 1 << 20);
+    let copies =
+        Copies::open(Parts { cluster, spool, node: 1, dir, ended_bytes_max }, 0, &[].into());
+    copies.inner.is_reviewed.store(true, Ordering::Relaxed);
+    copies
 }
 
 fn message(micros: u64, bytes: u64) -> SentMessage {
@@ -39,14 +48,18 @@ fn message(micros: u64, bytes: u64) -> SentMessage {
     }
 }
 
-async fn call(holder: &Holder, from: u16, call: &Call, texts: &[u8]) -> Result<Reply, String> {
+async fn call(holder: &Arc<Holder>, from: u16, call: &Call, texts: &[u8]) -> Result<Reply, String> {
     let texts = Texts::new(Bytes::copy_from_slice(texts).into());
-    holder.reply(from, &call.encode(), texts).await
+    Arc::clone(holder).reply(from, &call.encode(), texts).await
 }
 
 fn store(messages: impl IntoIterator<Item = SentMessage>) -> Call {
-    let copied = |message| Copied { message, has_text: false };
+    let copied = |message| Copied { message, has_text: false, is_at_rest: false };
     Call::Store { messages: messages.into_iter().map(copied).collect() }
+}
+
+fn deliver(id: EntryId) -> Call {
+    Call::Deliver { ids: vec![id], is_possible: false }
 }
 
 /// Returns the epoch of the loss.
@@ -76,16 +89,21 @@ async fn copies_are_stored_once_and_deleted_only_for_their_owner() {
     }
     assert!(METRICS.message_copies_total.with_label_values(&["repeated"]).get() >= 2);
     let ids = vec![one.id];
-    for other in [Call::Release { ids: ids.clone() }, Call::Deliver { ids: ids.clone() }] {
+    for other in [Call::Release { ids: ids.clone(), ended: Vec::new() }, deliver(one.id)] {
         call(&holder, 3, &other, &[]).await.unwrap();
     }
     world.spool.flush().await.unwrap();
     assert_eq!(world.spool.stats().copies, 2, "host 3 is not the owner");
-    call(&holder, 2, &Call::Release { ids }, &[]).await.unwrap();
-    call(&holder, 2, &Call::Deliver { ids: vec![two.id] }, &[]).await.unwrap();
+    call(&holder, 2, &Call::Release { ids: Vec::new(), ended: ids }, &[]).await.unwrap();
+    call(&holder, 2, &deliver(two.id), &[]).await.unwrap();
     world.spool.flush().await.unwrap();
     assert_eq!((world.spool.hold_of(one.id), world.spool.hold_of(two.id)), (None, Some(Hold::No)));
-    assert_eq!(world.deliveries.ids(None), [two.id]);
+    wait_until("it is scheduled", || world.deliveries.ids(None) == [two.id]).await;
+    let asked = Call::Find { owner: 2, ids: vec![one.id, two.id, message(3, 0).id] };
+    let Ok(Reply::Found { found }) = call(&holder, 2, &asked, &[]).await else {
+        panic!("no answer")
+    };
+    assert_eq!(found, [(two.id, Found::Owner(1)), (one.id, Found::End)]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -100,7 +118,8 @@ async fn a_copy_with_a_wrong_size_is_refused_and_the_others_are_stored() {
     let texts = [TEXT, TEXT].concat();
     let reply = call(&holder, 2, &store([no_recipients.clone(), good.clone()]), &texts).await;
     assert_eq!(failed(reply), [no_recipients.id]);
-    let copies: Vec<EntryId> = world.spool.copies().into_iter().map(|(id, _)| id).collect();
+    let copies: Vec<EntryId> =
+        world.spool.with_hold(Hold::is_copy).into_iter().map(|(id, _)| id).collect();
     assert_eq!(copies, [good.id]);
 }
 
@@ -111,7 +130,7 @@ async fn calls_of_strangers_and_invalid_calls_are_refused() {
     assert!(call(&holder, 9, &copy, TEXT).await.unwrap_err().contains("not in the fleet"));
     for invalid in [json!({"call": "store"}), json!({"call": "other"}), json!([1])] {
         let texts = Texts::new(Bytes::new().into());
-        assert!(holder.reply(2, invalid.to_string().as_bytes(), texts).await.is_err());
+        assert!(Arc::clone(&holder).reply(2, invalid.to_string().as_bytes(), texts).await.is_err());
     }
     assert_eq!(world.spool.stats().copies, 0);
 }
@@ -121,12 +140,16 @@ async fn a_text_that_came_before_its_message_is_used() {
     let (holder, world) = holder().await;
     let sent = message(1, TEXT.len() as u64);
     call(&holder, 2, &Call::Text { id: sent.id }, TEXT).await.unwrap();
-    let copy = Call::Store { messages: vec![Copied { message: sent.clone(), has_text: true }] };
+    let copy = Call::Store {
+        messages: vec![Copied { message: sent.clone(), has_text: true, is_at_rest: false }],
+    };
     assert!(failed(call(&holder, 2, &copy, &[]).await).is_empty());
     let stored = world.spool.load(sent.id).unwrap().unwrap();
     assert_eq!(stored.text().next_chunk().await.unwrap().unwrap(), TEXT);
     let missing = SentMessage { id: EntryId::new(7, 2).unwrap(), ..sent };
-    let copy = Call::Store { messages: vec![Copied { message: missing, has_text: true }] };
+    let copy = Call::Store {
+        messages: vec![Copied { message: missing, has_text: true, is_at_rest: false }],
+    };
     assert_eq!(failed(call(&holder, 2, &copy, &[]).await).len(), 1);
 }
 
@@ -144,16 +167,9 @@ async fn a_lost_owners_mail_is_delivered_with_its_history_and_marked_if_it_may_b
     let update = Call::Update { messages: vec![waiting(0, later_us), waiting(1, 1_000_000)] };
     call(&holder, 2, &update, &[]).await.unwrap();
     let epoch = lose_host_2(&world).await;
-    let asked = Call::TakenOver { host: 2, epoch, after: None };
-    match call(&holder, 2, &asked, &[]).await.unwrap() {
-        Reply::Copies { ids } => assert_eq!(ids, sent.each_ref().map(|sent| sent.id)),
-        other => panic!("{other:?}"),
-    }
-    let recorded = Call::Recorded { host: 2, epoch, after: Some(sent[1].id) };
-    match call(&holder, 2, &recorded, &[]).await.unwrap() {
-        Reply::Copies { ids } => assert_eq!(ids, [sent[2].id]),
-        other => panic!("{other:?}"),
-    }
+    call(&holder, 2, &Call::TakeOver { host: 2, epoch, is_owner: true }, &[]).await.unwrap();
+    assert_eq!(holder.inner.own_messages(), sent.each_ref().map(|sent| sent.id));
+    wait_until("the takeover", || !holder.inner.status().takeovers.is_empty()).await;
     let stored = world.spool.load(sent[0].id).unwrap().unwrap();
     let RecipientState { attempts, due_us, .. } = stored.states[0];
     assert_eq!((attempts, due_us / 1_000_000), (2, later_us / 1_000_000));
@@ -170,20 +186,7 @@ async fn a_lost_owners_mail_is_delivered_with_its_history_and_marked_if_it_may_b
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn messages_need_copies_also_if_the_wall_clock_was_ahead_once() {
-    let (holder, world) = holder().await;
-    let ahead_us = (wall_ms() + 86_400_000) * 1000;
-    world.spool.skip_ids_to(ahead_us);
-    let mut draft = world.spool.begin(0).unwrap();
-    draft.push(TEXT).await.unwrap();
-    draft.commit(envelope(&["a@acme.test"])).await.unwrap();
-    assert_eq!(holder.inner.compare(&[2].into(), true).await, 0, "it is probably being copied");
-    world.spool.skip_ids_to(ahead_us + 60_000_000);
-    assert_eq!(holder.inner.compare(&[2].into(), true).await, 1);
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_damaged_copy_does_not_count_as_taken_over() {
+async fn a_copy_that_is_found_to_be_damaged_is_not_an_end() {
     let fs = SimFs::new();
     let (holder, world) = holder_on(&fs).await;
     let sent = [1, 2].map(|n| message(n, TEXT.len() as u64));
@@ -195,7 +198,34 @@ async fn a_damaged_copy_does_not_count_as_taken_over() {
             first.into_iter().for_each(|at| bytes[at] ^= 1);
         });
     }
-    let epoch = lose_host_2(&world).await;
-    assert_eq!(Vec::from_iter(holder.take_over_from(2, epoch).await.unwrap().ids), [sent[1].id]);
-    assert_eq!(Vec::from_iter(holder.recorded(2, epoch).await.unwrap().ids), [sent[1].id]);
+    holder.take_over_from(2, lose_host_2(&world).await).await.unwrap();
+    wait_until("the quarantine", || holder.inner.own_messages() == [sent[1].id]).await;
+    let asked = Call::Find { owner: 2, ids: sent.each_ref().map(|sent| sent.id).into() };
+    let Ok(Reply::Found { found }) = call(&holder, 2, &asked, &[]).await else {
+        panic!("no answer")
+    };
+    assert_eq!(found, [(sent[1].id, Found::Owner(1))], "the owner keeps the other one");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_message_is_handed_over_once_with_its_state_and_its_sender_holds_the_copy() {
+    let fs = SimFs::new();
+    let (holder, world) = holder_on(&fs).await;
+    let (sent, unknown) = (message(1, TEXT.len() as u64), message(2, 0));
+    assert!(failed(call(&holder, 2, &store([sent.clone()]), TEXT).await).is_empty());
+    let state = RecipientState { attempts: 2, due_us: u64::MAX, ..RecipientState::default() };
+    let waiting = |id| Waiting { id, held: true, states: vec![state.clone()] };
+    let hand_over = Call::HandOver { messages: vec![waiting(sent.id), waiting(unknown.id)] };
+    fs.fail_syncs(Some(EIO));
+    assert!(call(&holder, 2, &hand_over, &[]).await.is_err());
+    fs.fail_syncs(None);
+    wait_until("a new segment", || world.spool.is_writable()).await;
+    for expected in [vec![unknown.id], vec![sent.id, unknown.id]] {
+        let reply = call(&holder, 2, &hand_over, &[]).await;
+        assert!(matches!(&reply, Ok(Reply::Missing { missing, .. }) if *missing == expected));
+    }
+    let stored = world.spool.load(sent.id).unwrap().unwrap();
+    assert_eq!((stored.hold, stored.states[0].attempts), (Hold::Operator, 2));
+    assert_eq!(world.deliveries.ids(None), [sent.id]);
+    assert_eq!(lock(&holder.inner.ledger).holders(sent.id), [2]);
 }

@@ -1,4 +1,4 @@
-//! Moves MX names and hosts without losing mail: DNS, certificates, transfers, migrations.
+//! Moves MX names and hosts without losing mail: DNS, certificates, drains, migrations.
 //!
 //! The replicated state has the desired names and hosts; the controllers here bring it about.
 
@@ -7,8 +7,8 @@ pub mod certificates;
 mod dns;
 mod migration;
 pub mod records;
+mod service;
 mod traffic;
-mod transfer;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -23,11 +23,11 @@ use self::certificates::CertificateLoader;
 use self::dns::DnsController;
 pub use self::migration::Surveyor;
 use self::migration::{MigrationNotifier, PolicyReader};
+use self::service::Service;
 pub use self::traffic::TrafficMeter;
-use self::transfer::Transfer;
-pub use self::transfer::{Holders, Protect, Waits};
 use crate::blacklist::EventRecorder;
 use crate::connection::{Serving, TlsIdentity};
+use crate::copies::Copies;
 use crate::customers::mail::Mailer;
 use crate::resolver::Dns;
 
@@ -41,7 +41,7 @@ pub fn check_tsig_key(file: &Path) -> Result<(), impl std::fmt::Display + use<>>
 pub struct MxControllers {
     traffic: TrafficMeter,
     dns: DnsController,
-    transfer: Transfer,
+    service: Service,
     notifier: MigrationNotifier,
     surveyor: Surveyor,
     certificates: CertificateLoader,
@@ -70,29 +70,17 @@ pub struct Parts {
     pub https: Arc<ClientConfig>,
     /// The certificates that clients are shown.
     pub tls: Arc<TlsIdentity>,
-    /// Returns the hosts that have a copy of a message.
-    pub holders: Holders,
-    /// Whether a message waits, because another host may have delivered it.
-    pub waits: Waits,
-    /// Copies a message to another host, if it needs a copy and has none.
-    pub protect: Protect,
+    /// Knows whether other hosts have copies of this one's messages.
+    pub copies: Copies,
 }
 
 impl MxControllers {
     /// Controllers that do nothing until [`MxControllers::run`].
     pub fn new(parts: Parts) -> Self {
         let Parts { cluster, mailer, blacklist, serving, node, dns, .. } = parts;
-        let transfer = Transfer::new(transfer::Parts {
-            cluster: cluster.clone(),
-            spool: mailer.spool.clone(),
-            deliveries: mailer.deliveries.clone(),
-            holders: parts.holders,
-            waits: parts.waits,
-            protect: parts.protect,
-            blacklist,
-            serving,
-            node,
-        });
+        let (spool, copies) = (mailer.spool.clone(), parts.copies);
+        let service = Service { cluster: cluster.clone(), spool, copies, blacklist, serving, node };
+        service.update_service();
         let notifier = MigrationNotifier { cluster: cluster.clone(), mailer };
         let policies = PolicyReader { dns: dns.clone(), tls: parts.https };
         let controller = DnsController::new(cluster.clone(), parts.tsig_key_file);
@@ -100,7 +88,7 @@ impl MxControllers {
             traffic: TrafficMeter::new(cluster.clone()),
             issuer: CertificateIssuer::new(cluster.clone(), controller.clone(), parts.acme),
             dns: controller,
-            transfer,
+            service,
             notifier,
             certificates: CertificateLoader { cluster: cluster.clone(), tls: parts.tls, node },
             surveyor: Surveyor { cluster, policies, dns },
@@ -121,6 +109,7 @@ impl MxControllers {
     pub async fn run(self, stop: CancellationToken) {
         let work = async {
             tokio::join!(
+                self.service.run(),
                 self.notifier.run(),
                 self.surveyor.run(),
                 self.certificates.run(),
@@ -130,7 +119,6 @@ impl MxControllers {
         tokio::join!(
             self.traffic.run(stop.clone()),
             self.dns.run(stop.clone()),
-            self.transfer.run(stop.clone()),
             stop.run_until_cancelled(work),
         );
     }

@@ -20,7 +20,7 @@ use crate::callout::{self, Callout};
 use crate::client::{self, Client, Roots};
 use crate::config::{Config, Limits, LogFormat};
 use crate::connection::{self, Accepted, Inbound, Serving, TlsIdentity};
-use crate::copies::Copies;
+use crate::copies::{self, Copies};
 use crate::customers::mail::Mailer;
 use crate::customers::portal::Portal;
 use crate::filter::Filters;
@@ -121,9 +121,14 @@ impl Node {
             clock,
         };
         let webhook = webhook(config)?;
-        let taken_over = config.node.data_dir.join("copies");
-        let id = u64::from(node_id);
-        let copies = Copies::new(cluster.clone(), spool.clone(), id, taken_over);
+        let parts = copies::Parts {
+            cluster: cluster.clone(),
+            spool: spool.clone(),
+            node: node_id,
+            dir: config.node.data_dir.join("copies"),
+            ended_bytes_max: limits.ended_bytes_max,
+        };
+        let copies = Copies::new(parts, &recovered);
         let log = delivery_log(config)?.with_observer(Arc::new(trace.clone()));
         let dns = Dns::new(&config.dns_servers, &limits);
         let authenticator =
@@ -183,21 +188,7 @@ impl Node {
             dns: dns.uncached(),
             https: client::verified(&roots(config))?,
             tls: Arc::clone(&tls),
-            holders: {
-                let copies = copies.clone();
-                Arc::new(move |id| copies.holders(id))
-            },
-            waits: {
-                let copies = copies.clone();
-                Arc::new(move |id| copies.is_waiting(id))
-            },
-            protect: {
-                let copies = copies.clone();
-                Arc::new(move |id| {
-                    let copies = copies.clone();
-                    Box::pin(async move { copies.protect(id).await })
-                })
-            },
+            copies: copies.clone(),
         });
         let filters =
             Filters::new(cluster.clone(), dns.clone(), Some(authenticator.clone()), hostname);
@@ -224,10 +215,11 @@ impl Node {
             turns: Turns::default(),
         };
         let traces = QueryAll::new(cluster.clone(), name, traces);
+        let queues = QueueHandler { queue: queue.clone(), copies: copies.clone() };
         let admin = Admin {
             node: name.clone(),
             loads: QueryAll::new(cluster.clone(), name, LoadHandler { queue: queue.clone() }),
-            queues: QueryAll::new(cluster.clone(), name, QueueHandler { queue: queue.clone() }),
+            queues: QueryAll::new(cluster.clone(), name, queues),
             trace: traces.clone(),
             portal: portal.clone(),
             own: Arc::new(own),

@@ -163,7 +163,9 @@ impl Node {
         let (cluster, spool) = (self.cluster.clone(), self.spool.clone());
         spawn(Box::pin(self.blacklist.clone().run(cluster.clone(), spool.clone(), stop.clone())));
         spawn(Box::pin(self.mx.clone().run(stop.clone())));
-        spawn(Box::pin(self.copies.clone().run(self.delivery.queue.clone(), stop.clone())));
+        let (queue, serving) = (self.delivery.queue.clone(), self.serving.clone());
+        let is_leaving = move || !serving.is_serving();
+        spawn(Box::pin(self.copies.clone().run(queue, is_leaving, stop.clone())));
         spawn(Box::pin(verp::rotate(cluster.clone(), stop.clone())));
         spawn(Box::pin(self.site.clone().run(stop.clone())));
         spawn(Box::pin(self.retention.clone().run(stop.clone())));

@@ -162,16 +162,28 @@ impl<I: Id> Jobs<I> {
 
     /// The messages that were being delivered at any time since the last call, and those that are
     /// probably next: at each destination, twice the number that has started since then.
-    pub fn take_active(&mut self, now: Instant) -> HashSet<I> {
-        let (mut active, mut ahead) = (HashSet::new(), HashMap::new());
-        for job in self.running.iter().map(|slot| &self.slab[*slot]) {
-            active.insert(job.id);
+    /// Only destinations that are `wanted` count.
+    pub fn take_active(
+        &mut self,
+        now: Instant,
+        wanted: impl Fn(&Destination) -> bool,
+    ) -> HashSet<I> {
+        let running = self.running.iter().map(|slot| &self.slab[*slot]);
+        let (mut jobs, mut ahead) = (Vec::new(), HashMap::new());
+        for job in running {
+            jobs.push((job.id, job.destination));
             ahead.insert(job.destination, 1);
         }
         for (id, destination) in self.started.replace(HashSet::new()).into_iter().flatten() {
-            active.insert(id);
+            jobs.push((id, destination));
             *ahead.entry(destination).or_default() += 2;
         }
+        let destinations = &self.destinations;
+        ahead.retain(|number, _| {
+            destinations.get(*number).is_some_and(|to| wanted(&to.destination))
+        });
+        jobs.retain(|(_, number)| ahead.contains_key(number));
+        let mut active: HashSet<I> = jobs.into_iter().map(|(id, _)| id).collect();
         for (number, count) in ahead {
             let Some(destination) = self.destinations.get(number) else { continue };
             let next = destination.upcoming(&self.slab, self.epoch.floor_ms(now), count);

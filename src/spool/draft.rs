@@ -157,7 +157,7 @@ impl Draft {
         let states = vec![RecipientState::default(); envelope.recipients.len()];
         let whole = MessageCopy { envelope, states, hold: Hold::No };
         let replica = self.replica.take();
-        let _storing = replica.as_ref().map(|_| self.shared.storing(self.id));
+        let storing = replica.as_ref().map(|_| self.shared.storing(self.id));
         let (queued, stored) = self.store(whole).await?;
         let receipt = match replica {
             // The text is in memory, so both hosts can store it at the same time.
@@ -172,6 +172,9 @@ impl Draft {
             None => stored.await?,
         };
         receipt.claim();
+        if let Some(mut storing) = storing {
+            storing.is_stored = true;
+        }
         Ok(queued)
     }
 

@@ -10,14 +10,7 @@ pub enum Hold {
     No,
     /// An operator holds the entry.
     Operator,
-    /// The entry is being transferred from another host, which has not released it yet.
-    Incoming {
-        /// The number of the other host.
-        from: u16,
-        /// An operator holds the entry.
-        held: bool,
-    },
-    /// The entry was transferred to another host, and is kept until that host confirms it.
+    /// The entry is a copy since its transfer to another host, which may not know that yet.
     Outgoing {
         /// The number of the other host.
         to: u16,
@@ -39,15 +32,21 @@ impl Hold {
         match self {
             Self::No => false,
             Self::Operator => true,
-            Self::Incoming { held, .. } | Self::Outgoing { held, .. } | Self::Copy { held, .. } => {
-                held
-            }
+            Self::Outgoing { held, .. } | Self::Copy { held, .. } => held,
         }
     }
 
     /// Whether the entry is a copy of another host's message.
     pub fn is_copy(self) -> bool {
-        matches!(self, Self::Copy { .. })
+        self.owner().is_some()
+    }
+
+    /// The host whose message the entry is a copy of.
+    pub fn owner(self) -> Option<u16> {
+        match self {
+            Self::No | Self::Operator => None,
+            Self::Outgoing { to: owner, .. } | Self::Copy { owner, .. } => Some(owner),
+        }
     }
 
     /// The hold after a transfer has ended, or after the owner of a copy was lost.
@@ -72,12 +71,11 @@ impl Hold {
         Some(match input.u8()? {
             0 => Self::No,
             1 => Self::Operator,
-            2 => Self::Incoming { from: input.u16()?, held: false },
-            3 => Self::Incoming { from: input.u16()?, held: true },
             4 => Self::Outgoing { to: input.u16()?, held: false },
             5 => Self::Outgoing { to: input.u16()?, held: true },
-            6 => Self::Copy { owner: input.u16()?, held: false },
-            7 => Self::Copy { owner: input.u16()?, held: true },
+            // Earlier builds wrote 2 and 3 for the copy at the receiver of a transfer.
+            2 | 6 => Self::Copy { owner: input.u16()?, held: false },
+            3 | 7 => Self::Copy { owner: input.u16()?, held: true },
             _ => return None,
         })
     }
@@ -92,8 +90,6 @@ impl From<Hold> for Small {
         let (code, node) = match hold {
             Hold::No => (0, 0),
             Hold::Operator => (1, 0),
-            Hold::Incoming { from, held: false } => (2, from),
-            Hold::Incoming { from, held: true } => (3, from),
             Hold::Outgoing { to, held: false } => (4, to),
             Hold::Outgoing { to, held: true } => (5, to),
             Hold::Copy { owner, held: false } => (6, owner),
@@ -109,8 +105,6 @@ impl From<Small> for Hold {
         let node = u16::from_le_bytes([low, high]);
         match code {
             1 => Self::Operator,
-            2 => Self::Incoming { from: node, held: false },
-            3 => Self::Incoming { from: node, held: true },
             4 => Self::Outgoing { to: node, held: false },
             5 => Self::Outgoing { to: node, held: true },
             6 => Self::Copy { owner: node, held: false },
@@ -129,8 +123,6 @@ mod tests {
         for hold in [
             Hold::No,
             Hold::Operator,
-            Hold::Incoming { from: 3, held: false },
-            Hold::Incoming { from: u16::MAX, held: true },
             Hold::Outgoing { to: 258, held: false },
             Hold::Outgoing { to: 3, held: true },
             Hold::Copy { owner: 2, held: false },

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, HashMap};
 
 use super::EntryId;
+use super::ends::Ends;
 use super::format::Location;
 use super::hold::{Hold, Small};
 use super::item::UpdateItem;
@@ -130,7 +131,7 @@ impl Entry {
         (self.hold(), self.pending(), self.bytes())
     }
 
-    fn pending(&self) -> u64 {
+    pub(super) fn pending(&self) -> u64 {
         self.slots().iter().filter(|slot| slot.outcome.is_none()).count() as u64
     }
 }
@@ -165,6 +166,7 @@ pub(super) struct Index {
     totals: Totals,
     /// The oldest entry that is not a copy.
     oldest: Option<EntryId>,
+    pub(super) ends: Ends,
 }
 
 impl Index {
@@ -251,6 +253,7 @@ impl Index {
         let ends = entry.pending() == 0;
         if ends {
             self.finish(id, at.segment);
+            self.ends.add(id);
         }
         Some(Applied { home, ends })
     }

@@ -16,6 +16,7 @@ mod codec;
 mod compact;
 mod copying;
 mod draft;
+mod ends;
 mod error;
 mod failure;
 mod format;

@@ -300,7 +300,7 @@ mod tests {
     #[test]
     fn the_meta_of_an_entry_can_be_decoded() {
         let meta = EntryMeta {
-            hold: Hold::Incoming { from: 2, held: true },
+            hold: Hold::Copy { owner: 2, held: true },
             updates: updates(),
             parts: vec![Part { segment: 1, offset: 4096, size: 65_536 }],
             envelope: b"{}",

@@ -27,6 +27,9 @@ use super::shared::{read_file, segment_path, sidecar_path, write_file};
 use super::sidecar::Sidecar;
 use crate::telemetry::metrics::METRICS;
 
+/// The last segments, whose ends the process may not have passed on.
+const SEGMENTS_WITH_NEW_ENDS: usize = 2;
+
 /// Statistics of a recovery.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct RecoveryReport {
@@ -40,8 +43,8 @@ pub struct RecoveryReport {
     pub torn_tails: u64,
     /// Damaged records moved to the quarantine.
     pub quarantined: u64,
-    /// The spool has never had a message.
-    pub is_new: bool,
+    /// The time in the newest ID on the disk: microseconds since 1970, UTC; 0 if there is none.
+    pub newest_us: u64,
 }
 
 /// The recovered spool.
@@ -96,6 +99,9 @@ pub(super) fn recover(fs: &dyn SpoolFs, dir: &Path) -> Result<Replayed, OpenErro
         let depth = if last == Some(*number) { Depth::Text } else { Depth::Meta };
         let sidecar = recovery.sidecar(header, end, depth)?;
         recovery.replay(&sidecar);
+        if headers.range(*number..).nth(SEGMENTS_WITH_NEW_ENDS).is_some() {
+            recovery.index.ends.take();
+        }
     }
     recovery.settle()?;
     // It is unknown when a text died, so the creation of its segment is used.
@@ -109,7 +115,7 @@ pub(super) fn recover(fs: &dyn SpoolFs, dir: &Path) -> Result<Replayed, OpenErro
     let next_segment = numbers.last().map_or(1, |last| last + 1);
     recovery.report.entries = recovery.index.stats().messages;
     recovery.report.segments = headers.len() as u64;
-    recovery.report.is_new = recovery.id_floor == 0;
+    recovery.report.newest_us = recovery.id_floor;
     Ok(Replayed {
         index: recovery.index,
         report: recovery.report,
@@ -374,6 +380,7 @@ impl Recovery<'_> {
                     let applied = self.index.apply(id, update, here);
                     if ends && !applied.is_some_and(|applied| applied.ends) {
                         self.ended(id, number, home);
+                        self.index.ends.add(id);
                     }
                 }
                 What::Removal { home } => self.ended(id, number, home),

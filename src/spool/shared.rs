@@ -87,13 +87,11 @@ impl Shared {
     /// Note that a message is being stored, until the result is dropped.
     pub(super) fn storing(self: &Arc<Self>, id: EntryId) -> Storing {
         lock(&self.storing).insert(id);
-        Storing { shared: Arc::clone(self), id }
+        Storing { shared: Arc::clone(self), id, is_stored: false }
     }
 
-    /// Whether there is an entry with this ID, or will be one.
-    pub(super) fn has(&self, id: EntryId) -> bool {
-        // In this order, because an entry is in the index before its storing ends.
-        lock(&self.storing).contains(&id) || self.index().get(id).is_some()
+    pub(super) fn is_storing(&self, id: EntryId) -> bool {
+        lock(&self.storing).contains(&id)
     }
 
     pub(super) fn is_writable(&self) -> bool {
@@ -133,14 +131,18 @@ impl Shared {
     }
 }
 
-/// A message that is being stored.
+/// A message that is being stored. Unless that succeeds, it ends.
 pub(super) struct Storing {
     shared: Arc<Shared>,
     id: EntryId,
+    pub(super) is_stored: bool,
 }
 
 impl Drop for Storing {
     fn drop(&mut self) {
+        if !self.is_stored {
+            self.shared.index().ends.add(self.id);
+        }
         lock(&self.shared.storing).remove(&self.id);
     }
 }

@@ -1,9 +1,7 @@
-//! Transfer of entries between hosts.
+//! Copies of other hosts' messages, and entries that change their owner.
 //!
-//! A copy keeps its ID, its envelope and the state of each recipient. It arrives on hold, because
-//! the sending host may still deliver the message until it has recorded the transfer. Then it
-//! releases the copy. So at any time exactly one host delivers the message, whichever of them
-//! crashes.
+//! A copy keeps its ID, its envelope and the state of each recipient. It stays on hold until this
+//! host becomes its owner.
 
 use std::sync::PoisonError;
 
@@ -40,9 +38,20 @@ impl Spool {
         self.handle.shared.index().get(id).map(Entry::hold)
     }
 
-    /// Whether a message is in the queue, or is being stored.
-    pub fn has(&self, id: EntryId) -> bool {
-        self.handle.shared.has(id)
+    /// Whether a new message is being stored and copied. Its client has no reply yet.
+    pub fn is_storing(&self, id: EntryId) -> bool {
+        self.handle.shared.is_storing(id)
+    }
+
+    /// Whether this host has to deliver a message, or is storing it.
+    pub fn owns(&self, id: EntryId) -> bool {
+        // In this order, because an entry is in the index before its storing ends.
+        self.is_storing(id) || self.hold_of(id).is_some_and(Hold::is_ours)
+    }
+
+    /// The number of an entry's recipients without an outcome; 0 if there is no such entry.
+    pub fn open_recipients(&self, id: EntryId) -> u64 {
+        self.handle.shared.index().get(id).map_or(0, Entry::pending)
     }
 
     /// Change the hold of an entry. Durable after [`Spool::flush`].
@@ -50,20 +59,15 @@ impl Spool {
         self.record(id, vec![StatusUpdate::Hold(hold)]);
     }
 
-    /// Remove an entry that another host has. Durable after [`Spool::flush`].
+    /// Remove an entry whose message has ended on another host. Durable after [`Spool::flush`].
     pub fn remove_copy(&self, id: EntryId) {
         let change = EntryChange::Removal(RemovalReason::Transferred);
         self.handle.shared.queue.push(Request::Change { id, change });
     }
 
-    /// Entries being transferred to or from another host.
-    pub fn in_transfer(&self) -> Vec<(EntryId, Hold)> {
-        self.handle.shared.index().with_hold(|hold| !hold.is_ours() && !hold.is_copy())
-    }
-
-    /// Copies of other hosts' messages.
-    pub fn copies(&self) -> Vec<(EntryId, Hold)> {
-        self.handle.shared.index().with_hold(Hold::is_copy)
+    /// The entries with such a hold, oldest first.
+    pub fn with_hold(&self, is_wanted: impl Fn(Hold) -> bool) -> Vec<(EntryId, Hold)> {
+        self.handle.shared.index().with_hold(is_wanted)
     }
 
     /// Record the present state of a copy, if it still is one. `owner`: the host that it must

@@ -285,10 +285,7 @@ impl Writer {
 
     fn change_copy(&mut self, id: EntryId, owner: Option<u16>, change: EntryChange) {
         let hold = self.shared.index().get(id).map(Entry::hold);
-        let is_copy = match hold {
-            Some(Hold::Copy { owner: of, .. }) => owner.is_none_or(|owner| owner == of),
-            _ => false,
-        };
+        let is_copy = hold.and_then(Hold::owner).is_some_and(|of| owner.is_none_or(|o| o == of));
         if let EntryChange::Update(StatusUpdate::Hold(new)) = &change
             && hold == Some(*new)
         {

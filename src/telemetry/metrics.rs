@@ -225,17 +225,22 @@ declare! {
 
     // MX names and hosts.
     messages_transferred_total: counters(&["direction"]),
-        "Queued messages transferred between hosts, by direction: sent, received, copied (the \
-         receiver had a copy)";
+        "Queued messages transferred between hosts, by direction: sent, received";
     hosts_lost: gauge(),
         "If this node is the leader: hosts that are lost, whose mail other hosts deliver";
     message_copies: gauge(), "Copies that this host has of other hosts' queued messages";
     message_copies_total: counters(&["event"]),
         "Copies of queued messages on other hosts, by event: stored, failed, refused, repeated \
-         (sent twice and stored once), updated, released, taken_over, possible_duplicate, shared \
-         (other hosts have recorded the takeover)";
+         (sent twice and stored once), updated, released, taken_over, possible_duplicate";
     messages_without_copy: gauge(),
         "Queued messages that have no copy on another host, if spool.copies is not off";
+    messages_accepted_without_copy_total: counter(),
+        "Messages that were acknowledged although no other host had stored a copy, if \
+         spool.copies is not off";
+    disk_rollbacks_total: counter(),
+        "Times that other hosts knew of messages or results that this host's disk has lost";
+    ended_records_damaged_total: counter(),
+        "Entries in the record of ended messages that are damaged or from another host";
     dns_out_of_sync: gauge(),
         "1 if this node is the leader and DNS differs from the desired records";
     dns_updates_total: counter(), "DNS updates sent";

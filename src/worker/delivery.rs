@@ -11,11 +11,12 @@ use std::time::{Duration, Instant};
 use mxfleet_cluster::{State, settings};
 use tokio::sync::oneshot;
 
-use super::Engine;
 use super::maintenance::maintenance;
 use super::results::record_server;
 use super::servers::{Open, Servers, Tried};
 use super::state::{Job, Next};
+use super::transfer::mark;
+use super::{Clearance, Engine};
 use crate::attempt::{
     self, Attempt, LoadedMessage, NextStep, Progress, Replies, ReturnPaths, Unavailable,
 };
@@ -85,7 +86,7 @@ impl Engine {
     async fn offer(self: &Arc<Self>, permit: &Permit, servers: &mut Servers, mut job: Job) -> Next {
         let mut tried = Tried::default();
         let messages_max = self.parts.limits.messages_per_connection_max;
-        let message = match self.begin(&mut job).await {
+        let message = match self.load(&mut job).await {
             Ok(message) => message,
             Err(error) => {
                 let sent = servers.reusable(&tried, messages_max);
@@ -96,6 +97,10 @@ impl Engine {
             Progress::new(job.ticket.recipients.as_slice(), |one| message.attempts(one));
         let mut last: Option<(Attempt, Replies)> = None;
         while let Some(server) = servers.next(self, permit, &mut tried).await {
+            if last.is_none() && !self.announce(permit, &job, &message).await {
+                let sent = servers.reusable(&tried, messages_max);
+                return self.skip(permit, job, &LoadError::Unannounced, sent);
+            }
             let (now, later) = progress.recipients(server.server);
             let mut replies =
                 send(&*self.parts.return_paths, server, job.ticket.id, &message, now).await;
@@ -147,10 +152,13 @@ impl Engine {
     }
 
     async fn deliver_locally(self: &Arc<Self>, permit: &Permit, mut job: Job) {
-        let message = match self.begin(&mut job).await {
+        let message = match self.load(&mut job).await {
             Ok(message) => message,
             Err(error) => return drop(self.skip(permit, job, &error, None)),
         };
+        if !self.announce(permit, &job, &message).await {
+            return drop(self.skip(permit, job, &LoadError::Unannounced, None));
+        }
         let (began, id) = (Instant::now(), job.ticket.id);
         let queue = super::QueueManager { engine: Arc::clone(self) };
         let recipients = job.ticket.recipients.as_slice();
@@ -186,12 +194,15 @@ impl Engine {
         }
     }
 
-    /// The message of a job that is about to be sent.
-    async fn begin(&self, job: &mut Job) -> Result<Arc<LoadedMessage>, LoadError> {
-        match self.parts.holders.announce(job.ticket.id).await {
-            true => self.load(job).await,
-            false => Err(LoadError::Unannounced),
+    /// A message is about to be sent. Returns `false` if it must wait.
+    async fn announce(&self, permit: &Permit, job: &Job, message: &LoadedMessage) -> bool {
+        let (id, recipients) = (job.ticket.id, job.ticket.recipients.as_slice());
+        match self.parts.holders.announce(id, permit.destination()).await {
+            Clearance::Send => {}
+            Clearance::Mark(doubt) => mark(self, id, &message.envelope, recipients, doubt),
+            Clearance::Wait => return false,
         }
+        true
     }
 
     /// The message of a job, from memory or from the spool.
@@ -245,6 +256,7 @@ impl Engine {
         relay: Option<Arc<str>>,
         why: &Unavailable,
     ) {
+        self.parts.holders.unreachable(permit.destination());
         let text = match &relay {
             Some(relay) => format!("{relay}: {}", why.text),
             None => why.text.clone(),

@@ -125,12 +125,35 @@ pub trait ConnectionShares: Send + Sync + 'static {
     fn share(&self, server: SocketAddr, limit: u32) -> u32;
 }
 
-/// The hosts with copies of this host's messages, which deliver them if it is lost.
+/// Those who must know which messages may have been delivered if this process ends: its successor,
+/// and the hosts with copies.
 pub trait Holders: Send + Sync + 'static {
-    /// A message is about to be sent. Completes when its holders know that, or do not answer.
-    /// Returns `false` if it must wait, because they may take it over.
-    fn announce(&self, id: EntryId) -> BoxFuture<'_, bool>;
+    /// A server has accepted a connection, and a message is about to be sent over it. Completes
+    /// when the holders know that, or do not answer.
+    fn announce<'a>(&'a self, id: EntryId, to: &'a Destination) -> BoxFuture<'a, Clearance>;
 
-    /// A message is about to leave the spool, because all its recipients have an outcome.
-    fn release(&self, id: EntryId);
+    /// No server of a destination has accepted a connection.
+    fn unreachable(&self, destination: &Destination);
+}
+
+/// Whether a message may be sent.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Clearance {
+    /// No other host delivers it.
+    Send,
+    /// It is sent, and marked as a possible duplicate.
+    Mark(Doubt),
+    /// Another host may deliver it.
+    Wait,
+}
+
+/// Why a recipient may receive a message twice, other than after a takeover.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Doubt {
+    /// The process ended before it had recorded the result of a delivery.
+    Interrupted,
+    /// The disk has lost results.
+    DiskWentBack,
+    /// Other hosts may have taken the message over, and cannot be asked.
+    Unanswered,
 }

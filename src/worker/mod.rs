@@ -56,14 +56,14 @@ use delays::DelaySearch;
 use expiry::Expiry;
 
 pub use interface::{
-    ConnectionShares, DelayReport, Delayed, Holders, LocalDelivery, Recovery, Rejection, Reported,
-    Results,
+    Clearance, ConnectionShares, DelayReport, Delayed, Doubt, Holders, LocalDelivery, Recovery,
+    Rejection, Reported, Results,
 };
 pub use operate::OperateError;
 pub use results::excerpt;
 use state::{Job, QueueState};
 use suspended::{SuspendedSearch, log_suspended};
-pub use transfer::{TAKEN_OVER, TakeError};
+pub use transfer::{POSSIBLE_DUPLICATE, TAKEN_OVER, TakeError};
 
 /// How often messages that could not be read at startup are read again.
 const REREAD_PAUSE: Duration = Duration::from_mins(1);
@@ -204,9 +204,9 @@ impl QueueManager {
     }
 
     /// The messages that were being delivered at any time since the last call, and those that are
-    /// probably next.
-    pub fn take_active(&self) -> HashSet<EntryId> {
-        self.engine.lock().schedule.jobs.take_active(Instant::now())
+    /// probably next, at the destinations that are `wanted`.
+    pub fn take_active(&self, wanted: impl Fn(&Destination) -> bool) -> HashSet<EntryId> {
+        self.engine.lock().schedule.jobs.take_active(Instant::now(), wanted)
     }
 
     /// The spool.

@@ -107,7 +107,7 @@ impl QueueManager {
 impl Engine {
     pub(super) fn schedule(self: &Arc<Self>, entry: &RecoveredEntry) {
         if !entry.hold.is_ours() {
-            return; // it is being transferred
+            return; // another host delivers it
         }
         self.parts.recovery.found(entry);
         self.parts.clock.skip_to(entry.id.micros());

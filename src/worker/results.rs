@@ -226,7 +226,6 @@ impl Engine {
         });
         if is_removed {
             self.parts.recovery.removed(id, &attempt.message.envelope);
-            self.parts.holders.release(id);
             self.parts.log.removed(&id.to_string());
         }
         (is_done, result)

@@ -3,15 +3,20 @@
 use std::sync::Arc;
 
 use super::operate::OperateError;
-use super::{Engine, QueueManager};
+use super::{Doubt, Engine, QueueManager};
 use crate::schedule::{JobState, Removal};
-use crate::smtp::Enhanced;
+use crate::smtp::{Enhanced, Envelope};
 use crate::spool::{EntryId, Message, Outcome, ReadError, RecipientState, SpoolError};
-use crate::system::clock::wall_us;
-use crate::telemetry::delivery_log::{Acceptance, EarlierResult, Status};
+use crate::system::clock::{micros, wall_us};
+use crate::telemetry::delivery_log::{Acceptance, Attempt, Delays, EarlierResult, Status};
+use crate::telemetry::metrics::METRICS;
 
 /// The start of the log's text about a message of a lost host, before the name of that host.
 pub const TAKEN_OVER: &str = "taken over from ";
+/// The start of the log's text about other messages that may arrive twice, before the reason.
+pub const POSSIBLE_DUPLICATE: &str = "possible duplicate: ";
+/// RFC 3463 section 3.4: other mail system status.
+const MAIL_SYSTEM: Enhanced = Enhanced(4, 3, 0);
 /// RFC 3463 section 3.5: no answer from host.
 const NO_ANSWER: Enhanced = Enhanced(4, 4, 1);
 
@@ -96,6 +101,37 @@ impl QueueManager {
         }
         Ok(is_possible)
     }
+
+    /// Record that the open recipients of a message may receive it twice.
+    pub fn mark(&self, message: &Message, doubt: Doubt) {
+        for to in message.pending().destinations {
+            mark(&self.engine, message.id, &message.envelope, &to.recipients, doubt);
+        }
+    }
+}
+
+/// Record in the log and the trace that recipients may receive a message twice.
+pub(super) fn mark(
+    engine: &Engine,
+    id: EntryId,
+    envelope: &Arc<Envelope>,
+    recipients: &[u32],
+    doubt: Doubt,
+) {
+    let who = match doubt {
+        Doubt::Interrupted => "this host was interrupted, and",
+        Doubt::DiskWentBack => "the disk of this host went back in time, and it",
+        Doubt::Unanswered => "a host that cannot be asked",
+    };
+    let reply = &format!("{POSSIBLE_DUPLICATE}{who} may have delivered it already");
+    let due_us = micros(engine.parts.clock.age(id.micros()));
+    let (id, delays) = (&id.to_string(), Delays { due_us, ..Delays::default() });
+    for recipient in recipients.iter().copied() {
+        let (relay, dsn, status) = (None, MAIL_SYSTEM, Status::Deferred);
+        let mark = Attempt { id, envelope, recipient, relay, delays, dsn, status, reply };
+        engine.parts.log.attempt(&mark);
+    }
+    METRICS.message_copies_total.with_label_values(&["possible_duplicate"]).inc();
 }
 
 /// The last result for a recipient; `None` before the first attempt.

@@ -26,8 +26,6 @@ pub(super) const JOIN_BYTES_MAX: usize = 8192;
 pub struct Topic(u16);
 
 impl Topic {
-    /// The transfer of a queue.
-    pub const TRANSFER: Self = Self(1);
     /// Tests of customers' servers.
     pub const PROBE: Self = Self(2);
     /// One customer's mail on a node.

@@ -12,6 +12,7 @@ use super::super::protocol::{ApiError, ErrorKind, OnHost};
 use super::super::{Admin, Answer, json};
 use super::local::LIST_MAX;
 use super::{QueueCall, QueueChanged, QueuesCall, Selection, audit, local, queue_id};
+use crate::copies::Copies;
 use crate::fleet::peers::{QUERY_TIMEOUT, QueryError, QueryHandler};
 use crate::queue::{DestinationView, EntryView, QueueSummary};
 use crate::worker::QueueManager;
@@ -27,6 +28,8 @@ const LIST_BYTES_MAX: usize = 1 << 20;
 pub struct QueueHandler {
     /// The queue.
     pub queue: QueueManager,
+    /// Tells the holders of copies about changes.
+    pub copies: Copies,
 }
 
 /// A call from another host.
@@ -57,9 +60,9 @@ impl QueryHandler for QueueHandler {
     type Answer = QueueAnswer;
 
     async fn answer(&self, query: QueueQuery) -> Result<QueueAnswer, String> {
-        let queue = self.queue.clone();
+        let (queue, copies) = (self.queue.clone(), self.copies.clone());
         let QueueQuery { call, actor } = query;
-        let answer = async move { local::answer(&queue, call, &actor).await };
+        let answer = async move { local::answer(&queue, &copies, call, &actor).await };
         match tokio::spawn(answer).await.map_err(|error| error.to_string())? {
             Ok(Value::Array(rows)) => Ok(beginning(rows)),
             Ok(mut summary) if summary["destinations"].is_array() => {

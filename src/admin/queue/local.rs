@@ -3,6 +3,7 @@
 use super::super::protocol::{ApiError, ErrorKind};
 use super::super::{Answer, json};
 use super::{Messages, QueueCall, QueueChanged, Selection, destination, queue_id};
+use crate::copies::Copies;
 use crate::spool::EntryId;
 use crate::worker::{OperateError, QueueManager};
 
@@ -21,7 +22,12 @@ enum Operation {
     Bounce,
 }
 
-pub(in crate::admin) async fn answer(queue: &QueueManager, call: QueueCall, actor: &str) -> Answer {
+pub(in crate::admin) async fn answer(
+    queue: &QueueManager,
+    copies: &Copies,
+    call: QueueCall,
+    actor: &str,
+) -> Answer {
     let (selection, operation) = match call {
         QueueCall::Summary => return json(&queue.summary_with_replies(REPLIES_MAX).await?),
         QueueCall::List { domain, after, limit } => {
@@ -36,7 +42,10 @@ pub(in crate::admin) async fn answer(queue: &QueueManager, call: QueueCall, acto
         QueueCall::Delete { selection, .. } => (selection, Operation::Delete),
         QueueCall::Bounce { selection, .. } => (selection, Operation::Bounce),
     };
-    json(&change(queue, &selection, operation, actor).await?)
+    let mut selected = Vec::new();
+    let counts = change(queue, &selection, operation, actor, &mut selected).await;
+    let unconfirmed = copies.confirm(&selected).await;
+    json(&QueueChanged { unconfirmed, ..counts? })
 }
 
 async fn retry(
@@ -55,21 +64,24 @@ async fn retry(
             return Ok(counts);
         }
     };
-    Ok(QueueChanged { changed: due as u64, unchanged: held as u64, busy: 0 })
+    Ok(QueueChanged { changed: due as u64, unchanged: held as u64, ..QueueChanged::default() })
 }
 
-/// Messages that are busy or gone are an error only if they were selected by their IDs.
+/// Messages that are busy or gone are an error only if they were selected by their IDs. `done`
+/// receives the messages that are in the requested state.
 async fn change(
     queue: &QueueManager,
     selection: &Selection,
     operation: Operation,
     actor: &str,
+    done: &mut Vec<EntryId>,
 ) -> Result<QueueChanged, ApiError> {
     let mut counts = QueueChanged::default();
     let ids = match selection.messages()? {
         Messages::Ids(ids) => {
             for id in ids {
                 counts.count(change_one(queue, id, operation, actor).await?);
+                done.push(id);
             }
             return Ok(counts);
         }
@@ -83,7 +95,10 @@ async fn change(
             continue;
         }
         match change_one(queue, id, operation, actor).await {
-            Ok(has_changed) => counts.count(has_changed),
+            Ok(has_changed) => {
+                counts.count(has_changed);
+                done.push(id);
+            }
             Err(OperateError::Running(_) | OperateError::InTransfer(_)) => counts.busy += 1,
             // It has left the queue in the meantime.
             Err(OperateError::NotFound(_)) => {}

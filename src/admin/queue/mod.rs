@@ -156,6 +156,10 @@ pub struct QueueChanged {
     pub unchanged: u64,
     /// Messages that cannot be changed during a delivery attempt or transfer.
     pub busy: u64,
+    /// Messages whose change is not on the disk of every host with a copy yet. If their host is
+    /// lost before that, the change is lost.
+    #[serde(default)]
+    pub unconfirmed: u64,
 }
 
 impl QueueChanged {
@@ -170,6 +174,7 @@ impl QueueChanged {
         self.changed += other.changed;
         self.unchanged += other.unchanged;
         self.busy += other.busy;
+        self.unconfirmed += other.unconfirmed;
     }
 }
 

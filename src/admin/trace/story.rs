@@ -7,7 +7,7 @@ use super::{FleetTrace, KnownMessage, NextAttempt};
 use crate::smtp::DsnKind;
 use crate::system::clock::timestamp;
 use crate::trace::{MessageHistory, Notification, Outcome, PastAttempt};
-use crate::worker::TAKEN_OVER;
+use crate::worker::{POSSIBLE_DUPLICATE, TAKEN_OVER};
 
 /// The sentences about a message.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -50,7 +50,7 @@ impl Story {
             if !is_final && next.is_none() && found.is_complete {
                 events.push(
                     "It has left the queue, but the result was not recorded: the host stopped at \
-                     that moment, or its trace was full."
+                     that moment, its disk went back in time, or its trace was full."
                         .to_owned(),
                 );
             }
@@ -134,6 +134,9 @@ fn attempted(host: &str, attempt: &PastAttempt) -> String {
             let own = if *count == 0 { "the next server" } else { "this fleet" };
             let server = server.unwrap_or(own);
             format!("{when}, {host} delivered it to {server}, which replied: {reply}")
+        }
+        Outcome::Deferred if reply.starts_with(POSSIBLE_DUPLICATE) => {
+            format!("{when}, {host} marked it as a {reply}")
         }
         Outcome::Deferred | Outcome::Queued => match taken_over(reply) {
             Some((former, also)) => format!("{when}, {host} took it over from {former}{also}"),

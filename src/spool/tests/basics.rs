@@ -75,7 +75,7 @@ async fn entries_survive_a_restart_with_their_updates() {
 async fn a_spool_that_was_emptied_before_a_restart_is_not_new() {
     let fs = SimFs::new();
     let (spool, recovered) = open(&fs);
-    assert!(recovered.report().is_new);
+    assert_eq!(recovered.report().newest_us, 0);
     let message = put(&spool, &["a@one.test"], b"text").await.unwrap();
     spool.record(message.id, vec![delivered(0)]);
     spool.flush().await.unwrap();
@@ -86,7 +86,7 @@ async fn a_spool_that_was_emptied_before_a_restart_is_not_new() {
         upkeep(&spool);
         fs = fs.kill();
         let (next, recovered) = open(&fs);
-        assert!(!recovered.report().is_new);
+        assert!(recovered.report().newest_us >= message.id.micros());
         assert!(next.newest_id_us() >= message.id.micros());
         upkeep(&next);
         assert_eq!(next.stats().segments, 1, "obsolete segments are removed");

@@ -37,7 +37,7 @@ impl Replica for OtherHost {
     ) -> BoxFuture<'a, Result<(), SpoolError>> {
         Box::pin(async {
             // Otherwise a review that runs now would delete the copy.
-            assert!(self.0.has(queued.id), "{} is being stored", queued.id);
+            assert!(self.0.owns(queued.id), "{} is being stored", queued.id);
             if queued.bytes.is_multiple_of(2) { Ok(()) } else { Err(SpoolError::NotCopied) }
         })
     }
@@ -56,8 +56,27 @@ async fn a_message_exists_while_it_is_copied_and_only_if_that_succeeds() {
         spool.flush().await.unwrap();
         spool.flush().await.unwrap();
         assert_eq!(spool.ids(), [copied.id]);
+        let ended = spool.take_ended();
+        assert!(ended.len() == 1 && ended[0] > copied.id, "the refused one has ended: {ended:?}");
         spool.remove_copy(copied.id);
     }
+}
+
+#[tokio::test]
+async fn a_message_ends_with_its_last_outcome_and_a_restart_repeats_that() {
+    let fs = SimFs::new();
+    let (spool, _) = open(&fs);
+    let id = put(&spool, &["a@one.test", "b@one.test"], &text(1, 300)).await.unwrap().id;
+    let removed = put(&spool, &["a@one.test"], &text(2, 300)).await.unwrap().id;
+    spool.record(id, vec![delivered(0)]);
+    spool.remove_copy(removed);
+    spool.flush().await.unwrap();
+    assert_eq!((spool.take_ended(), spool.open_recipients(id)), (vec![], 1));
+    spool.record(id, vec![delivered(1)]);
+    spool.flush().await.unwrap();
+    spool.ended().await;
+    assert_eq!(spool.take_ended(), [id]);
+    assert_eq!(open(&fs.kill()).0.take_ended(), [id]);
 }
 
 #[tokio::test]
@@ -70,7 +89,7 @@ async fn a_copy_keeps_its_id_text_and_recipient_states() {
         sender.record(queued.id, vec![delivered(0), deferred(1, 4, 9_000_000)]);
     }
     sender.flush().await.unwrap();
-    let hold = Hold::Incoming { from: 3, held: false };
+    let hold = Hold::Copy { owner: 3, held: false };
     let (receiver, _) = open(&to);
     for id in sender.ids() {
         copy(&receiver, &sender.load(id).unwrap().unwrap(), hold).await;
@@ -84,8 +103,7 @@ async fn a_copy_keeps_its_id_text_and_recipient_states() {
             assert_eq!(text_of(&new).await, text_of(&old).await, "{context}");
             assert_eq!(receiver.hold_of(id), Some(hold), "{context}");
         }
-        assert_eq!(receiver.stats().recipients, 4, "{context}");
-        assert_eq!(receiver.in_transfer().len(), 2, "{context}");
+        assert_eq!((receiver.stats().recipients, receiver.stats().copies), (0, 2), "{context}");
     };
     check(&receiver, "at once").await;
     receiver.close().await.unwrap();
@@ -110,7 +128,7 @@ async fn a_transferred_entry_is_kept_until_it_is_removed() {
     spool.flush().await.unwrap();
     spool.close().await.unwrap();
     let (spool, _) = open(&fs);
-    assert_eq!(spool.in_transfer(), [(id, Hold::Outgoing { to: 300, held: false })]);
+    assert_eq!(spool.with_hold(Hold::is_copy), [(id, Hold::Outgoing { to: 300, held: false })]);
     spool.remove_copy(id);
     spool.flush().await.unwrap();
     spool.close().await.unwrap();

@@ -57,11 +57,15 @@ impl Write for Lines {
 struct NoHolders;
 
 impl Holders for NoHolders {
-    fn announce(&self, _: EntryId) -> futures_util::future::BoxFuture<'_, bool> {
-        Box::pin(async { true })
+    fn announce<'a>(
+        &'a self,
+        _: EntryId,
+        _: &'a Destination,
+    ) -> futures_util::future::BoxFuture<'a, Clearance> {
+        Box::pin(async { Clearance::Send })
     }
 
-    fn release(&self, _: EntryId) {}
+    fn unreachable(&self, _: &Destination) {}
 }
 
 /// The operator in the log.
@@ -71,7 +75,7 @@ const WEBHOOK_FILE: &str = "webhook";
 
 /// A node's delivering half.
 pub(crate) struct World {
-    dir: Arc<tempfile::TempDir>,
+    pub(crate) dir: Arc<tempfile::TempDir>,
     pub(crate) cluster: Cluster,
     pub(crate) spool: Spool,
     pub(crate) deliveries: QueueManager,

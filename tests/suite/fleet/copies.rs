@@ -295,10 +295,11 @@ fn copies_go_to_another_zone_and_domains_can_do_without() {
     // Messages are not sent again to a host that has a copy.
     one.admin(&["host", "drain", "mx1"]);
     eventually("an empty host", Duration::from_secs(60), || one.queued() == 0);
-    let from =
-        |direction| format!("mxfleet_messages_transferred_total{{direction=\"{direction}\"}}");
-    assert_eq!(three.metric(&from("copied")), MESSAGES as f64);
-    assert_eq!(sum(&[two, three], |node| node.metric(&from("received"))), 1.0);
+    let received =
+        |node: &Node| node.metric("mxfleet_messages_transferred_total{direction=\"received\"}");
+    eventually("their new owners", SOON, || sum(&[two, three], received) == (MESSAGES + 1) as f64);
+    assert!(received(three) >= MESSAGES as f64);
+    assert_eq!(count(one, "stored"), (MESSAGES + 1) as f64);
     is_down.store(false, Ordering::Relaxed);
     for node in [two, three] {
         node.deliver_all(SOON);
@@ -361,7 +362,7 @@ fn hosts_that_cannot_store_copies_delay_new_mail_once() {
     fleet.nodes[2].process().signal("STOP"); // it accepts calls, but does not answer them
     let one = &fleet.nodes[0];
     (1..=MESSAGES).for_each(|number| deliver(one, number, &["info@acme.test"]));
-    std::thread::sleep(Duration::from_secs(34)); // they are tested after 30 s
+    std::thread::sleep(Duration::from_secs(4)); // they are tested meanwhile
     deliver(one, MESSAGES + 1, &["info@acme.test"]);
     assert_eq!(count(one, "stored"), 1.0);
     one.await_empty_queue(SOON);

@@ -146,7 +146,7 @@ fn a_host_that_returns_learns_what_a_removed_host_has_taken_over() {
     let others = queue.nodes(&[1, 2, 3, 4]);
     eventually("the takeover", SOON, || queued(&others) == MESSAGES);
     queue.deliver_once(&[1, 2, 3, 4]);
-    eventually("the records", SOON, || sum(&others, |n| count(n, "shared")) == MESSAGES as f64);
+    eventually("the releases", SOON, || queue.copies(&[1, 2, 3, 4]) == 0.0);
 
     queue.fleet.nodes[1].kill();
     retire(&queue.fleet.nodes[2], "mx2");
@@ -181,4 +181,5 @@ fn the_last_host_delivers_new_mail_at_once_and_copied_mail_after_the_isolation_w
     assert_eq!(numbers(), [2], "the others may be taking over the first one");
     one.deliver_all(Duration::from_secs(90));
     assert_eq!(numbers(), [2, 1]);
+    assert_eq!(count(one, "possible_duplicate"), 1.0, "only the first one is marked");
 }

@@ -1,0 +1,122 @@
+//! Asks the other hosts what they know about messages, and answers such questions.
+
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+
+use futures_util::future::join_all;
+
+use super::evidence::{Activity, Found};
+use super::messages::{Call, Reply};
+use super::{Inner, lock};
+use crate::spool::{EntryId, Hold};
+
+/// Messages in one call, whose answer must fit into its body.
+const IDS_MAX: usize = 50_000;
+
+/// The answers of several hosts.
+#[derive(Debug, Default)]
+pub(super) struct Findings {
+    found: HashMap<EntryId, Found>,
+    /// The hosts whose answer was needed, and is missing.
+    missing: HashSet<u64>,
+    /// Why hosts that are up have not answered.
+    pub(super) failures: Vec<String>,
+}
+
+impl Findings {
+    pub(super) fn of(&self, id: EntryId) -> Found {
+        self.found.get(&id).copied().unwrap_or_default()
+    }
+
+    /// Whether a host was asked, and has not answered.
+    pub(super) fn is_missing(&self, host: u64) -> bool {
+        self.missing.contains(&host)
+    }
+
+    fn add(&mut self, found: Vec<(EntryId, Found)>) {
+        for (id, found) in found {
+            self.found.insert(id, self.of(id).max(found));
+        }
+    }
+}
+
+/// What this host's record of ended messages and `hosts` know about messages of `owner`. Hosts that
+/// are down are left out.
+pub(super) async fn ask(
+    inner: &Arc<Inner>,
+    hosts: &[u64],
+    owner: u16,
+    ids: &[EntryId],
+) -> Findings {
+    let mut findings = Findings::default();
+    findings.add(in_record(inner, ids.to_vec()).await);
+    let open: Vec<EntryId> =
+        ids.iter().copied().filter(|id| findings.of(*id) != Found::End).collect();
+    if open.is_empty() {
+        return findings;
+    }
+    findings.missing.extend(hosts);
+    let ask = async |host| {
+        inner.status_of(host).await?;
+        Some((host, ask_host(inner, host, owner, &open).await))
+    };
+    for (host, answer) in join_all(hosts.iter().copied().map(ask)).await.into_iter().flatten() {
+        match answer {
+            Ok(found) => {
+                findings.add(found);
+                findings.missing.remove(&host);
+            }
+            Err(why) => findings.failures.push(format!("{}: {why}", inner.name_of(host))),
+        }
+    }
+    findings
+}
+
+async fn ask_host(
+    inner: &Inner,
+    host: u64,
+    owner: u16,
+    ids: &[EntryId],
+) -> Result<Vec<(EntryId, Found)>, String> {
+    let mut all = Vec::new();
+    for ids in ids.chunks(IDS_MAX) {
+        let reply = inner.ask(host, Call::Find { owner, ids: ids.to_vec() }.encode()).await?;
+        let Reply::Found { found } = reply else { return Err(reply.unexpected()) };
+        all.extend(found);
+    }
+    Ok(all)
+}
+
+/// What this host knows about messages of `owner`.
+pub(super) async fn answer(inner: &Arc<Inner>, owner: u16, ids: Vec<EntryId>) -> Reply {
+    let in_spool = |id: EntryId| match inner.spool.hold_of(id) {
+        Some(Hold::No | Hold::Operator) => Some((id, Found::Owner(inner.number))),
+        Some(Hold::Copy { owner: of, .. } | Hold::Outgoing { to: of, .. }) => {
+            let is_active = lock(&inner.activity).get(&id) == Some(&Activity::Active);
+            (is_active || of != owner).then_some((id, Found::Doubt))
+        }
+        None => None,
+    };
+    // In this order, because a message is in the record when it has left the spool.
+    let mut found: Vec<(EntryId, Found)> = ids.iter().copied().filter_map(in_spool).collect();
+    found.extend(in_record(inner, ids).await);
+    Reply::Found { found }
+}
+
+/// The messages that have ended, and those of which the record may lack that.
+pub(super) async fn in_record(inner: &Arc<Inner>, ids: Vec<EntryId>) -> Vec<(EntryId, Found)> {
+    if ids.is_empty() {
+        return Vec::new();
+    }
+    inner.collect_ends();
+    let inner = Arc::clone(inner);
+    let search = tokio::task::spawn_blocking(move || {
+        let (ended, forgotten_us) = inner.ended.find(&ids);
+        let found = |id: EntryId| match ended.contains(&id) {
+            true => Some((id, Found::End)),
+            false => (id.micros() <= forgotten_us).then_some((id, Found::Doubt)),
+        };
+        ids.into_iter().filter_map(found).collect()
+    });
+    search.await.unwrap_or_default() // it fails only when the node stops
+}

@@ -1,0 +1,60 @@
+//! The owner compares its ledger with the copies that a holder has.
+
+use std::sync::Arc;
+
+use super::messages::{Call, Listed, Reply};
+use super::verify::Reports;
+use super::{Inner, lock, orphans};
+
+/// The state of a host when its copies were listed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Listing {
+    pub(super) process: u64,
+    /// `None` if they must be listed again.
+    pub(super) version: Option<u64>,
+}
+
+/// Compare the ledger with the copies at a host. `reports`: receives what it knows about the
+/// messages of the last process.
+pub(super) async fn list(
+    inner: &Arc<Inner>,
+    holder: u64,
+    mut reports: Option<&mut Reports>,
+) -> Result<(), String> {
+    let (mut after, mut known) = (None, lock(&inner.ledger).held_at(holder));
+    let (mut orphans, mut is_behind) = (Vec::new(), false);
+    loop {
+        let reply = inner.ask(holder, Call::List { after }.encode()).await?;
+        let Reply::Listed { copies } = reply else { return Err(reply.unexpected()) };
+        let Some(last) = copies.last() else { break };
+        after = Some(last.id);
+        for Listed { id, activity, open, is_outgoing } in copies {
+            if !inner.spool.owns(id) {
+                orphans.extend((!is_outgoing).then_some(id));
+                continue;
+            }
+            // A copy that the last process has stored is not in the ledger yet.
+            let is_known = known.remove(&id) || !inner.restart.is_older(id);
+            if let Some(reports) = reports.as_mut().filter(|_| !is_known) {
+                let lacks_results = open < inner.spool.open_recipients(id);
+                is_behind |= lacks_results;
+                let report = reports.entry(id).or_insert((activity, false));
+                *report = (report.0.max(activity), report.1 || lacks_results);
+            }
+            lock(&inner.ledger).add_listed(holder, id);
+        }
+    }
+    if is_behind {
+        let host = inner.name_of(holder);
+        inner.restart.note_rollback(&format!("{host} has results of deliveries that it lacks"));
+    }
+    // What is left was there before, and is not there any more: it may have been taken over.
+    lock(&inner.ledger).remove(holder, known.iter().copied());
+    known.retain(|id| inner.spool.owns(*id));
+    lock(&inner.ledger).unverified.extend(known);
+    match inner.loss(&inner.cluster.view()) {
+        _ if orphans.is_empty() => Ok(()),
+        Some(_) => Err("this host has not returned yet".to_owned()),
+        None => orphans::resolve(inner, holder, &orphans).await,
+    }
+}

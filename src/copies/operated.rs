@@ -1,0 +1,77 @@
+//! What an operator does to messages reaches their holders before the command returns. Otherwise a
+//! holder would deliver a message that was held or deleted, if this host were lost.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use tokio::time::timeout;
+
+use super::evidence::Found;
+use super::holder::Holder;
+use super::messages::{Call, IDS_MAX, Reply};
+use super::{Copies, find, lock};
+use crate::spool::{EntryId, Hold};
+
+/// Time for the answer of a holder. Somebody waits for it.
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+impl Copies {
+    /// Store the present state of messages here and on their holders. Returns the number of those
+    /// for which that has failed; a holder learns of them when it answers again.
+    pub async fn confirm(&self, ids: &[EntryId]) -> u64 {
+        if !ids.is_empty() && self.inner.spool.flush().await.is_err() {
+            return ids.len() as u64;
+        }
+        let (mut silent, mut unconfirmed) = (Vec::new(), 0);
+        for ids in ids.chunks(IDS_MAX) {
+            unconfirmed += self.confirm_part(ids, &mut silent).await;
+        }
+        unconfirmed
+    }
+
+    /// `silent`: the hosts that have not answered, and are not called again.
+    async fn confirm_part(&self, ids: &[EntryId], silent: &mut Vec<u64>) -> u64 {
+        let inner = &self.inner;
+        let with = |hold| ids.iter().copied().filter(move |id| inner.spool.hold_of(*id) == hold);
+        let ended = find::in_record(inner, with(None).collect()).await.into_iter();
+        let call = Call::Operated {
+            held: with(Some(Hold::Operator)).collect(),
+            released: with(Some(Hold::No)).collect(),
+            ended: ended.filter(|(_, found)| *found == Found::End).map(|(id, _)| id).collect(),
+        };
+        let may_have = |host: u64, id: EntryId| {
+            let is_unlisted =
+                inner.restart.is_older(id) && !lock(&inner.listed).contains_key(&host);
+            is_unlisted || lock(&inner.ledger).may_hold(host, id)
+        };
+        let mut hosts = inner.others();
+        hosts.retain(|host| !silent.contains(host) && ids.iter().any(|id| may_have(*host, *id)));
+        let inform = async |host| {
+            let reply = timeout(TIMEOUT, inner.ask(host, call.encode())).await;
+            (!matches!(reply, Ok(Ok(_)))).then_some(host)
+        };
+        silent.extend(join_all(hosts.into_iter().map(inform)).await.into_iter().flatten());
+        // This reaches silent holders later, and corrects a report that was on its way.
+        ids.iter().for_each(|id| lock(&inner.ledger).outdate(*id));
+        ids.iter().filter(|id| silent.iter().any(|host| may_have(*host, **id))).count() as u64
+    }
+}
+
+impl Holder {
+    /// Answer `Call::Operated`.
+    pub(super) async fn operated(
+        &self,
+        owner: u16,
+        [held, released, ended]: [Vec<EntryId>; 3],
+    ) -> Result<Reply, String> {
+        self.check_not_lost(owner)?;
+        for (ids, held) in [(held, true), (released, false)] {
+            for id in ids {
+                self.spool().update_copy(id, Some(owner), &[], Hold::Copy { owner, held });
+            }
+        }
+        self.release_ended(owner, ended);
+        self.spool().flush().await.map_err(|error| error.to_string())?;
+        Ok(Reply::Done)
+    }
+}

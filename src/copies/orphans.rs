@@ -1,0 +1,69 @@
+//! Copies of messages that their owner does not have: they have ended, or moved on, or its disk has
+//! lost them. The owner finds out which, and instructs the holder.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::evidence::{self, Orphan};
+use super::ledger::Release;
+use super::messages::{Call, IDS_MAX};
+use super::{Inner, find, lock};
+use crate::spool::EntryId;
+
+/// Decide about copies at `holder`. After an error, this must be repeated.
+pub(super) async fn resolve(
+    inner: &Arc<Inner>,
+    holder: u64,
+    ids: &[EntryId],
+) -> Result<(), String> {
+    let number = u16::try_from(holder).map_err(|error| error.to_string())?;
+    let others = inner.others();
+    let findings = find::ask(inner, &others, inner.number, ids).await;
+    if let Some(why) = findings.failures.first() {
+        return Err(why.clone());
+    }
+    let has_answered =
+        |host: u16| others.contains(&u64::from(host)) && !findings.is_missing(u64::from(host));
+    let is_complete = !others.iter().any(|host| findings.is_missing(*host));
+    let (mut assigned, mut lost) = (BTreeMap::<u16, Vec<EntryId>>::new(), [Vec::new(), Vec::new()]);
+    for id in ids.iter().copied().filter(|id| !inner.spool.owns(*id)) {
+        match evidence::of_this_host(findings.of(id), number, inner.spool.hold_of(id), has_answered)
+        {
+            Orphan::Release => lock(&inner.ledger).release(holder, id, Release::Ended),
+            Orphan::Assign(owner) => assigned.entry(owner).or_default().push(id),
+            Orphan::Deliver { is_possible } => {
+                lost[usize::from(is_possible || !is_complete)].push(id);
+            }
+            Orphan::Keep => {}
+        }
+    }
+    for (to, ids) in assigned {
+        for ids in ids.chunks(IDS_MAX) {
+            inner.ask(holder, Call::Assign { to, ids: ids.to_vec() }.encode()).await?;
+        }
+    }
+    report(inner, holder, &lost.concat());
+    for (ids, is_possible) in lost.iter().zip([false, true]) {
+        for ids in ids.chunks(IDS_MAX) {
+            inner.ask(holder, Call::Deliver { ids: ids.to_vec(), is_possible }.encode()).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Log the messages that this host has lost.
+fn report(inner: &Inner, holder: u64, lost: &[EntryId]) {
+    if lost.is_empty() {
+        return;
+    }
+    let (host, count) = (inner.name_of(holder), lost.len());
+    tracing::warn!("{host} delivers {count} messages that this host does not have any more");
+    let is_explained = |id: &EntryId| {
+        inner.spool.is_damaged(*id)
+            || inner.spool.hold_of(*id).is_some()
+            || inner.restart.may_have_been_storing(*id)
+    };
+    if !lost.iter().all(is_explained) {
+        inner.restart.note_rollback(&format!("{host} has copies of messages that it lacks"));
+    }
+}

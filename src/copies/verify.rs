@@ -1,0 +1,153 @@
+//! A host checks its own messages against what the others know: after its start, after its return,
+//! and when a holder lacks a copy. They may have ended or moved to another host.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use futures_util::{StreamExt as _, stream};
+
+use super::evidence::{self, Activity, Own, Survivor};
+use super::find::Findings;
+use super::messages::{Call, Reply};
+use super::{Inner, find, lock};
+use crate::spool::{EntryId, Hold};
+use crate::worker::{Doubt, QueueManager};
+
+/// Messages that are taken out of the schedule at the same time, so that they share a sync.
+const AT_ONCE: usize = 64;
+
+/// What holders have listed about the messages of the last process: their activity, and whether
+/// they have results that this host lacks.
+pub(super) type Reports = HashMap<EntryId, (Activity, bool)>;
+
+/// The result of a check.
+#[derive(Debug, Default)]
+pub(super) struct Verified {
+    /// Messages that have ended or belong to another host.
+    pub(super) superseded: usize,
+    /// Those of them that are being delivered at the moment, and wait for another check.
+    pub(super) busy: usize,
+}
+
+/// Act on what was found about messages of this host.
+pub(super) async fn apply(
+    inner: &Inner,
+    queue: &QueueManager,
+    ids: &[EntryId],
+    findings: &Findings,
+    doubt: Doubt,
+) -> Verified {
+    let mut superseded = Vec::new();
+    for id in ids.iter().copied() {
+        match evidence::own(findings.of(id)) {
+            Own::Delete => superseded.push((id, None)),
+            Own::Yield(owner) => superseded.push((id, Some(owner))),
+            Own::Deliver { is_possible } => {
+                if is_possible {
+                    mark(queue, id, doubt).await;
+                }
+                lock(&inner.ledger).unverified.remove(&id);
+            }
+        }
+    }
+    lock(&inner.ledger).unverified.extend(superseded.iter().map(|(id, _)| *id));
+    let count = superseded.len();
+    let given_up = stream::iter(superseded).map(|(id, owner)| give_up(inner, queue, id, owner));
+    let given_up: Vec<bool> = given_up.buffer_unordered(AT_ONCE).collect().await;
+    let mut busy = given_up.into_iter().filter(|is_done| !is_done).count();
+    if count > 0 {
+        if let Err(error) = inner.spool.flush().await {
+            tracing::warn!(%error, "cannot record that other hosts have some messages yet");
+            busy = count;
+        }
+        inner.note_new_owner();
+    }
+    Verified { superseded: count, busy }
+}
+
+/// Delete a message, or keep it as a copy for its `owner`. Returns `false` if it is busy.
+async fn give_up(inner: &Inner, queue: &QueueManager, id: EntryId, owner: Option<u16>) -> bool {
+    let is_waiting = lock(&inner.waiting).remove(&id);
+    let is_own = || inner.spool.hold_of(id).filter(|hold| hold.is_ours());
+    if !is_waiting && is_own().is_some() && queue.take(id).await.is_err() {
+        return false;
+    }
+    match (is_own(), owner) {
+        (Some(hold), Some(owner)) => {
+            lock(&inner.activity).insert(id, Activity::Unreported);
+            inner.spool.set_hold(id, Hold::Copy { owner, held: hold.is_held() });
+        }
+        (Some(_), None) => {
+            inner.ended.add(|| vec![id]);
+            inner.spool.remove_copy(id);
+        }
+        (None, _) => {}
+    }
+    lock(&inner.ledger).unverified.remove(&id);
+    true
+}
+
+/// Check messages whose copies are missing. If the fleet has not declared this host lost, only a
+/// disk that went back in time explains that others know better.
+pub(super) async fn check(inner: &Arc<Inner>, queue: &QueueManager, ids: &[EntryId]) {
+    if ids.is_empty() || inner.loss(&inner.cluster.view()).is_some() {
+        return; // a host that returns checks all its messages
+    }
+    let findings = find::ask(inner, &inner.others(), inner.number, ids).await;
+    for why in &findings.failures {
+        tracing::warn!("cannot find out whether messages were delivered already: {why}");
+    }
+    let Verified { superseded, .. } = apply(inner, queue, ids, &findings, Doubt::Interrupted).await;
+    if superseded > 0 && inner.is_sole_owner() {
+        let evidence = format!("{superseded} of its messages have ended or moved to another host");
+        inner.restart.note_rollback(&evidence);
+    }
+}
+
+/// Ask a host whether this one has accepted messages of which its disk knows nothing.
+pub(super) async fn check_gap(inner: &Inner, host: u64) {
+    let call = Call::HasEnded { period_us: inner.restart.gap_us() };
+    if let Ok(Reply::Answer { yes: true }) = inner.ask(host, call.encode()).await {
+        let host = inner.name_of(host);
+        inner.restart.note_rollback(&format!("{host} knows of messages that it has forgotten"));
+    }
+}
+
+/// Mark the messages that the last process may have delivered without a record.
+pub(super) async fn mark_survivors(inner: &Inner, queue: &QueueManager, reports: &Reports) {
+    let (restart, mut marked) = (&inner.restart, 0);
+    for id in inner.own_messages().into_iter().filter(|id| restart.is_older(*id)) {
+        let report = reports.get(&id);
+        let mut survivor = Survivor {
+            was_being_sent: restart.interrupted.contains(&id),
+            is_journal_short: restart.has_machine_crashed(),
+            disk_went_back: restart.went_back(),
+            activity: report.map(|(activity, _)| *activity),
+            lacks_results: report.is_some_and(|(_, lacks_results)| *lacks_results),
+        };
+        // One that is unverified has ended or moved, and is not delivered here.
+        if evidence::doubt(survivor).is_none() || lock(&inner.ledger).unverified.contains(&id) {
+            continue;
+        }
+        // The next delivery reports a message that cannot be read.
+        let Ok(Some(message)) = queue.read(id).await else { continue };
+        let open = message.pending().destinations;
+        survivor.is_journal_short &=
+            !open.iter().all(|to| restart.was_unreachable(&to.destination));
+        if let Some(doubt) = evidence::doubt(survivor) {
+            queue.mark(&message, doubt);
+            marked += 1;
+        }
+    }
+    if marked > 0 {
+        tracing::warn!("this host may have delivered {marked} messages before its start already");
+    }
+}
+
+/// Mark a message as a possible duplicate.
+pub(super) async fn mark(queue: &QueueManager, id: EntryId, doubt: Doubt) {
+    // The next delivery reports a message that cannot be read.
+    if let Ok(Some(message)) = queue.read(id).await {
+        queue.mark(&message, doubt);
+    }
+}

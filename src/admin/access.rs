@@ -65,7 +65,7 @@ pub fn needed(call: &Call) -> Permission {
         },
         Call::Probe(_) => Support,
         Call::Host(call) => match call {
-            HostCall::List | HostCall::Show { .. } => Read,
+            HostCall::List | HostCall::Show { .. } | HostCall::OkToStop { .. } => Read,
             HostCall::Set { .. }
             | HostCall::Drain { .. }
             | HostCall::Resume { .. }

@@ -1,6 +1,7 @@
 //! `mxfleet host`.
 
 use std::io::IsTerminal as _;
+use std::time::{Duration, Instant};
 
 use anyhow::bail;
 
@@ -8,8 +9,11 @@ use super::output::{clean, counted, or_dash, print_one, write_out};
 use super::{Output, drain};
 use crate::admin::call::Call;
 use crate::admin::client::AdminClient;
-use crate::admin::hosts::{HostCall, HostRow, TakeoverRow};
+use crate::admin::hosts::{HostCall, HostRow, StopRow, TakeoverRow};
 use crate::admin::protocol::Changed;
+
+/// The pause between two checks of `ok-to-stop --wait`.
+const CHECK_EVERY: Duration = Duration::from_secs(1);
 
 pub(super) fn run(call: HostCall, client: &AdminClient, output: Output) -> anyhow::Result<()> {
     match call {
@@ -36,6 +40,9 @@ pub(super) fn run(call: HostCall, client: &AdminClient, output: Output) -> anyho
         HostCall::Drain { name, deadline_ms, watch } => {
             drain(&name, deadline_ms, watch, client, output)
         }
+        HostCall::OkToStop { name, wait_ms } => {
+            ok_to_stop(&name, Duration::from_millis(wait_ms.unwrap_or(0)), client, output)
+        }
         HostCall::Resume { name } => {
             let changed: Changed =
                 client.call(&Call::Host(HostCall::Resume { name: name.clone() }))?;
@@ -51,6 +58,34 @@ pub(super) fn run(call: HostCall, client: &AdminClient, output: Output) -> anyho
 
 fn show(name: &str, client: &AdminClient) -> anyhow::Result<HostRow> {
     client.call(&Call::Host(HostCall::Show { name: name.to_owned() }))
+}
+
+fn ok_to_stop(
+    name: &str,
+    wait: Duration,
+    client: &AdminClient,
+    output: Output,
+) -> anyhow::Result<()> {
+    let call = Call::Host(HostCall::OkToStop { name: name.to_owned(), wait_ms: None });
+    let (start, mut shown) = (Instant::now(), String::new());
+    loop {
+        let row: StopRow = client.call(&call)?;
+        if row.ok {
+            return output.message(&row, &format!("{name} can be stopped"));
+        }
+        let objections = row.objections.join("; ");
+        if start.elapsed() >= wait {
+            if output == Output::Json {
+                output.message(&row, "")?;
+            }
+            bail!("do not stop {name} now: {objections}");
+        }
+        if objections != shown {
+            eprintln!("mxfleet: waiting: {}", clean(&objections));
+            shown = objections;
+        }
+        std::thread::sleep(CHECK_EVERY);
+    }
 }
 
 fn drain(

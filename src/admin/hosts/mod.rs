@@ -2,17 +2,19 @@
 
 mod removal;
 mod rows;
+mod stop;
 mod votes;
 
 use std::net::IpAddr;
 
 use clap::Subcommand;
 use futures_util::future::OptionFuture;
-use mxfleet_cluster::{Fleet, HostCommand, State};
+use mxfleet_cluster::{Fleet, HostCommand, State, parse_duration_ms};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub(super) use self::removal::check_removal;
+pub use self::stop::StopRow;
 use self::votes::{quorum_objection, vote_waits_for};
 use super::availability::{Availability, current_availability, members, require_up};
 use super::protocol::{ApiError, CallOptions};
@@ -78,6 +80,20 @@ pub enum HostCall {
         #[arg(long)]
         #[serde(skip)]
         watch: bool,
+    },
+    /// Check that stopping a host now endangers neither the quorum nor any message
+    #[command(
+        after_help = "The exit code is 0 if the other voters have a quorum, and every message on \
+        the host is also on another running host. Otherwise it is 1, and the reasons are \
+        printed.\n\nExample: mxfleet host ok-to-stop mx1 --wait 10m && systemctl restart mxfleet"
+    )]
+    OkToStop {
+        /// Name of the host
+        name: String,
+        /// Repeat the check until it succeeds, at most for this time, such as 90s or 10m
+        #[arg(long = "wait", value_name = "DURATION", value_parser = parse_wait)]
+        #[serde(skip)]
+        wait_ms: Option<u64>,
     },
     /// Return a host to service, with the MX names that it had
     Resume {
@@ -194,6 +210,7 @@ pub(super) async fn answer(admin: &Admin, call: HostCall, options: &CallOptions)
                 copies.takeovers.iter().filter(is_involved).map(TakeoverRow::from).collect();
             return json(&row);
         }
+        HostCall::OkToStop { name, .. } => return json(&stop::check(admin, name).await?),
         HostCall::Set { name, addresses, outbound, zone } => {
             check_addresses(admin, &addresses)?;
             let mut commands = Vec::new();
@@ -237,6 +254,10 @@ pub(super) async fn answer(admin: &Admin, call: HostCall, options: &CallOptions)
         }
     };
     admin.change(command, options).await
+}
+
+fn parse_wait(text: &str) -> Result<u64, String> {
+    parse_duration_ms(text).ok_or_else(|| "use a duration such as 90s or 10m".to_owned())
 }
 
 async fn require_quorum_without(admin: &Admin, host: &str) -> Result<(), ApiError> {

@@ -11,7 +11,7 @@ use crate::admin::customers::{CustomerRow, LinkRow};
 use crate::admin::domains::DomainRow;
 use crate::admin::explain::Explanation;
 use crate::admin::forget::ForgetRow;
-use crate::admin::hosts::HostRow;
+use crate::admin::hosts::{HostRow, StopRow};
 use crate::admin::migrations::{FinishRow, MigrationRow};
 use crate::admin::names::{NameRow, RebalanceRow};
 use crate::admin::notices::NoticeRow;
@@ -51,6 +51,7 @@ pub(super) fn of(path: &str, generator: &mut SchemaGenerator) -> Value {
         "explain/rcpt" => schema::<Explanation>(generator),
         "host/list" => schema::<Vec<HostRow>>(generator),
         "host/show" => schema::<HostRow>(generator),
+        "host/ok_to_stop" => schema::<StopRow>(generator),
         "name/list" => schema::<Vec<NameRow>>(generator),
         "name/show" => schema::<NameRow>(generator),
         "name/rebalance" => schema::<RebalanceRow>(generator),

@@ -42,6 +42,8 @@ mod fleet {
     mod monitoring;
     mod partition;
     mod power_loss;
+    mod rollback;
+    mod second_copy;
     mod takeover;
 }
 

@@ -1,0 +1,118 @@
+//! Ordinary operations leave no message on one disk unnoticed.
+
+use std::time::Duration;
+
+use super::copies::{MESSAGES, count, queued, sum};
+use super::rollback::{Queue, await_line};
+use crate::support::fleet::assert_fails;
+use crate::support::node::Node;
+use crate::support::{SOON, eventually};
+
+const UNCOPIED: &str = "mxfleet_messages_accepted_without_copy_total";
+
+fn ok_to_stop(through: &Node, name: &str) {
+    through.admin(&["host", "ok-to-stop", name, "--wait", "30s"]);
+}
+
+/// Destroy a host, and let the others deliver its mail.
+fn lose(queue: &mut Queue, host: usize, through: usize) {
+    queue.fleet.nodes[host].kill();
+    let retire = ["host", "retire", queue.fleet.nodes[host].name(), "--force"];
+    eventually("a leader", SOON, || queue.fleet.nodes[through].try_admin(&retire).status.success());
+}
+
+#[test]
+fn mail_without_a_copy_is_counted_at_once_and_keeps_its_host_from_being_stopped() {
+    let mut queue = Queue::start(3);
+    queue.fleet.nodes[0].admin(&["settings", "set", "spool.copies", "prefer"]);
+    ok_to_stop(&queue.fleet.nodes[0], "mx1");
+    queue.fleet.nodes[1].kill();
+    eventually("the missing vote", SOON, || {
+        let output = queue.fleet.nodes[0].try_admin(&["host", "ok-to-stop", "mx1"]).stderr;
+        String::from_utf8_lossy(&output).contains("no quorum without it, because mx2 is down")
+    });
+    queue.fleet.nodes[2].kill();
+    queue.send(0, 1..=3);
+    let one = &queue.fleet.nodes[0];
+    assert_eq!((one.metric(UNCOPIED), one.metric("mxfleet_messages_without_copy")), (3.0, 3.0));
+    assert_fails(&one.try_admin(&["host", "ok-to-stop", "mx1"]), "3 messages are on no other");
+
+    (1..3).for_each(|host| queue.begin(host));
+    ok_to_stop(&queue.fleet.nodes[1], "mx1");
+    queue.send(0, 4..=MESSAGES);
+    assert_eq!(queue.fleet.nodes[0].metric(UNCOPIED), 3.0, "the hosts were tested at once");
+    lose(&mut queue, 0, 1);
+    queue.deliver_once(&[1, 2], MESSAGES);
+}
+
+#[test]
+fn a_host_that_returns_keeps_its_messages_for_their_new_owner() {
+    let mut queue = Queue::start(3);
+    queue.fleet.nodes[0].admin(&["settings", "set", "host.lost_after", "10s"]);
+    queue.send(0, 1..=MESSAGES);
+    queue.fleet.nodes[0].kill();
+    eventually("the takeover", SOON, || queued(&queue.nodes(&[1, 2])) == MESSAGES);
+    queue.begin(0);
+    await_line(&queue.fleet.nodes[0], "this host has returned");
+    queue.await_copies(&[0], MESSAGES);
+    assert_eq!(queue.fleet.nodes[0].queued(), 0);
+    queue.deliver_once(&[0, 1, 2], MESSAGES);
+    queue.await_copies(&[0, 1, 2], 0);
+}
+
+#[test]
+fn a_host_that_was_frozen_asks_the_fleet_before_it_delivers() {
+    let mut queue = Queue::start(3);
+    for (name, value) in [("host.lost_after", "10s"), ("spool.isolation_wait", "15s")] {
+        queue.fleet.nodes[0].admin(&["settings", "set", name, value]);
+    }
+    queue.fleet.nodes[0].admin(&["settings", "set", "queue.retry_min", "10s"]);
+    queue.send(0, 1..=MESSAGES);
+    queue.fleet.nodes[0].process().signal("STOP");
+    let others = queue.nodes(&[1, 2]);
+    let taken_over = || sum(&others, |node| count(node, "taken_over"));
+    eventually("the takeover", 2 * SOON, || taken_over() >= MESSAGES as f64);
+    std::thread::sleep(Duration::from_secs(5)); // the wait would be over
+    queue.open();
+    queue.fleet.nodes[0].process().signal("CONT");
+    await_line(&queue.fleet.nodes[0], "this host has returned");
+    queue.deliver_once(&[0, 1, 2], MESSAGES);
+}
+
+#[test]
+fn what_an_operator_holds_or_deletes_stays_so_if_the_host_is_lost_at_once() {
+    let mut queue = Queue::start(3);
+    queue.send(0, 1..=3);
+    let one = &queue.fleet.nodes[0];
+    let list = one.json(&["queue", "list"]);
+    let [held, deleted] = [1, 2].map(|at| list[at]["id"].as_str().unwrap().to_owned());
+    eventually("the deletion", SOON, || {
+        one.try_admin(&["queue", "delete", &deleted]).status.success()
+    });
+    one.admin(&["queue", "hold", &held]);
+    lose(&mut queue, 0, 1);
+    let two = &queue.fleet.nodes[1];
+    eventually("the takeover", SOON, || queued(&queue.nodes(&[1, 2])) == 2);
+    assert_eq!(two.json(&["queue", "show", &held])["held"], true);
+    eventually("its release", SOON, || {
+        two.try_admin(&["queue", "release", &held]).status.success()
+    });
+    queue.deliver_once(&[1, 2], 2);
+}
+
+#[test]
+fn a_drain_goes_on_when_its_receiver_is_lost() {
+    const MANY: u64 = 200;
+    let mut queue = Queue::start(4);
+    queue.fleet.nodes[0].admin(&["settings", "set", "host.lost_after", "10s"]);
+    queue.send(0, 1..=MANY);
+    queue.await_copies(&[1, 2, 3], MANY);
+    let copies = |host: &usize| queue.fleet.nodes[*host].metric("mxfleet_message_copies");
+    let receiver = (1..4).max_by(|one, other| copies(one).total_cmp(&copies(other))).unwrap();
+    // It takes calls, so messages are handed over to it, but it never answers.
+    let survivors: Vec<usize> = (0..4).filter(|host| *host != receiver).collect();
+    queue.fleet.nodes[0].admin(&["host", "drain", "mx1"]);
+    queue.fleet.nodes[receiver].process().signal("STOP");
+    eventually("the transfer", 4 * SOON, || queued(&queue.nodes(&survivors[1..])) == MANY);
+    queue.deliver_once(&survivors, MANY);
+}

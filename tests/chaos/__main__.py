@@ -6,7 +6,8 @@
 
 Starts real nodes on small disks, customers' servers that misbehave, and clients and operators that
 never pause. Meanwhile random faults are injected: kills, pauses, power loss, full disks, network
-partitions, wrong clocks, drains, hosts that leave and join, backups. Every acknowledged message and change is
+partitions, wrong clocks, disks that go back in time or lose data, rolling restarts, drains, hosts
+that leave and join, backups. Every acknowledged message and change is
 recorded; at the end all faults are healed, and the fleet is compared with the record. The exit code
 is 0 if no guarantee was violated. A seed determines which faults there are, not their exact timing.
 

@@ -14,6 +14,8 @@ DELIVERED_S = 240
 # What a process did so shortly before it was killed may not be on its disk, so it does it again.
 # Generous, since the machine may be busy.
 UNSYNCED_S = 3.0
+# A rollback loses what a node has learned within this time and not passed on.
+FORGOTTEN_S = 90
 
 
 class Checks:
@@ -97,9 +99,20 @@ class Checks:
                 else:
                     record.violation("LOST", f"{message} to {recipient}, acknowledged by {node} at "
                                              f"{when - record.started:.1f}")
+        self.duplicates(accepted)
+
+    def duplicates(self, accepted):
+        """Each duplicate has a cause, and is marked unless its server did not confirm it."""
+        record, marked = self.record, set()
+        for node in self.fleet.nodes:
+            with open(os.path.join(node.home, "deliveries.log"), errors="replace") as log:
+                marks = (line for line in log if "may have delivered it already" in line)
+                marked.update(word for line in marks for word in re.findall(r"\w{13}", line))
         for (message, recipient), events in accepted.items():
             for first, second in zip(events, events[1:]):
                 why = self.duplicate_reason(first, second)
+                if first["answered"] and second["id"] not in marked:
+                    record.violation("an unmarked duplicate", f"{why}: {first} {second}")
                 record.counts[f"duplicates: {why or 'UNEXPLAINED'}"] += 1
                 if not why:
                     record.violation("an unexplained duplicate",
@@ -119,17 +132,21 @@ class Checks:
         if any(lost - 60 < at < found + 60 and lost < second["t"]
                for _, lost, found in self.record.lost_hosts):
             return "a host was given up for lost, and found"
+        if any(at - UNSYNCED_S < damaged < second["t"] for _, damaged in self.record.damaged_disks):
+            return "a disk lost data"
         return None
 
     def blacklist(self):
         """Each rejected message counts once, and the tenth rejection lists the recipient. What a
-        node learns while its disk is full it may forget."""
+        node learns while its disk is full, or before that loses data, it may forget."""
         certain, doubtful = collections.defaultdict(set), collections.defaultdict(set)
         for event in self.servers.read():
             if event["e"] == "unknown":
-                was_full = any(node == event["by"] and begun <= event["t"] <= end
+                may_be_lost = any(node == event["by"] and begun <= event["t"] <= end
                                for node, begun, end in self.record.full_disks)
-                (doubtful if was_full else certain)[event["to"][0]].add(event["m"])
+                may_be_lost |= any(node == event["by"] and 0 <= at - event["t"] <= FORGOTTEN_S
+                                for node, at in self.record.damaged_disks)
+                (doubtful if may_be_lost else certain)[event["to"][0]].add(event["m"])
         recipients = set(certain) | set(doubtful)
         for node in self.fleet.nodes:
             for recipient in recipients:

@@ -25,7 +25,7 @@ class FaultInjector(Worker):
             self.kill: 5, self.kill_two: 2, self.kill_all: 1, self.pause: 4, self.pause_all: 1,
             self.power: 2, self.power_all: 1, self.stop: 2, self.fill: 2, self.partition: 4,
             self.turn_clock: 1, self.drain: 3, self.replace: 1, self.lose_and_find: 1,
-            self.backup: 1, self.mood: 6}
+            self.backup: 1, self.mood: 6, self.roll_back: 2, self.truncate: 2, self.upgrade: 1}
         without = [*without, *(["mood"] if run.options.closed else [])]
         names = only or {fault.__name__ for fault in weights} - set(without)
         self.weights = {f: weight for f, weight in weights.items() if f.__name__ in names}
@@ -151,6 +151,56 @@ class FaultInjector(Worker):
             if node.clock:
                 self.record.log(f"clock of {node.name} {offset}")
                 node.set_clock(offset)
+
+    def roll_back(self, random_):
+        """Revert a host to a snapshot of its disk, which was taken while it ran."""
+        node, seconds = self.pick(random_)[0], random_.uniform(1, 12)
+        image = os.path.join(node.home, f"snapshot{random_.getrandbits(40)}")
+        if not self.fleet.membership.acquire(blocking=False):
+            return SKIPPED
+        try:
+            self.each([node], "snapshot", lambda node: node.take_snapshot(image))
+            time.sleep(seconds)
+            if not os.path.exists(image):
+                return SKIPPED
+            return self.damage(node, "rollback", lambda: node.revert(image))
+        finally:
+            shutil.rmtree(image, ignore_errors=True)
+            self.fleet.membership.release()
+
+    def truncate(self, random_):
+        """A spool loses the end of a segment, a whole segment, or everything."""
+        node = self.pick(random_)[0]
+        if not self.fleet.membership.acquire(blocking=False):
+            return SKIPPED
+        try:
+            return self.damage(node, "truncated spool", lambda: node.truncate_spool(random_))
+        finally:
+            self.fleet.membership.release()
+
+    def damage(self, node, cause, action):
+        """Change the disk of a host whose mail is all on others, too: a second fault may lose it.
+        Other faults go on, but the next disk is damaged only after new copies were made."""
+        with self.fleet.requiring_copies(node) as is_required:
+            if not is_required or not wait_for(lambda: self.fleet.is_redundant(node), 30):
+                return SKIPPED
+            with node.busy:
+                if node.is_full or not node.is_running():
+                    return SKIPPED
+                self.record.log(f"{cause} {node.name}")
+                node.kill(cause, None)
+                action()
+                self.record.damaged_disks.append((node.name, time.time()))
+                node.start()
+        wait_for(lambda: all(map(self.fleet.is_redundant, self.fleet.nodes)), 30)
+
+    def upgrade(self, random_):
+        """Restart one host after the other, as the guide does."""
+        for node in random_.sample(self.fleet.nodes, len(self.fleet.nodes)):
+            if not wait_for(lambda: self.fleet.check_stop(node)["ok"], 20):
+                return SKIPPED
+            self.each([node], "upgrade", lambda node: node.terminate(0))
+            wait_for(node.is_ready, READY_S)
 
     def mood(self, random_):
         """A customer's server misbehaves."""

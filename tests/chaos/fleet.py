@@ -110,6 +110,29 @@ class Fleet:
         self.join(node)
         self.record.log(f"{node.name} joined as a new host")
 
+    def check_stop(self, node):
+        status, row = node.call({"call": "host", "verb": "ok_to_stop", "name": node.name})
+        if status != 200:
+            raise NoAnswer(str(row))
+        return row
+
+    def is_redundant(self, node):
+        """Whether every message on a host is on another one, too."""
+        return self.check_stop(node)["messages_only_here"] == 0
+
+    @contextlib.contextmanager
+    def requiring_copies(self, node):
+        """A host acknowledges no mail without a copy meanwhile, if this yields true."""
+        def set_copies(value):
+            self.change(random.Random(), {"call": "settings_set", "name": "spool.copies",
+                                          "value": value})
+        set_copies("require")
+        try:
+            call = {"call": "settings_get", "name": "spool.copies"}
+            yield wait_for(lambda: node.call(call)[1].get("value") == "require", 20)
+        finally:
+            set_copies("prefer")
+
     def host_state(self, node):
         for other in self.nodes:
             with contextlib.suppress(NoAnswer):

@@ -4,6 +4,8 @@ import fcntl
 import http.client
 import json
 import os
+import re
+import shutil
 import signal
 import socket
 import struct
@@ -153,7 +155,16 @@ class Node:
         self.kill("power loss", None)
         subprocess.run(["umount", self.disk], check=True)
         self.mount()
+        self.reboot()
         self.start_at = time.time() + restart_in
+
+    def reboot(self):
+        """Let the next process find that its machine has restarted."""
+        with contextlib.suppress(FileNotFoundError), \
+                open(os.path.join(self.disk, "data", "copies", "running.json"), "r+") as file:
+            text = file.read()
+            file.seek(0)
+            file.write(re.sub(r'"boot":"[^"]', '"boot":"x', text))
 
     def thread_states(self):
         for thread in os.listdir(f"/proc/{self.process.pid}/task"):
@@ -187,6 +198,38 @@ class Node:
 
     def mount(self):
         subprocess.run(["mount", "-o", "loop", self.image, self.disk], check=True)
+
+    def take_snapshot(self, image):
+        """A crash-consistent copy of its data, as a hypervisor takes it."""
+        if not self.is_running() or self.is_full:
+            return
+        begun = time.time()
+        self.process.send_signal(signal.SIGSTOP)
+        if wait_for(lambda: all(state in "TZX" for state in self.thread_states()), 30, 0.005):
+            subprocess.run(["cp", "-a", os.path.join(self.disk, "data"), image], check=True)
+        self.process.send_signal(signal.SIGCONT)
+        self.record.pauses.append((self.name, begun, time.time()))
+
+    def revert(self, image):
+        data = os.path.join(self.disk, "data")
+        shutil.rmtree(data)
+        subprocess.run(["cp", "-a", "--sparse=never", image, data], check=True)
+        self.reboot()
+        subprocess.run(["sync", "--file-system", data], check=True)
+
+    def truncate_spool(self, random_):
+        spool = os.path.join(self.disk, "data", "spool")
+        segments = sorted(name for name in os.listdir(spool) if name.endswith(".seg"))
+        kind = random_.choice(["tail", "segment", "all"]) if segments else "all"
+        self.record.log(f"{self.name} loses of its spool: {kind}")
+        if kind == "all":
+            shutil.rmtree(spool)
+        elif kind == "segment":
+            os.remove(os.path.join(spool, random_.choice(segments)))
+        else:
+            with open(os.path.join(spool, segments[-1]), "r+b") as file:
+                file.truncate(random_.randint(0, len(file.read().rstrip(b"\0"))))
+        subprocess.run(["sync", "--file-system", self.disk], check=True)
 
     def fill_disk(self):
         self.is_full = True

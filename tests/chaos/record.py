@@ -21,6 +21,7 @@ class Record:
         self.deaths = []  # (node, time, cause)
         self.pauses = []  # (node, from, to): without CPU or disk space
         self.full_disks = []  # (node, from, to)
+        self.damaged_disks = []  # (node, time): it went back in time, or lost data
         self.lost_hosts = []  # (node, time of the loss, time of the return)
         self.counts, self.violations = collections.Counter(), []
 

@@ -173,7 +173,8 @@ class Session:
         # The server may have gone down since the text arrived.
         is_answered = is_answered and not self.writer.transport.is_closing()
         self.log(e="accepted", m=self.message, to=self.recipients, by=self.client,
-                 intact=is_intact(text), answered=is_answered)
+                 intact=is_intact(text), answered=is_answered,
+                 id=re.search(rb"\bid (\w{13})\b", text)[1].decode())
         if is_answered:
             await self.reply("250 2.0.0 accepted", delay=False)
         return is_answered

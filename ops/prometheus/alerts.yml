@@ -352,6 +352,7 @@ groups:
       - alert: SpoolDamaged
         expr: |
           increase(mxfleet_spool_quarantined_records_total[1h]) > 0 or increase(mxfleet_spool_fsync_errors_total[1h]) > 0
+          or increase(mxfleet_ended_records_damaged_total[1h]) > 0
         labels: {severity: critical}
         annotations:
           summary: "The disk of {{ $labels.instance }} loses or corrupts data"
@@ -663,8 +664,28 @@ groups:
         annotations:
           summary: "Recipients of fleet {{ $labels.cluster }} may receive messages twice"
           description: >-
-            A host was lost while it delivered these messages, so another host delivers them again.
+            A host was lost, cut off or interrupted while it may have been delivering them.
           runbook_url: https://docs.example/mxfleet/runbooks/PossibleDuplicates.md
+      - alert: DiskWentBack
+        expr: |
+          increase(mxfleet_disk_rollbacks_total[1h]) > 0
+          or (mxfleet_disk_rollbacks_total > 0 and time() - process_start_time_seconds < 3600)
+        labels: {severity: critical}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} has gone back in time or lost data"
+          description: >-
+            Other hosts know of messages or results that it lacks. They deliver the messages that
+            they have copies of.
+          runbook_url: https://docs.example/mxfleet/runbooks/DiskWentBack.md
+      - alert: AcceptedWithoutCopy
+        expr: |
+          sum by (cluster) (increase(mxfleet_messages_accepted_without_copy_total[10m])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "Fleet {{ $labels.cluster }} has acknowledged mail that was on one disk only"
+          description: >-
+            No other host could store a copy at that moment.
+          runbook_url: https://docs.example/mxfleet/runbooks/AcceptedWithoutCopy.md
       - alert: DrainOverdue
         expr: |
           max by (cluster) (mxfleet_drains_overdue) > 0

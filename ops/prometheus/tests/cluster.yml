@@ -344,7 +344,7 @@ tests:
           - exp_labels: {severity: warning, cluster: relay}
             exp_annotations:
               summary: "Recipients of fleet relay may receive messages twice"
-              description: "A host was lost while it delivered these messages, so another host delivers them again."
+              description: "A host was lost, cut off or interrupted while it may have been delivering them."
               runbook_url: "https://docs.example/mxfleet/runbooks/PossibleDuplicates.md"
 
   - name: PossibleDuplicates is silent
@@ -356,6 +356,56 @@ tests:
         values: "0x65 9x10"
     alert_rule_test:
       - {eval_time: 70m, alertname: PossibleDuplicates, exp_alerts: []}
+
+  - name: DiskWentBack fires
+    interval: 1m
+    input_series:
+      - series: 'mxfleet_disk_rollbacks_total{job="mxfleet", instance="mx2", cluster="relay"}'
+        values: "1x10"
+      - series: 'process_start_time_seconds{job="mxfleet", instance="mx2", cluster="relay"}'
+        values: "0x10"
+    alert_rule_test:
+      - eval_time: 5m
+        alertname: DiskWentBack
+        exp_alerts:
+          - exp_labels: {severity: critical, cluster: relay, instance: mx2, job: mxfleet}
+            exp_annotations:
+              summary: "The disk of mx2 has gone back in time or lost data"
+              description: "Other hosts know of messages or results that it lacks. They deliver the messages that they have copies of."
+              runbook_url: "https://docs.example/mxfleet/runbooks/DiskWentBack.md"
+
+  - name: DiskWentBack is silent
+    interval: 1m
+    input_series:
+      - series: 'mxfleet_disk_rollbacks_total{job="mxfleet", instance="mx2", cluster="relay"}'
+        values: "1x80"
+      - series: 'process_start_time_seconds{job="mxfleet", instance="mx2", cluster="relay"}'
+        values: "0x80"
+    alert_rule_test:
+      - {eval_time: 70m, alertname: DiskWentBack, exp_alerts: []}
+
+  - name: AcceptedWithoutCopy fires
+    interval: 1m
+    input_series:
+      - series: 'mxfleet_messages_accepted_without_copy_total{job="mxfleet", instance="mx1", cluster="relay"}'
+        values: "0x5 1x10"
+    alert_rule_test:
+      - eval_time: 7m
+        alertname: AcceptedWithoutCopy
+        exp_alerts:
+          - exp_labels: {severity: warning, cluster: relay}
+            exp_annotations:
+              summary: "Fleet relay has acknowledged mail that was on one disk only"
+              description: "No other host could store a copy at that moment."
+              runbook_url: "https://docs.example/mxfleet/runbooks/AcceptedWithoutCopy.md"
+
+  - name: AcceptedWithoutCopy is silent
+    interval: 1m
+    input_series:
+      - series: 'mxfleet_messages_accepted_without_copy_total{job="mxfleet", instance="mx1", cluster="relay"}'
+        values: "0x5 1x30"
+    alert_rule_test:
+      - {eval_time: 20m, alertname: AcceptedWithoutCopy, exp_alerts: []}
 
   - name: DrainOverdue fires
     interval: 1m

@@ -247,6 +247,7 @@ async fn start_raft(
     let raft_error = |error: &dyn std::fmt::Display| StartError::Raft(error.to_string());
     let view = machine.view();
     let timings = raft::config(&identity.fleet).map_err(|error| raft_error(&error))?;
+    let log = log.without_leadership_of(identity.node);
     let raft = Raft::new(identity.node, timings, network, log, machine).await;
     let raft = raft.map_err(|error| match view.halted() {
         Some(why) => StartError::TooOld(why),
@@ -255,6 +256,12 @@ async fn start_raft(
     if let Some(why) = view.state().hosts().too_old(&config.version, config.protocol_version) {
         let _ = raft.shutdown().await; // nothing was sent yet
         return Err(StartError::TooOld(why));
+    }
+    // The only voter need not wait for the timeout of an election.
+    let me = identity.node;
+    let is_alone = raft.with_raft_state(move |s| s.membership_state.effective().voter_ids().eq([me]));
+    if is_alone.await.map_err(|error| raft_error(&error))? {
+        raft.trigger().elect().await.map_err(|error| raft_error(&error))?;
     }
     Ok(raft)
 }

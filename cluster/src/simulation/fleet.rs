@@ -108,6 +108,7 @@ impl Fleet {
         config.replication_lag_threshold = 20;
         config.purge_batch_size = 1;
         config.snapshot_policy = openraft::SnapshotPolicy::LogsSinceLast(40);
+        let log = log.without_leadership_of(id);
         let raft = Raft::new(id, Arc::new(config), network.clone(), log, machine)
             .await
             .map_err(|error| error.to_string())?;

@@ -68,6 +68,8 @@ pub(crate) struct LogStore {
     guard: Option<Arc<Guard>>,
     space: Arc<Space>,
     observer: Observer,
+    /// The node whose own leadership is forgotten, see [`Self::without_leadership_of`].
+    owner: Option<NodeId>,
 }
 
 impl LogStore {
@@ -75,7 +77,7 @@ impl LogStore {
     pub(crate) fn open(disk: Arc<dyn LogDisk>, guard: Option<Guard>) -> io::Result<Self> {
         let (guard, observer) = (guard.map(Arc::new), Arc::new(|_| ()));
         let (purged, newest, space) = Default::default();
-        let store = Self { disk, purged, newest, guard, space, observer };
+        let store = Self { disk, purged, newest, guard, space, observer, owner: None };
         if let Some(purged) = store.purged()? {
             store.purged.raise(purged.index + 1);
             store.disk.forget(purged.index);
@@ -92,6 +94,13 @@ impl LogStore {
     /// Report to `observer` how long each append takes to become durable.
     pub(crate) fn observed(self, observer: &Observer) -> Self {
         Self { observer: Arc::clone(observer), ..self }
+    }
+
+    /// Let `node` start as a candidate if it was the leader. openraft would let it go on in the
+    /// same term. But its disk may have been reverted to a snapshot, and then it would write other
+    /// entries under the IDs of those that it has forgotten.
+    pub(crate) fn without_leadership_of(self, node: NodeId) -> Self {
+        Self { owner: Some(node), ..self }
     }
 
     fn check(&self) -> io::Result<()> {
@@ -266,7 +275,9 @@ impl RaftLogStorage<Types> for LogStore {
     }
 
     async fn read_vote(&mut self) -> Result<Option<Vote>, StorageError> {
-        Ok(self.vote().map_err(|e| StorageIOError::read_vote(&e))?)
+        let vote = self.vote().map_err(|e| StorageIOError::read_vote(&e))?;
+        let is_own = |vote: &Vote| Some(vote.leader_id.node_id) == self.owner;
+        Ok(vote.map(|vote| Vote { committed: vote.committed && !is_own(&vote), ..vote }))
     }
 
     /// Does not wait for the disk: with an older index, a restarted node only shows an older state.

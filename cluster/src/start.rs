@@ -22,8 +22,6 @@ use crate::node::{ClusterConfig, Node};
 use crate::raft::log::{self, Claim, FileDisk, Guard, LogDisk, LogStore};
 use crate::raft::machine::Machine;
 use crate::raft::snapshot::SnapshotDir;
-use crate::raft::time::Clock;
-use crate::raft::view::View;
 use crate::raft::{self, Peer, Raft};
 use crate::random::random_id;
 use crate::state::{ClusterCommand, Command, NewHost, Request};
@@ -124,8 +122,8 @@ impl Cluster {
         let raft = start_raft(&config, &identity, network.clone(), log, machine).await?;
         tokio::spawn(follow_leader(raft.metrics(), Arc::clone(&config.observer)));
         view.time.start(home.saved_time().unwrap_or_else(|| view.state().clock_ms()));
-        let clock = corrected_clock(&view, &config.clock);
-        let proposer = Proposer::start(raft.clone(), identity.node, clock, space);
+        let clock = Arc::clone(&config.clock);
+        let proposer = Proposer::start(raft.clone(), identity.node, Arc::clone(&view), clock, space);
         let forwarder = Forwarder {
             raft: raft.clone(),
             node: identity.node,
@@ -220,12 +218,6 @@ fn open_port(
     let (listen, offload) = (config.listen, config.segmentation_offload);
     let endpoint = QuicEndpoint::bind(listen, &credentials, roster, &reset_secret, offload)?;
     Ok((credentials, Arc::new(endpoint)))
-}
-
-/// The clock for timestamps: the local one, unless other hosts agree that it is wrong.
-fn corrected_clock(view: &Arc<View>, clock: &Clock) -> Clock {
-    let (view, clock) = (Arc::clone(view), Arc::clone(clock));
-    Arc::new(move || view.time.correct(clock()))
 }
 
 /// The address at which other nodes reach this one: the configured or the bound one.

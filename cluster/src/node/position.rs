@@ -25,6 +25,9 @@ pub(crate) fn leader_position(proposer: &Proposer, time: &FleetTime, local_ms: u
     let metrics = metrics.borrow();
     let voters: Vec<NodeId> = metrics.membership_config.membership().voter_ids().collect();
     time.update_as_leader(local_ms, voters.len());
+    if !time.is_agreed(voters.len()) {
+        return Answer::NoQuorum;
+    }
     let acknowledged_ms = match voters[..] {
         [only] if only == proposer.node => 0,
         // The metrics are as old as the last heartbeat.

@@ -77,13 +77,22 @@ pub(crate) struct Proposer {
     /// It transfers leadership, so requests are for the next leader.
     is_stepping_down: Arc<AtomicBool>,
     pub(crate) space: Arc<Space>,
+    view: Arc<View>,
 }
 
 impl Proposer {
-    pub(crate) fn start(raft: Raft, node: NodeId, clock: Clock, space: Arc<Space>) -> Self {
+    /// `clock` is the local one. It dates requests unless other hosts agree that it is wrong.
+    pub(crate) fn start(
+        raft: Raft,
+        node: NodeId,
+        view: Arc<View>,
+        clock: Clock,
+        space: Arc<Space>,
+    ) -> Self {
         let (queue, waiting) = mpsc::channel(WAITING_MAX);
-        tokio::spawn(gather(raft.clone(), waiting, clock));
-        Self { raft, node, queue, is_stepping_down: Arc::default(), space }
+        let agreed = Arc::clone(&view);
+        tokio::spawn(gather(raft.clone(), waiting, Arc::new(move || agreed.time.correct(clock()))));
+        Self { raft, node, queue, is_stepping_down: Arc::default(), space, view }
     }
 
     /// Refuse requests during a transfer of leadership.
@@ -95,6 +104,11 @@ impl Proposer {
     pub(crate) async fn submit(&self, mut request: Arc<Request>, from: NodeId) -> Answer {
         if let Some(unavailable) = self.unavailable() {
             return unavailable;
+        }
+        // A wrong date does lasting harm: the blacklist drops rejections that are later than it.
+        let voters = self.raft.metrics().borrow().membership_config.voter_ids().count();
+        if !self.view.time.is_agreed(voters) {
+            return Answer::NoQuorum;
         }
         // The sender cannot claim to be another host.
         if request.host != Some(from) {

@@ -78,6 +78,12 @@ impl FleetTime {
         if is_wrong { self.now_ms() } else { local_ms }
     }
 
+    /// Whether a leader of `voters` voters knows the time. One that has just started has only its
+    /// own clock, until the others have reported theirs.
+    pub(crate) fn is_agreed(&self, voters: usize) -> bool {
+        voters <= 1 || self.lock().is_confirmed
+    }
+
     /// Use the time that the leader reports.
     pub(crate) fn update_from_leader(&self, leader_ms: u64, local_ms: u64) {
         self.set(leader_ms);

@@ -112,7 +112,10 @@ impl Fleet {
         let raft = Raft::new(id, Arc::new(config), network.clone(), log, machine)
             .await
             .map_err(|error| error.to_string())?;
-        let proposer = Proposer::start(raft.clone(), id, Arc::clone(&clock), space);
+        // Simulated nodes do not compare their clocks.
+        view.time.update_from_leader(clock(), clock());
+        let proposer =
+            Proposer::start(raft.clone(), id, Arc::clone(&view), Arc::clone(&clock), space);
         let forwarder = Forwarder {
             raft: raft.clone(),
             node: id,

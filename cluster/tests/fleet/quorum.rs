@@ -3,7 +3,9 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use mxfleet_cluster::{Command, DomainCommand, ProposeError, Request};
+use mxfleet_cluster::{
+    BlacklistCommand, Command, DomainCommand, MessageKey, ProposeError, RecipientEvent, Request,
+};
 
 use crate::support::{self, Fleet, HOUR_MS, PATIENCE, customer};
 
@@ -113,6 +115,36 @@ async fn a_wrong_clock_after_a_restart_does_not_change_the_agreed_time() {
             fleet.start(id).await;
         }
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_that_starts_with_a_slow_clock_forgets_no_rejection() {
+    const ADDRESS: &str = "nobody@acme.test";
+    let reject = async |fleet: &Fleet, id: u64, sequence: u64, at_ms: u64| {
+        let message = MessageKey { node: 1, accepted_us: sequence };
+        let (address, reply) = (ADDRESS.to_owned(), "550 5.1.1 unknown".to_owned());
+        let events = vec![RecipientEvent::Rejected { address, at_ms, reply, message }];
+        let report = BlacklistCommand::Report { node: 1, incarnation: 1, sequence, events };
+        let request = Request::new(sequence.into(), "mx", at_ms, Command::Blacklist(report));
+        let counts = async |fleet: &Fleet| fleet.node(id).propose(request.clone()).await.is_ok();
+        fleet.eventually("the rejection is reported", counts).await;
+    };
+    let mut fleet = Fleet::of(3).await;
+    fleet.eventually_voters(3).await;
+    let leader = fleet.leader().await;
+    let [behind, down] = fleet.others(leader)[..] else { panic!("three nodes") };
+    // One host misses a change, so that the same leader is elected again.
+    fleet.stop(behind).await;
+    reject(&fleet, leader, 1, support::now_ms()).await;
+    fleet.stop(down).await;
+    fleet.stop(leader).await;
+    fleet.start(behind).await;
+    let clock = Arc::new(|| support::now_ms() - 2 * HOUR_MS);
+    let config = mxfleet_cluster::ClusterConfig { clock: clock.clone(), ..fleet.config(leader) };
+    fleet.start_with(leader, config).await;
+    reject(&fleet, leader, 2, clock()).await;
+    let entry = fleet.view(leader).blacklist().entry(ADDRESS, support::now_ms()).unwrap();
+    assert_eq!(entry.rejections_ms.len(), 2);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -49,7 +49,7 @@ const MAY_USE: &[(&str, &str)] = &[
     ("filter", "authentication resolver smtp system telemetry"),
     ("connection", "authentication config filter policy session smtp spool system telemetry"),
     // Features.
-    ("fleet", "config schedule smtp spool system telemetry worker"),
+    ("fleet", "config resolver schedule smtp spool system telemetry worker"),
     ("copies", "fleet schedule smtp spool system telemetry worker"),
     (
         "operators",

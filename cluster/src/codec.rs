@@ -53,10 +53,12 @@ pub(crate) enum Kind {
     Join = 9,
     /// A compressed batch.
     PackedBatch = 10,
+    /// The greeting at the start of a connection.
+    Hello = 11,
 }
 
 impl Kind {
-    const ALL: [Self; 10] = [
+    const ALL: [Self; 11] = [
         Self::Entry,
         Self::Meta,
         Self::Batch,
@@ -67,6 +69,7 @@ impl Kind {
         Self::SnapshotTail,
         Self::Join,
         Self::PackedBatch,
+        Self::Hello,
     ];
 
     const fn number(self) -> u8 {

@@ -2,14 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
 use tokio_util::sync::CancellationToken;
 
 use crate::handle::gauges::follow_leader;
-use crate::handle::{Cluster, Mode, Shared};
+use crate::handle::{Cluster, Mode, Shared, contact, expelled};
 use crate::identity::hosts::HostList;
 use crate::identity::keyring::Keyring;
 use crate::identity::{Home, Identity, StoredIdentity, authority};
@@ -25,7 +24,7 @@ use crate::raft::snapshot::SnapshotDir;
 use crate::raft::{self, Peer, Raft};
 use crate::random::random_id;
 use crate::state::{ClusterCommand, Command, NewHost, Request};
-use crate::transport::{Credentials, EndpointError, QuicEndpoint};
+use crate::transport::{Credentials, EndpointConfig, EndpointError, Expulsion, QuicEndpoint};
 use crate::{codec, upkeep};
 
 /// Why a node did not start.
@@ -45,6 +44,9 @@ pub enum StartError {
     /// Another process uses its files.
     #[error("{0} is in use by another process")]
     Busy(PathBuf),
+    /// Another process of its host runs on another machine, or with a copy of its files.
+    #[error("{0}")]
+    Clone(String),
     /// Its log or snapshot is damaged or missing.
     #[error(
         "{what}. This node must not take part again under its old ID, or the fleet could lose \
@@ -115,7 +117,6 @@ impl Cluster {
         let machine = machine.waits_for(Arc::clone(&space));
         let admission = Admission::new(Arc::clone(&view), joined);
         let (credentials, endpoint) = open_port(&config, stored, Arc::clone(&admission))?;
-        let address = advertised(&config, &endpoint)?;
         let transport = Arc::clone(&endpoint) as Arc<dyn crate::transport::Transport>;
         let network =
             Network { fleet, node: identity.node, transport, view: Arc::clone(&view), admission };
@@ -123,7 +124,8 @@ impl Cluster {
         tokio::spawn(follow_leader(raft.metrics(), Arc::clone(&config.observer)));
         view.time.start(home.saved_time().unwrap_or_else(|| view.state().clock_ms()));
         let clock = Arc::clone(&config.clock);
-        let proposer = Proposer::start(raft.clone(), identity.node, Arc::clone(&view), clock, space);
+        let proposer =
+            Proposer::start(raft.clone(), identity.node, Arc::clone(&view), clock, space);
         let forwarder = Forwarder {
             raft: raft.clone(),
             node: identity.node,
@@ -144,13 +146,12 @@ impl Cluster {
             asked_hosts: tokio::sync::Mutex::default(),
         });
         let serving = Arc::clone(&endpoint);
-        let node = identity.node;
         tokio::spawn(async move {
             // Hosts may have been added or removed while this one was down.
-            tokio::join!(service.ask_for_hosts(), serving.serve(fleet, node, service.clone()));
+            tokio::join!(service.ask_for_hosts(), serving.serve(fleet, service.clone()));
         });
 
-        first_start(&raft, &home, &mut identity, address.to_string()).await?;
+        first_start(&raft, &home, &mut identity, endpoint.advertised().to_string()).await?;
         let node = Box::new(Node {
             home,
             certified_ms: Mutex::new(identity.certified_ms),
@@ -160,7 +161,6 @@ impl Cluster {
             endpoint,
             forwarder,
             config,
-            address,
             stop: CancellationToken::new(),
             digest: Mutex::default(),
             leader_since: Mutex::default(),
@@ -169,6 +169,7 @@ impl Cluster {
             keyring,
         });
         let cluster = Self { shared: Arc::new(Shared { view, mode: Mode::Node(node) }) };
+        refuse_clone(&cluster).await?;
         add_first_host(&cluster).await?;
         upkeep::start(&cluster);
         Ok(cluster)
@@ -186,7 +187,7 @@ async fn add_first_host(cluster: &Cluster) -> Result<(), StartError> {
     let key = authority::public_hash(&pem).map_err(|e| StartError::Raft(e.to_string()))?;
     let host = NewHost {
         name: node.identity.name.clone(),
-        address: node.address.to_string(),
+        address: node.endpoint.advertised().to_string(),
         version: node.config.version.clone(),
         key,
         protocol_version: node.config.protocol_version,
@@ -215,16 +216,27 @@ fn open_port(
     let reset_secret = authority::hash(stored.key.secret_der());
     let credentials = Credentials::new(stored.authority, stored.certificate, stored.key)
         .map_err(|error| StartError::Network(error.to_string()))?;
-    let (listen, offload) = (config.listen, config.segmentation_offload);
-    let endpoint = QuicEndpoint::bind(listen, &credentials, roster, &reset_secret, offload)?;
+    let config = EndpointConfig {
+        node: stored.identity.node,
+        listen: config.listen,
+        advertise: config.advertise.clone(),
+        resolver: Arc::clone(&config.resolver),
+        segmentation_offload: config.segmentation_offload,
+    };
+    let endpoint = QuicEndpoint::bind(config, &credentials, roster, &reset_secret)?;
     Ok((credentials, Arc::new(endpoint)))
 }
 
-/// The address at which other nodes reach this one: the configured or the bound one.
-fn advertised(config: &ClusterConfig, bound: &QuicEndpoint) -> Result<SocketAddr, StartError> {
-    match config.advertise {
-        Some(address) => Ok(address),
-        None => bound.local_address().map_err(|error| StartError::Network(error.to_string())),
+/// Stop if another process of this host runs.
+async fn refuse_clone(cluster: &Cluster) -> Result<(), StartError> {
+    let Ok(node) = cluster.node() else { return Ok(()) };
+    contact::introduce(node).await;
+    match node.endpoint.expulsion() {
+        Some(expulsion @ Expulsion::CloneOf(_)) => {
+            cluster.shutdown().await;
+            Err(StartError::Clone(expelled(node, expulsion)))
+        }
+        Some(Expulsion::Removed) | None => Ok(()), // see `Cluster::failed`
     }
 }
 
@@ -251,7 +263,8 @@ async fn start_raft(
     }
     // The only voter need not wait for the timeout of an election.
     let me = identity.node;
-    let is_alone = raft.with_raft_state(move |s| s.membership_state.effective().voter_ids().eq([me]));
+    let is_alone =
+        raft.with_raft_state(move |s| s.membership_state.effective().voter_ids().eq([me]));
     if is_alone.await.map_err(|error| raft_error(&error))? {
         raft.trigger().elect().await.map_err(|error| raft_error(&error))?;
     }

@@ -8,6 +8,7 @@ use clap::Args;
 use super::output::counted;
 use super::{EXIT_CONFIG, EXIT_FAILED};
 use crate::config::{self, Config};
+use crate::fleet::FleetError;
 use crate::system::supervisor::Inherited;
 use crate::system::text_file;
 use crate::telemetry::tracing as log;
@@ -65,7 +66,12 @@ pub(super) fn run(args: &RunArgs) -> ExitCode {
         log.line(&format!("mxfleet: {}", super::output::error_text(error)));
     }
     log.flush();
-    ended.map_or(ExitCode::from(EXIT_FAILED), |()| ExitCode::SUCCESS)
+    match ended {
+        Ok(()) => ExitCode::SUCCESS,
+        // systemd must not restart a clone: it would take the original's place at its next restart.
+        Err(error) if error.downcast_ref().is_some_and(FleetError::is_clone) => EXIT_CONFIG.into(),
+        Err(_) => EXIT_FAILED.into(),
+    }
 }
 
 pub(super) fn check_config(args: &CheckArgs) -> ExitCode {

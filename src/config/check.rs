@@ -132,12 +132,12 @@ fn smtp(section: &Section<'_>) -> Option<Smtp> {
 fn cluster(section: &Section<'_>) -> Cluster {
     section.only(&["listen", "advertise", "segmentation_offload"]);
     let listen = section.text("listen", socket_address);
-    let advertise = section.text("advertise", socket_address);
+    let advertise = section.text("advertise", node_address);
     if section.has("advertise") && !section.has("listen") {
         section.problem("advertise", "needs cluster.listen");
     }
     let unreachable = |address: SocketAddr| address.ip().is_unspecified() || address.port() == 0;
-    if advertise.is_none() && listen.is_some_and(unreachable) {
+    if !section.has("advertise") && listen.is_some_and(unreachable) {
         section.problem("listen", "is no address that others can reach; add cluster.advertise");
     }
     let segmentation_offload = section.flag("segmentation_offload").unwrap_or(true);
@@ -216,6 +216,10 @@ fn path(text: &str) -> Result<PathBuf, String> {
 
 fn socket_address(text: &str) -> Result<SocketAddr, String> {
     text.parse().map_err(|_| "is not an address with a port such as 127.0.0.1:25".to_owned())
+}
+
+fn node_address(text: &str) -> Result<mxfleet_cluster::NodeAddress, String> {
+    text.parse().map_err(|error: mxfleet_cluster::NodeAddressError| error.to_string())
 }
 
 fn name_server(text: &str) -> Result<SocketAddr, String> {

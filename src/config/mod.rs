@@ -68,8 +68,9 @@ pub struct Node {
 pub struct Cluster {
     /// The UDP address to listen on. Without one, no other host can join.
     pub listen: Option<SocketAddr>,
-    /// The address at which other nodes reach this one, if it differs from `listen`.
-    pub advertise: Option<SocketAddr>,
+    /// The address at which other nodes reach this one, if it differs from `listen`. It may
+    /// be a name.
+    pub advertise: Option<mxfleet_cluster::NodeAddress>,
     /// UDP segmentation offload. Some network cards do not support it correctly.
     pub segmentation_offload: bool,
 }

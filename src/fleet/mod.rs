@@ -8,9 +8,10 @@ pub mod peers;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
-use mxfleet_cluster::{CLUSTER_VERSION, Cluster, ClusterConfig, JoinError, StartError};
+use mxfleet_cluster::{CLUSTER_VERSION, Cluster, ClusterConfig, JoinError, Resolver, StartError};
 
 use crate::config::Config;
+use crate::resolver::Dns;
 use crate::system::clock;
 use crate::telemetry;
 
@@ -28,12 +29,21 @@ pub enum FleetError {
     Id(u64),
 }
 
+impl FleetError {
+    /// Whether another process of this host runs, so that a restart of this one does not help.
+    pub fn is_clone(&self) -> bool {
+        matches!(self, Self::Start(StartError::Clone(_)))
+    }
+}
+
 /// A running cluster.
 pub struct JoinedCluster {
     /// The replicated state.
     pub cluster: Cluster,
     /// This node's ID, which is part of every queue ID.
     pub node_id: u16,
+    /// The resolver of this node, which the cluster needs first.
+    pub dns: Dns,
 }
 
 /// The part of the configuration that concerns the cluster.
@@ -41,7 +51,8 @@ pub fn config(config: &Config) -> ClusterConfig {
     ClusterConfig {
         dir: config.node.data_dir.join("cluster"),
         listen: config.cluster.listen.unwrap_or(loopback()),
-        advertise: config.cluster.advertise,
+        advertise: config.cluster.advertise.clone(),
+        resolver: mxfleet_cluster::no_resolver(), // only a running node looks up names
         version: env!("CARGO_PKG_VERSION").to_owned(),
         protocol_version: CLUSTER_VERSION,
         clock: Arc::new(clock::wall_ms),
@@ -52,7 +63,8 @@ pub fn config(config: &Config) -> ClusterConfig {
 
 /// Start the cluster. Without `cluster.listen`, the first start creates a fleet of one host.
 pub async fn start_cluster(config: &Config) -> Result<JoinedCluster, FleetError> {
-    let cluster_config = self::config(config);
+    let dns = Dns::new(&config.dns_servers, &config.limits);
+    let cluster_config = ClusterConfig { resolver: resolver(&dns), ..self::config(config) };
     let started = Cluster::start(cluster_config.clone()).await;
     let cluster = match started {
         Err(StartError::NoFleet(_)) if config.cluster.listen.is_none() => {
@@ -63,7 +75,16 @@ pub async fn start_cluster(config: &Config) -> Result<JoinedCluster, FleetError>
     };
     let id = cluster.node_id().unwrap_or_default();
     let node_id = u16::try_from(id).map_err(|_| FleetError::Id(id))?;
-    Ok(JoinedCluster { cluster, node_id })
+    Ok(JoinedCluster { cluster, node_id, dns })
+}
+
+/// Without a cache, because a host is looked up when it cannot be reached: it may have just moved.
+fn resolver(dns: &Dns) -> Resolver {
+    let dns = dns.uncached();
+    Arc::new(move |name| {
+        let dns = dns.clone();
+        Box::pin(async move { dns.configured_addresses(&name).await.map_err(|e| e.to_string()) })
+    })
 }
 
 /// Any free port of the loopback interface: no other host can connect.

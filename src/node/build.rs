@@ -106,7 +106,7 @@ impl Node {
         config: &Config,
         joined: JoinedCluster,
     ) -> anyhow::Result<(Self, Recovered)> {
-        let JoinedCluster { cluster, node_id } = joined;
+        let JoinedCluster { cluster, node_id, dns } = joined;
         let limits = Arc::new(config.limits.clone());
         let hostname = &config.node.hostname;
         let fleet = cluster.clone();
@@ -130,7 +130,6 @@ impl Node {
         };
         let copies = Copies::new(parts, &recovered);
         let log = delivery_log(config)?.with_observer(Arc::new(trace.clone()));
-        let dns = Dns::new(&config.dns_servers, &limits);
         let authenticator =
             Authenticator::new(cluster.clone(), dns.clone(), hostname, Arc::clone(&limits))?;
         let (mx_port, own) = (config.delivery.mx_port, own(config));

@@ -38,6 +38,7 @@ mod fleet {
     mod connection_limit;
     mod copies;
     mod failover;
+    mod identity;
     mod membership;
     mod monitoring;
     mod partition;

@@ -13,7 +13,7 @@ use crate::identity::authority::{self, Authority, AuthorityError};
 use crate::identity::{Home, Identity};
 use crate::node::ClusterConfig;
 use crate::random::{random_id, random_secret};
-use crate::state::{ClusterCommand, Command, NewHost, TOKEN_LIFE_MS_MAX};
+use crate::state::{ClusterCommand, Command, NewHost, NodeAddress, TOKEN_LIFE_MS_MAX};
 use crate::transport;
 
 /// Why a node cannot create or join a fleet.
@@ -35,7 +35,7 @@ pub enum JoinError {
     Key(String),
     /// Other nodes could not reach this one.
     #[error("other nodes cannot reach {0}; configure the address at which they reach this one")]
-    Address(SocketAddr),
+    Address(String),
     /// There was no answer. Retry with the same token.
     #[error("the fleet did not answer, try again with the same token: {0}")]
     Unreachable(String),
@@ -118,8 +118,8 @@ impl Cluster {
             return Err(JoinError::AlreadyInFleet(config.dir.clone()));
         }
         let io = |source| JoinError::Io { path: config.dir.clone(), source };
-        let address = config.advertise.unwrap_or(config.listen);
-        if address.ip().is_unspecified() || address.port() == 0 {
+        let address = config.advertised().to_string();
+        if address.parse::<NodeAddress>().is_err() {
             return Err(JoinError::Address(address));
         }
         // The key is stored first, so that a retry uses the same one and gets the same ID.
@@ -134,7 +134,7 @@ impl Cluster {
         let csr = authority::request(&key)?;
         let host = NewHost {
             name: name.to_owned(),
-            address: address.to_string(),
+            address,
             version: config.version.clone(),
             key: authority::key_hash(&csr)?,
             protocol_version: config.protocol_version,

@@ -1,8 +1,9 @@
 //! [`Cluster`]: the product's handle on the replicated state.
 //!
 //! Its methods are grouped in the files of this folder: `join`, `import`, `status`, `gauges`,
-//! `freshness`, `secrets` and `peers`.
+//! `freshness`, `contact`, `secrets` and `peers`.
 
+pub(crate) mod contact;
 pub(crate) mod freshness;
 pub(crate) mod gauges;
 mod import;
@@ -25,6 +26,7 @@ use crate::node::propose::ProposeError;
 use crate::raft::view::View;
 use crate::random::random_id;
 use crate::state::{Command, CommandError, Outcome, Request, State};
+use crate::transport::Expulsion;
 
 /// A handle on the replicated state. Clones share the same state.
 #[derive(Clone)]
@@ -140,8 +142,8 @@ impl Cluster {
         }
     }
 
-    /// Waits until this node cannot continue: its log failed, or it was removed from the fleet. The
-    /// process must then exit; the text explains why.
+    /// Waits until this node cannot continue: its log failed, it was removed from the fleet, or it
+    /// is a clone. The process must then exit; the text explains why.
     pub async fn failed(&self) -> String {
         let Ok(node) = self.node() else { return std::future::pending().await };
         let (mut metrics, mut applied) = (node.raft.metrics(), self.watch());
@@ -161,7 +163,7 @@ impl Cluster {
             let changed = tokio::select! {
                 changed = metrics.changed() => changed,
                 changed = applied.changed() => changed,
-                () = node.endpoint.removed() => return removed(node),
+                expulsion = node.endpoint.expelled() => return expelled(node, expulsion),
             };
             if changed.is_err() {
                 return "Raft stopped".to_owned();
@@ -194,7 +196,7 @@ impl Cluster {
 
     /// The address at which this node listens for others.
     pub fn address(&self) -> Option<SocketAddr> {
-        self.node().ok().map(|node| node.address)
+        self.node().ok().map(|node| node.endpoint.local_address())
     }
 
     /// This node's ID, which is never reused in the fleet.
@@ -218,6 +220,19 @@ impl Cluster {
             Mode::Node(node) => Ok(node),
             Mode::Detached(_) => Err(Detached),
         }
+    }
+}
+
+/// What to do with a node that other hosts refuse.
+pub(crate) fn expelled(node: &Node, expulsion: &Expulsion) -> String {
+    let name = &node.identity.name;
+    match expulsion {
+        Expulsion::Removed => removed(node),
+        Expulsion::CloneOf(original) => format!(
+            "another process already runs as {name}, at {original}: this one is a clone, and \
+             stops. To move {name} here, stop the other process first and copy its data folder \
+             again. To add a host, start with an empty data folder and join under another name"
+        ),
     }
 }
 

@@ -107,6 +107,7 @@ mod tests {
             dir: dir.join(name),
             listen: port.address,
             advertise: None,
+            resolver: crate::no_resolver(),
             version: String::new(),
             protocol_version: crate::CLUSTER_VERSION,
             clock: Arc::new(now_ms),
@@ -238,11 +239,14 @@ mod tests {
         let address = rogue.local_addr().unwrap().to_string();
         tokio::spawn(async move { rogue.accept().await.unwrap().await });
         let ask = Call { fleet: disk.fleet, from: 1, to: 2, ask: Ask::Members }.encode().unwrap();
+        second.shutdown().await;
         let endpoint = &leader.node().unwrap().endpoint;
+        while endpoint.connected().contains(&2) {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
         let called = endpoint.call(2, &address, ask, Tail::Nothing).await;
         let Err(CallError::Unreachable(why)) = called else { panic!("{called:?}") };
         assert!(why.contains("invalid peer certificate"), "{why}");
-        second.shutdown().await;
         leader.shutdown().await;
     }
 }

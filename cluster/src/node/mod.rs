@@ -30,7 +30,8 @@ use crate::identity::keyring::Keyring;
 use crate::identity::{Home, Identity};
 use crate::raft::time::Clock;
 use crate::raft::{NodeId, Raft};
-use crate::transport::{Credentials, QuicEndpoint};
+use crate::state::NodeAddress;
+use crate::transport::{Credentials, QuicEndpoint, Resolver};
 
 /// How a node takes part in its fleet.
 #[derive(Clone)]
@@ -40,7 +41,9 @@ pub struct ClusterConfig {
     /// The UDP address to listen on for other nodes.
     pub listen: SocketAddr,
     /// The address at which other nodes reach this one; `None` means `listen`.
-    pub advertise: Option<SocketAddr>,
+    pub advertise: Option<NodeAddress>,
+    /// Looks up the names that hosts advertise.
+    pub resolver: Resolver,
     /// The version of the program, shown to operators.
     pub version: String,
     /// The newest cluster version it supports: [`CLUSTER_VERSION`](crate::CLUSTER_VERSION), except
@@ -54,6 +57,13 @@ pub struct ClusterConfig {
     pub segmentation_offload: bool,
 }
 
+impl ClusterConfig {
+    /// The address at which other nodes reach this one.
+    pub(crate) fn advertised(&self) -> NodeAddress {
+        self.advertise.clone().unwrap_or(NodeAddress::Ip(self.listen))
+    }
+}
+
 /// All parts of a running node.
 pub(crate) struct Node {
     pub(crate) home: Home,
@@ -62,7 +72,6 @@ pub(crate) struct Node {
     pub(crate) endpoint: Arc<QuicEndpoint>,
     pub(crate) forwarder: Forwarder,
     pub(crate) config: ClusterConfig,
-    pub(crate) address: SocketAddr,
     pub(crate) stop: CancellationToken,
     /// The digest of the state at a log index, computed on demand.
     pub(crate) digest: Mutex<Option<(u64, String)>>,

@@ -179,7 +179,7 @@ impl Cluster {
         let csr = authority::request(&key).map_err(|e| other(&e))?;
         let host = NewHost {
             name: name.to_owned(),
-            address: config.advertise.unwrap_or(config.listen).to_string(),
+            address: config.advertised().to_string(),
             version: config.version.clone(),
             key: authority::key_hash(&csr).map_err(|e| other(&e))?,
             protocol_version: config.protocol_version,

@@ -58,7 +58,7 @@ pub use error::{CommandError, Outcome};
 pub use fault::Fault;
 pub use hosts::{
     CLUSTER_VERSION, ClusterCommand, Drain, Host, HostCommand, HostState, Hosts, MovedName,
-    NewHost, Outbound, Presence, Resealed,
+    NewHost, NodeAddress, NodeAddressError, Outbound, Presence, Resealed,
 };
 pub(crate) use hosts::{Hash, Standing, TOKEN_LIFE_MS_MAX};
 pub use incidents::{

@@ -5,9 +5,11 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::sync::Arc;
 use std::time::Duration;
 
-use quinn::{EndpointConfig, ServerConfig, TokioRuntime, VarInt};
+use quinn::{ServerConfig, TokioRuntime, VarInt};
 use rustix::net::sockopt::set_socket_recv_buffer_size;
 
+use super::dial::{Dialer, Resolver};
+use super::greeting::{Expulsion, Greeter};
 use super::link::{IDLE, Links, transport_config};
 use super::refusals::Refusals;
 use super::serve::Server;
@@ -15,6 +17,7 @@ use super::tls::{Credentials, TlsError};
 use super::wire::Answer;
 use super::{BoxFuture, CallError, Handler, Roster, Tail, Transport};
 use crate::raft::NodeId;
+use crate::state::NodeAddress;
 
 /// Memory for packets that have arrived, as far as `net.core.rmem_max` permits. Copies of mail
 /// arrive in bursts, and the default of most systems is enough for 90 packets. Each lost packet
@@ -32,23 +35,35 @@ pub(crate) enum EndpointError {
     Tls(#[from] TlsError),
 }
 
+/// Where an endpoint listens, and how it finds others.
+pub(crate) struct EndpointConfig {
+    pub(crate) node: NodeId,
+    pub(crate) listen: SocketAddr,
+    /// `None` means the address that was bound.
+    pub(crate) advertise: Option<NodeAddress>,
+    pub(crate) resolver: Resolver,
+    pub(crate) segmentation_offload: bool,
+}
+
 /// This node's endpoint of all connections.
 pub(crate) struct QuicEndpoint {
     endpoint: quinn::Endpoint,
+    bound: SocketAddr,
+    advertised: NodeAddress,
     links: Links,
     roster: Arc<dyn Roster>,
-    refusals: Arc<Refusals>,
+    greeter: Arc<Greeter>,
 }
 
 impl QuicEndpoint {
-    /// Bind `listen`. Calls are answered after [`Self::serve`].
+    /// Bind the address. Calls are answered after [`Self::serve`].
     pub(crate) fn bind(
-        listen: SocketAddr,
+        config: EndpointConfig,
         credentials: &Arc<Credentials>,
         roster: Arc<dyn Roster>,
         reset_secret: &[u8],
-        segmentation_offload: bool,
     ) -> Result<Self, EndpointError> {
+        let EndpointConfig { node, listen, advertise, resolver, segmentation_offload } = config;
         let failed = |source| EndpointError::Listen { address: listen, source };
         let transport = transport_config(segmentation_offload);
         let mut server = ServerConfig::with_crypto(Arc::new(credentials.server()?));
@@ -63,35 +78,59 @@ impl QuicEndpoint {
             tracing::warn!(%error, "cannot enlarge the receive buffer, so packets may be lost");
         }
         let endpoint = quinn::Endpoint::new(
-            EndpointConfig::new(Arc::new(reset_key)),
+            quinn::EndpointConfig::new(Arc::new(reset_key)),
             Some(server),
             socket,
             Arc::new(TokioRuntime),
         )
         .map_err(failed)?;
-        let links = Links::new(endpoint.clone(), client);
-        Ok(Self { endpoint, links, roster, refusals: Arc::default() })
+        let bound = endpoint.local_addr().map_err(failed)?;
+        let advertised = advertise.unwrap_or(NodeAddress::Ip(bound));
+        let greeter = Greeter::new(node, &advertised);
+        let dialer = Dialer { endpoint: endpoint.clone(), config: client, resolver };
+        let links = Links::new(dialer, Arc::clone(&greeter));
+        Ok(Self { endpoint, bound, advertised, links, roster, greeter })
     }
 
     /// The address that was bound.
-    pub(crate) fn local_address(&self) -> io::Result<SocketAddr> {
-        self.endpoint.local_addr()
+    pub(crate) fn local_address(&self) -> SocketAddr {
+        self.bound
+    }
+
+    /// The address at which other nodes reach this one.
+    pub(crate) fn advertised(&self) -> &NodeAddress {
+        &self.advertised
     }
 
     /// Answer calls until the endpoint is closed.
-    pub(crate) async fn serve(&self, fleet: u128, node: NodeId, handler: Arc<dyn Handler>) {
-        let (roster, refusals) = (Arc::clone(&self.roster), Arc::clone(&self.refusals));
-        Server::new(fleet, node, handler, roster, refusals).run(self.endpoint.clone()).await;
+    pub(crate) async fn serve(&self, fleet: u128, handler: Arc<dyn Handler>) {
+        let (roster, greeter) = (Arc::clone(&self.roster), Arc::clone(&self.greeter));
+        Server::new(fleet, handler, roster, greeter).run(self.endpoint.clone()).await;
     }
 
     /// The refused peers.
     pub(crate) fn refusals(&self) -> &Refusals {
-        &self.refusals
+        &self.greeter.refusals
     }
 
-    /// Waits until a host reports that this node was removed from the fleet.
-    pub(crate) async fn removed(&self) {
-        self.links.removed().await;
+    /// Connect to a host, which admits this process or refuses it.
+    pub(crate) async fn greet(&self, to: NodeId, address: &str) -> Result<(), CallError> {
+        self.links.greet(to, address).await
+    }
+
+    /// The hosts with which there is a connection, in either direction.
+    pub(crate) fn connected(&self) -> Vec<NodeId> {
+        self.greeter.processes.connected()
+    }
+
+    /// Why a host has refused this process for good, if one has.
+    pub(crate) fn expulsion(&self) -> Option<&Expulsion> {
+        self.greeter.expulsion.get()
+    }
+
+    /// Waits until a host refuses this process for good.
+    pub(crate) async fn expelled(&self) -> &Expulsion {
+        self.greeter.expulsion.wait().await
     }
 
     /// The round-trip time to a peer, if there is a connection.

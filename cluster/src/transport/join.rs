@@ -7,7 +7,8 @@ use std::time::Duration;
 use quinn::{ClientConfig, Endpoint, EndpointConfig, TokioRuntime};
 use tokio::time::timeout;
 
-use super::link::{ANSWER_BYTES_MAX, connect, transport_config};
+use super::dial::connect;
+use super::link::{ANSWER_BYTES_MAX, transport_config};
 use super::tls::{self, TlsError};
 use super::wire::{Answer, JOIN_MAGIC, JoinResponse};
 use crate::codec::{self, CodecError, Kind};
@@ -54,7 +55,7 @@ pub(crate) async fn join(
     ask.extend(codec::encode(Kind::Join, &(host, csr))?);
     let work = async {
         let unreachable = |error: &dyn std::fmt::Display| JoinError::Unreachable(error.to_string());
-        let connection = connect(&endpoint, config, &address.to_string(), FLEET_NAME)
+        let connection = connect(&endpoint, config, address, FLEET_NAME)
             .await
             .map_err(JoinError::Unreachable)?;
         let (mut send, mut receive) = connection.open_bi().await.map_err(|e| unreachable(&e))?;

@@ -1,7 +1,6 @@
 //! Calls other nodes: one cached connection for each peer, one stream for each call.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -9,22 +8,19 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quinn::congestion::CubicConfig;
-use quinn::{
-    ClientConfig, ClosedStream, Connection, ConnectionError, Endpoint, IdleTimeout, SendStream,
-    TransportConfig, VarInt,
-};
+use quinn::{ClosedStream, Connection, IdleTimeout, SendStream, TransportConfig, VarInt};
 use tokio::io::AsyncReadExt as _;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, timeout};
-use tokio_util::sync::CancellationToken;
 
-use super::wire::{Answer, REMOVED};
+use super::dial::{CONNECT_TIMEOUT, Dialer};
+use super::greeting::{Greeter, GreetingError};
+use super::wire::Answer;
 use super::{CallError, Tail};
 use crate::codec::{BODY_BYTES_MAX, HEAD_BYTES};
 use crate::identity::authority::node_name;
 use crate::raft::NodeId;
 
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// The timeout for sending a piece of a file.
 const PIECE_TIMEOUT: Duration = Duration::from_secs(10);
 const PIECE_BYTES: usize = 256 << 10;
@@ -41,6 +37,8 @@ pub(super) const IDLE: Duration = Duration::from_secs(3);
 const SILENCE: Duration = Duration::from_millis(1500);
 /// The maximum number of concurrent calls of a peer.
 const STREAMS_MAX: u32 = 256;
+/// The maximum number of concurrent proofs that a process runs, see `processes`.
+const PROOFS_MAX: u32 = 8;
 const STREAM_WINDOW: u32 = 2 << 20;
 const CONNECTION_WINDOW: u32 = 8 << 20;
 /// Bytes that a new connection sends before the first acknowledgment. Copies of mail leave in
@@ -64,18 +62,15 @@ struct Link {
 
 /// Connections to all peers.
 pub(super) struct Links {
-    endpoint: Endpoint,
-    config: ClientConfig,
+    dialer: Dialer,
+    greeter: Arc<Greeter>,
     start: Instant,
     links: Mutex<BTreeMap<NodeId, Arc<Link>>>,
-    /// Cancelled when a host reports that this node was removed from the fleet.
-    removed: CancellationToken,
 }
 
 impl Links {
-    pub(super) fn new(endpoint: Endpoint, config: ClientConfig) -> Self {
-        let (start, removed) = (Instant::now(), CancellationToken::new());
-        Self { endpoint, config, start, links: Mutex::default(), removed }
+    pub(super) fn new(dialer: Dialer, greeter: Arc<Greeter>) -> Self {
+        Self { dialer, greeter, start: Instant::now(), links: Mutex::default() }
     }
 
     fn now_ms(&self) -> u64 {
@@ -90,9 +85,13 @@ impl Links {
         }))
     }
 
-    /// Waits until a host reports that this node was removed from the fleet.
-    pub(super) async fn removed(&self) {
-        self.removed.cancelled().await;
+    /// Connect to a host, unless there is a connection.
+    pub(super) async fn greet(&self, to: NodeId, address: &str) -> Result<(), CallError> {
+        let connection = self.connection(&self.link(to), to, address).await?;
+        if to == self.greeter.node {
+            connection.close(CANCELLED, b"a node does not call itself");
+        }
+        Ok(())
     }
 
     pub(super) fn silent_ms(&self, node: NodeId) -> Option<u64> {
@@ -168,11 +167,14 @@ impl Links {
         to: NodeId,
         address: &str,
     ) -> Result<Connection, CallError> {
+        if self.greeter.expulsion.initialized() {
+            return Err(CallError::Unreachable("the fleet refuses this process".to_owned()));
+        }
         let mut connecting = {
             let mut guard = link.slot.lock().unwrap_or_else(PoisonError::into_inner);
             let (known, slot) = &mut *guard;
             match slot {
-                Slot::Up(connection) if connection.close_reason().is_none() && known == address => {
+                Slot::Up(connection) if connection.close_reason().is_none() => {
                     return Ok(connection.clone());
                 }
                 Slot::Connecting(connecting) if known == address => connecting.clone(),
@@ -197,13 +199,9 @@ impl Links {
         address: String,
         done: watch::Sender<Connected>,
     ) -> impl Future<Output = ()> + use<> {
-        let (endpoint, config) = (self.endpoint.clone(), self.config.clone());
-        let removed = self.removed.clone();
+        let (dialer, greeter) = (self.dialer.clone(), Arc::clone(&self.greeter));
         async move {
-            let result = connect(&endpoint, config, &address, &node_name(to)).await;
-            if let Ok(connection) = &result {
-                tokio::spawn(watch_for_removal(connection.clone(), removed));
-            }
+            let result = open(&dialer, &greeter, to, &address).await;
             let mut guard = link.slot.lock().unwrap_or_else(PoisonError::into_inner);
             if guard.0 == address {
                 guard.1 = result.clone().map_or(Slot::Down, Slot::Up);
@@ -212,6 +210,22 @@ impl Links {
             done.send_replace(Some(result));
         }
     }
+}
+
+/// Connect to a host whose address in the hosts table is `listed`, and greet it.
+async fn open(
+    dialer: &Dialer,
+    greeter: &Arc<Greeter>,
+    to: NodeId,
+    listed: &str,
+) -> Result<Connection, String> {
+    let connection = dialer.dial(&node_name(to), greeter.addresses_of(to, listed)).await?;
+    let Err(error) = greeter.greet(to, &connection).await else { return Ok(connection) };
+    connection.close(CANCELLED, b"the greeting failed");
+    Err(match error {
+        GreetingError::Invalid(violation) => violation.why,
+        GreetingError::Closed(why) => why,
+    })
 }
 
 /// The stream of a call. If the call fails or is cancelled before everything is sent, the stream is
@@ -244,7 +258,7 @@ pub(super) fn transport_config(segmentation_offload: bool) -> Arc<TransportConfi
     let mut config = TransportConfig::default();
     config
         .congestion_controller_factory(Arc::new(congestion))
-        .max_concurrent_uni_streams(VarInt::from_u32(0))
+        .max_concurrent_uni_streams(VarInt::from_u32(PROOFS_MAX))
         .max_concurrent_bidi_streams(VarInt::from_u32(STREAMS_MAX))
         .stream_receive_window(VarInt::from_u32(STREAM_WINDOW))
         .receive_window(VarInt::from_u32(CONNECTION_WINDOW))
@@ -253,32 +267,6 @@ pub(super) fn transport_config(segmentation_offload: bool) -> Arc<TransportConfi
         .max_idle_timeout(IdleTimeout::try_from(IDLE).ok())
         .enable_segmentation_offload(segmentation_offload);
     Arc::new(config)
-}
-
-/// The peer is authenticated as a host, so its close code can be trusted.
-async fn watch_for_removal(connection: Connection, removed: CancellationToken) {
-    if let ConnectionError::ApplicationClosed(close) = connection.closed().await
-        && close.error_code == REMOVED
-    {
-        removed.cancel();
-    }
-}
-
-pub(super) async fn connect(
-    endpoint: &Endpoint,
-    config: ClientConfig,
-    address: &str,
-    name: &str,
-) -> Result<Connection, String> {
-    let address: SocketAddr =
-        address.parse().map_err(|_| format!("{address} is not an IP address with a port"))?;
-    let connecting =
-        endpoint.connect_with(config, address, name).map_err(|error| error.to_string())?;
-    match timeout(CONNECT_TIMEOUT, connecting).await {
-        Ok(Ok(connection)) => Ok(connection),
-        Ok(Err(error)) => Err(error.to_string()),
-        Err(_) => Err(format!("{address} does not answer")),
-    }
 }
 
 async fn send_file(send: &mut SendStream, path: PathBuf) -> std::io::Result<()> {

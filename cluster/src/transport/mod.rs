@@ -1,11 +1,16 @@
 //! Calls between nodes, over QUIC with mutual TLS. Each call has its own stream.
 //!
-//! `wire` has the messages, `tls` authenticates, `link` calls and `serve` answers. The rest of the
-//! crate only uses [`Transport`] and [`Handler`], so that simulations can replace the network.
+//! `wire` has the messages, `dial` connects, `tls` authenticates, `greeting` refuses clones, `link`
+//! calls and `serve` answers. The rest of the crate
+//! only uses [`Transport`] and [`Handler`], so that simulations can replace the network.
 
+mod addresses;
+mod dial;
 mod endpoint;
+mod greeting;
 mod join;
 mod link;
+mod processes;
 mod refusals;
 mod serve;
 mod slots;
@@ -21,7 +26,9 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
 
-pub(crate) use self::endpoint::{EndpointError, QuicEndpoint};
+pub use self::dial::{Resolver, no_resolver};
+pub(crate) use self::endpoint::{EndpointConfig, EndpointError, QuicEndpoint};
+pub(crate) use self::greeting::Expulsion;
 pub(crate) use self::join::{JoinError, join};
 pub(crate) use self::serve::Rest;
 pub(crate) use self::tls::Credentials;

@@ -42,10 +42,12 @@ pub(crate) enum Reason {
     Removed,
     /// No host of the fleet has its ID, as far as this node can find out.
     Unknown,
+    /// Another process of its host runs.
+    Clone,
 }
 
 impl Reason {
-    const ALL: [Self; 13] = [
+    const ALL: [Self; 14] = [
         Self::Busy,
         Self::Handshake,
         Self::Protocol,
@@ -59,6 +61,7 @@ impl Reason {
         Self::Token,
         Self::Removed,
         Self::Unknown,
+        Self::Clone,
     ];
 
     const fn label(self) -> &'static str {
@@ -76,6 +79,7 @@ impl Reason {
             Self::Token => "token",
             Self::Removed => "removed",
             Self::Unknown => "unknown",
+            Self::Clone => "clone",
         }
     }
 }
@@ -128,9 +132,14 @@ pub(crate) struct Refusals {
 }
 
 impl Refusals {
+    /// Count a refused peer.
+    pub(super) fn count(&self, reason: Reason) {
+        self.counts[reason as usize].fetch_add(1, Ordering::Relaxed);
+    }
+
     /// Count a refused peer, and log it unless one was logged in the last minute.
     pub(super) fn record(&self, peer: impl Display, violation: &Violation) {
-        self.counts[violation.reason as usize].fetch_add(1, Ordering::Relaxed);
+        self.count(violation.reason);
         let mut log = self.log.lock().unwrap_or_else(PoisonError::into_inner);
         log.unlogged += 1;
         if log.last.is_some_and(|last| last.elapsed() < LOG_EVERY) {
@@ -180,9 +189,9 @@ mod tests {
             (0..=at).for_each(|_| refusals.record("x", &Violation::new(reason, "why")));
         }
         let counts: Vec<_> = refusals.counts().map(|(_, count)| count).collect();
-        assert_eq!(counts, (1..=13).collect::<Vec<_>>());
+        assert_eq!(counts, (1..=14).collect::<Vec<_>>());
         let unlogged = || refusals.log.lock().unwrap().unlogged;
-        assert_eq!(unlogged(), 90, "the first of 91 was logged");
+        assert_eq!(unlogged(), 104, "the first of 105 was logged");
         refusals.log_summary();
         assert_eq!(unlogged(), 0);
         refusals.record("x", &Violation::new(Reason::Busy, "why"));

@@ -18,7 +18,8 @@ use tokio::io::AsyncWriteExt as _;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
-use super::refusals::{LOG_EVERY, Reason, Refusals, Violation};
+use super::greeting::{Greeter, GreetingError};
+use super::refusals::{LOG_EVERY, Reason, Violation};
 use super::slots::{Slot, Slots};
 use super::tls::{JOIN_PROTOCOL, NODE_PROTOCOL, peer_in};
 use super::wire::{Answer, Ask, Call, JOIN_BYTES_MAX, JOIN_MAGIC, JoinRequest, REMOVED};
@@ -119,34 +120,31 @@ impl Rest {
 
 pub(super) struct Server {
     fleet: u128,
-    node: NodeId,
     handler: Arc<dyn Handler>,
     roster: Arc<dyn Roster>,
     handshakes: Arc<Slots>,
     host_handshakes: Arc<Slots>,
     tokens: Arc<Slots>,
     joins: Semaphore,
-    refusals: Arc<Refusals>,
+    greeter: Arc<Greeter>,
 }
 
 impl Server {
     pub(super) fn new(
         fleet: u128,
-        node: NodeId,
         handler: Arc<dyn Handler>,
         roster: Arc<dyn Roster>,
-        refusals: Arc<Refusals>,
+        greeter: Arc<Greeter>,
     ) -> Self {
         Self {
             fleet,
-            node,
             handler,
             roster,
             handshakes: Slots::new(HANDSHAKES_MAX),
             host_handshakes: Slots::new(HOST_HANDSHAKES_MAX),
             tokens: Slots::new(TOKENS_MAX),
             joins: Semaphore::new(JOINS_MAX),
-            refusals,
+            greeter,
         }
     }
 
@@ -159,13 +157,13 @@ impl Server {
                     Some(incoming) => server.accept(incoming),
                     None => return,
                 },
-                _ = minute.tick() => server.refusals.log_summary(),
+                _ = minute.tick() => server.greeter.refusals.log_summary(),
             }
         }
     }
 
     fn refuse(&self, peer: impl std::fmt::Display, reason: Reason, why: impl std::fmt::Display) {
-        self.refusals.record(peer, &Violation::new(reason, why));
+        self.greeter.refusals.record(peer, &Violation::new(reason, why));
     }
 
     /// Start a handshake.
@@ -176,7 +174,7 @@ impl Server {
             return;
         }
         let address = incoming.remote_address().ip();
-        let of_hosts = self.handler.knows(address);
+        let of_hosts = self.greeter.knows(address) || self.handler.knows(address);
         let slots = if of_hosts { &self.host_handshakes } else { &self.handshakes };
         tokio::spawn(Arc::clone(self).connection(incoming, slots.enter(address)));
     }
@@ -215,6 +213,13 @@ impl Server {
     async fn node_connection(self: &Arc<Self>, connection: &Connection, from: NodeId, key: Hash) {
         // Also before the first call, so that a stranger cannot keep an idle connection.
         let mut refusal = self.refusal(from, &key).await;
+        if refusal.is_none() {
+            match self.greeter.answer(from, connection).await {
+                Ok(()) => {}
+                Err(GreetingError::Invalid(violation)) => refusal = Some((REFUSED, violation)),
+                Err(GreetingError::Closed(_)) => return,
+            }
+        }
         while refusal.is_none() {
             let Ok((send, receive)) = connection.accept_bi().await else { return };
             refusal = self.refusal(from, &key).await;
@@ -224,7 +229,7 @@ impl Server {
         }
         if let Some((code, violation)) = refusal {
             connection.close(code, violation.why.as_bytes());
-            self.refusals.record(format!("node {from}"), &violation);
+            self.greeter.refusals.record(format!("node {from}"), &violation);
         }
     }
 
@@ -254,7 +259,7 @@ impl Server {
         let (server, connection) = (Arc::clone(self), connection.clone());
         tokio::spawn(async move {
             if let Err(violation) = server.call(from, send, receive).await {
-                server.refusals.record(format!("node {from}"), &violation);
+                server.greeter.refusals.record(format!("node {from}"), &violation);
                 connection.close(REFUSED, b"refused");
             }
         });
@@ -275,7 +280,7 @@ impl Server {
         if call.fleet != self.fleet {
             return Err(Violation::new(Reason::Fleet, "it belongs to another fleet"));
         }
-        if call.from != from || call.to != self.node || !call.has_own_vote() {
+        if call.from != from || call.to != self.greeter.node || !call.has_own_vote() {
             let why = "the nodes in the call are not those of the certificates";
             return Err(Violation::new(Reason::Identity, why));
         }
@@ -305,7 +310,7 @@ impl Server {
         let mut asked = match sent {
             Ok(Ok(Some(asked))) => asked,
             Ok(Ok(None)) => return, // the peer gave up
-            Ok(Err(violation)) => return self.refusals.record(peer, &violation),
+            Ok(Err(violation)) => return self.greeter.refusals.record(peer, &violation),
             Err(_) => return self.refuse(peer, Reason::Token, "it did not send a token in time"),
         };
         if !self.handler.token_is_good(&asked.token) {
@@ -323,7 +328,7 @@ impl Server {
         };
         match timeout(JOIN_TIMEOUT, self.join(connection, asked)).await {
             Ok(Ok(())) => {}
-            Ok(Err(violation)) => self.refusals.record(peer, &violation),
+            Ok(Err(violation)) => self.greeter.refusals.record(peer, &violation),
             Err(_) => self.refuse(peer, Reason::Handshake, "the join timed out"),
         }
     }

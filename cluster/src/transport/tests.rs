@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use openraft::raft::VoteRequest;
@@ -17,9 +17,9 @@ use tokio::time::{sleep, timeout};
 
 use super::serve::{HANDSHAKES_MAX, TOKENS_MAX, has_given_up};
 use super::tls::{self, Credentials};
-use super::wire::{Ask, Topic};
+use super::wire::{Ask, Hello, Topic};
 use super::*;
-use crate::codec::{BODY_BYTES_MAX, HEAD_BYTES};
+use crate::codec::{self, BODY_BYTES_MAX, HEAD_BYTES, Kind};
 use crate::identity::authority::{self, Authority, node_name};
 use crate::raft::Vote;
 
@@ -115,6 +115,17 @@ fn credentials(authority: &Authority, node: NodeId) -> Arc<Credentials> {
     Credentials::new(authority.certificate().clone(), certificate, key).unwrap()
 }
 
+fn endpoint(authority: &Authority, node: NodeId) -> QuicEndpoint {
+    let config = EndpointConfig {
+        node,
+        listen: (Ipv4Addr::LOCALHOST, 0).into(),
+        advertise: None,
+        resolver: no_resolver(),
+        segmentation_offload: true,
+    };
+    QuicEndpoint::bind(config, &credentials(authority, node), Arc::new(Stub), &[1; 64]).unwrap()
+}
+
 /// Node 1 of a fleet, serving.
 struct Served {
     authority: Authority,
@@ -125,13 +136,10 @@ struct Served {
 impl Served {
     fn begin() -> Self {
         let authority = Authority::create(FLEET, now_ms()).unwrap();
-        let listen = (Ipv4Addr::LOCALHOST, 0).into();
-        let own = credentials(&authority, 1);
-        let endpoint =
-            Arc::new(QuicEndpoint::bind(listen, &own, Arc::new(Stub), &[1; 64], true).unwrap());
-        let address = endpoint.local_address().unwrap();
+        let endpoint = Arc::new(endpoint(&authority, 1));
+        let address = endpoint.local_address();
         let serving = Arc::clone(&endpoint);
-        tokio::spawn(async move { serving.serve(FLEET, 1, Arc::new(Stub)).await });
+        tokio::spawn(async move { serving.serve(FLEET, Arc::new(Stub)).await });
         Self { authority, endpoint, address }
     }
 
@@ -175,6 +183,11 @@ fn call(ask: Ask) -> Call {
 /// Send `bytes` as a call of node 2, and return the answer, if any.
 async fn send(served: &Served, bytes: &[u8]) -> Option<Answer> {
     let connection = served.connect(2).await;
+    let hello = Hello { process: 1, uptime_ms: 0, advertised: String::new(), peers: Vec::new() };
+    let (mut send, mut receive) = connection.open_bi().await.unwrap();
+    send.write_all(&codec::encode(Kind::Hello, &hello).unwrap()).await.unwrap();
+    send.finish().unwrap();
+    receive.read_to_end(1000).await.unwrap();
     let (mut send, mut receive) = connection.open_bi().await.unwrap();
     send.write_all(bytes).await.unwrap();
     send.finish().unwrap();
@@ -256,14 +269,12 @@ async fn peers_that_are_not_hosts_are_refused_and_removed_hosts_are_notified() {
 async fn a_server_must_be_the_host_that_was_called() {
     let served = Served::begin();
     for (called, shown, is_host) in
-        [(2, 2, true), (9, 9, false), (8, 8, false), (7, 7, false), (2, 3, false)]
+        [(9, 9, false), (8, 8, false), (7, 7, false), (2, 3, false), (2, 2, true)]
     {
         // Each server has a valid certificate of the CA, but only its key counts.
-        let own = credentials(&served.authority, shown);
-        let listen = (Ipv4Addr::LOCALHOST, 0).into();
-        let server = QuicEndpoint::bind(listen, &own, Arc::new(Stub), &[1; 64], true).unwrap();
-        let address = server.local_address().unwrap().to_string();
-        let serving = tokio::spawn(async move { server.serve(FLEET, shown, Arc::new(Stub)).await });
+        let server = endpoint(&served.authority, shown);
+        let address = server.local_address().to_string();
+        let serving = tokio::spawn(async move { server.serve(FLEET, Arc::new(Stub)).await });
         let ask = Call { fleet: FLEET, from: 1, to: called, ask: Ask::Members }.encode().unwrap();
         let answer = served.endpoint.call(called, &address, ask, Tail::Nothing).await;
         match answer {
@@ -278,12 +289,10 @@ async fn a_server_must_be_the_host_that_was_called() {
 #[tokio::test]
 async fn data_of_a_cancelled_call_does_not_look_complete() {
     let served = Served::begin();
-    let own = credentials(&served.authority, 2);
-    let listen = (Ipv4Addr::LOCALHOST, 0).into();
-    let server = QuicEndpoint::bind(listen, &own, Arc::new(Stub), &[1; 64], true).unwrap();
-    let address = server.local_address().unwrap().to_string();
+    let server = endpoint(&served.authority, 2);
+    let address = server.local_address().to_string();
     let (ends, mut ended) = mpsc::unbounded_channel();
-    tokio::spawn(async move { server.serve(FLEET, 2, Arc::new(Reader(ends))).await });
+    tokio::spawn(async move { server.serve(FLEET, Arc::new(Reader(ends))).await });
     let call = || {
         let ask = Ask::Peer { topic: Topic::COPIES, body: Vec::new() };
         Call { fleet: FLEET, from: 1, to: 2, ask }.encode().unwrap()
@@ -360,11 +369,62 @@ async fn proxy(to: SocketAddr, passes: impl Fn(&[u8]) -> bool + Send + 'static) 
 }
 
 #[tokio::test]
+async fn a_second_process_of_a_host_is_refused_while_the_first_one_answers() {
+    let served = Served::begin();
+    let is_down = Arc::new(AtomicBool::new(false));
+    let passes = Arc::clone(&is_down);
+    let relayed = proxy(served.address, move |_| !passes.load(Ordering::Relaxed)).await.to_string();
+    let direct = served.address.to_string();
+    let original = endpoint(&served.authority, 2);
+    original.greet(1, &relayed).await.unwrap();
+    sleep(Duration::from_secs(1)).await; // the clones are clearly younger
+
+    let clone = endpoint(&served.authority, 2);
+    let ask = || call(Ask::Members).encode().unwrap();
+    clone.call(1, &direct, ask(), Tail::Nothing).await.unwrap_err();
+    assert!(matches!(clone.expulsion(), Some(Expulsion::CloneOf(_))));
+    original.call(1, &relayed, ask(), Tail::Nothing).await.unwrap();
+    served.refused(&[("clone", 1)]).await;
+
+    // While the original is cut off, another process looks like a restart.
+    is_down.store(true, Ordering::Relaxed);
+    let clone = endpoint(&served.authority, 2);
+    clone.call(1, &direct, ask(), Tail::Nothing).await.unwrap();
+    served.refused(&[("clone", 1)]).await;
+
+    let returns = async { while original.call(1, &direct, ask(), Tail::Nothing).await.is_err() {} };
+    timeout(PATIENCE, returns).await.unwrap();
+    assert!(matches!(timeout(PATIENCE, clone.expelled()).await, Ok(Expulsion::CloneOf(_))));
+    assert_eq!(original.expulsion(), None);
+    served.refused(&[("clone", 2)]).await;
+}
+
+#[tokio::test]
+async fn of_two_processes_that_take_turns_the_younger_one_is_refused() {
+    let served = Served::begin();
+    let turn = Arc::new(AtomicUsize::new(0));
+    let mut processes = Vec::new();
+    for own in 0..2 {
+        let turn = Arc::clone(&turn);
+        let line = proxy(served.address, move |_| turn.load(Ordering::Relaxed) == own).await;
+        processes.push((endpoint(&served.authority, 2), line.to_string()));
+        sleep(Duration::from_secs(1)).await; // the next one is clearly younger
+    }
+    for next in [1, 0, 1] {
+        turn.store(next, Ordering::Relaxed);
+        let (process, line) = &processes[next];
+        let ask = || process.call(1, line, call(Ask::Members).encode().unwrap(), Tail::Nothing);
+        let ends = async { while ask().await.is_err() && process.expulsion().is_none() {} };
+        timeout(PATIENCE, ends).await.unwrap();
+    }
+    assert_eq!(processes[0].0.expulsion(), None);
+    assert!(matches!(processes[1].0.expulsion(), Some(Expulsion::CloneOf(_))));
+}
+
+#[tokio::test]
 async fn a_silent_peer_is_noticed_before_its_connection_times_out() {
     let served = Served::begin();
-    let own = credentials(&served.authority, 2);
-    let listen = (Ipv4Addr::LOCALHOST, 0).into();
-    let client = QuicEndpoint::bind(listen, &own, Arc::new(Stub), &[1; 64], true).unwrap();
+    let client = endpoint(&served.authority, 2);
     let is_down = Arc::new(AtomicBool::new(false));
     let passes = Arc::clone(&is_down);
     let address = proxy(served.address, move |_| !passes.load(Ordering::Relaxed)).await;

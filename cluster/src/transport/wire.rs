@@ -17,6 +17,8 @@ use crate::state::{NewHost, Outcome, Request};
 
 /// The close code for a removed host. One that was down cannot find out otherwise.
 pub(super) const REMOVED: VarInt = VarInt::from_u32(2);
+/// The close code for a second process of a host. The reason is the address of the first one.
+pub(super) const CLONE: VarInt = VarInt::from_u32(3);
 /// The start of a request to join, before the token's secret.
 pub(super) const JOIN_MAGIC: [u8; 8] = *b"mxjoin01";
 pub(super) const JOIN_BYTES_MAX: usize = 8192;
@@ -40,6 +42,17 @@ impl Topic {
     pub const LOAD: Self = Self(7);
     /// Copies of queued mail on other nodes.
     pub const COPIES: Self = Self(8);
+}
+
+/// The greeting that both nodes send in the first stream of a connection.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Hello {
+    /// A random number that the process has drawn at its start.
+    pub(crate) process: u128,
+    pub(crate) uptime_ms: u64,
+    pub(crate) advertised: String,
+    /// The hosts with which it has a connection, and their addresses.
+    pub(crate) peers: Vec<(NodeId, Vec<String>)>,
 }
 
 /// A call from one node to another.

@@ -40,7 +40,7 @@ pub(super) async fn announce(cluster: &Cluster) {
     let Ok(node) = cluster.node() else { return };
     let (now_ms, state) = (node.passed_ms(), cluster.view());
     let Some(host) = state.hosts().get(node.id()) else { return };
-    let address = node.address.to_string();
+    let address = node.endpoint.advertised().to_string();
     let (version, protocol_version) = (node.config.version.clone(), node.config.protocol_version);
     let leads = node.is_leader();
     let command = if (&host.address, &host.version, host.protocol_version)
@@ -90,6 +90,7 @@ mod tests {
             dir: dir.to_owned(),
             listen: SocketAddr::from((Ipv4Addr::LOCALHOST, 0)),
             advertise: None,
+            resolver: crate::no_resolver(),
             version: "test".to_owned(),
             protocol_version: CLUSTER_VERSION,
             clock: Arc::new(|| NOW_MS),

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use tokio::time::{MissedTickBehavior, interval};
 
-use crate::handle::{Cluster, Shared, freshness};
+use crate::handle::{Cluster, Shared, contact, freshness};
 use crate::membership::reconcile;
 
 /// Commands that the fleet issues itself have this actor in the audit log.
@@ -22,6 +22,7 @@ pub(crate) fn start(cluster: &Cluster) {
     let (millis, seconds) = (Duration::from_millis, Duration::from_secs);
     every(&shared, millis(250), async |cluster| reconcile::step(&cluster).await);
     every(&shared, millis(500), async |cluster| freshness::check(&cluster).await);
+    every(&shared, seconds(1), async |cluster| contact::keep(&cluster).await);
     every(&shared, seconds(1), async |cluster| commands::apply_due(&cluster).await);
     every(&shared, seconds(1), async |cluster| commands::announce(&cluster).await);
     every(&shared, seconds(1), async |cluster| snapshots::save(&cluster).await);

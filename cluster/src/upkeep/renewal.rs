@@ -90,6 +90,7 @@ mod tests {
             dir: dir.to_owned(),
             listen: port.address,
             advertise: None,
+            resolver: crate::no_resolver(),
             version: String::new(),
             protocol_version: crate::CLUSTER_VERSION,
             clock: Arc::new(move || clock.load(Ordering::Relaxed)),

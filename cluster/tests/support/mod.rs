@@ -95,6 +95,7 @@ impl Fleet {
             dir: self.dir.path().join(format!("mx{id}")),
             listen,
             advertise: None,
+            resolver: mxfleet_cluster::no_resolver(),
             version: "test".to_owned(),
             protocol_version: self.protocol_version.get(&id).copied().unwrap_or(CLUSTER_VERSION),
             clock: Arc::new(now_ms),

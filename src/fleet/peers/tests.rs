@@ -35,6 +35,7 @@ fn config(dir: &std::path::Path, name: &str) -> ClusterConfig {
         dir: dir.join(name),
         listen: free(),
         advertise: None,
+        resolver: mxfleet_cluster::no_resolver(),
         version: "0.1.0".to_owned(),
         protocol_version: CLUSTER_VERSION,
         clock: Arc::new(crate::system::clock::wall_ms),

@@ -1,11 +1,10 @@
 //! How hosts join the fleet.
 
-use std::net::SocketAddr;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Hash, Host, HostState, Hosts, ID_MAX, NewHost, Outbound};
+use super::{Hash, Host, HostState, Hosts, ID_MAX, NewHost, NodeAddress, Outbound};
 use crate::state::{CommandError, Outcome};
 
 const NAME_BYTES_MAX: usize = 63;
@@ -169,9 +168,9 @@ fn check_name(name: &str) -> Result<(), CommandError> {
 }
 
 fn check_address(address: &str) -> Result<(), CommandError> {
-    match address.parse::<SocketAddr>() {
-        Ok(parsed) if parsed.port() != 0 && !parsed.ip().is_unspecified() => Ok(()),
-        _ => Err(CommandError::invalid(format!(
+    match address.parse::<NodeAddress>() {
+        Ok(_) => Ok(()),
+        Err(_) => Err(CommandError::invalid(format!(
             "{} is not an address that other nodes can reach, such as 192.0.2.1:4190",
             address.escape_debug()
         ))),

@@ -1,0 +1,69 @@
+//! Where other nodes reach a host.
+
+use std::fmt;
+use std::net::SocketAddr;
+use std::str::FromStr;
+
+use crate::state::text::is_host_name;
+
+/// An IP address or a name, with a UDP port.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum NodeAddress {
+    /// An IP address.
+    Ip(SocketAddr),
+    /// A name in lowercase, which is looked up for each new connection, and a port.
+    Name(String, u16),
+}
+
+/// A text is not a [`NodeAddress`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "is not an address that other nodes can reach, such as 192.0.2.1:4190 or mx1.example.net:4190"
+)]
+pub struct NodeAddressError;
+
+impl FromStr for NodeAddress {
+    type Err = NodeAddressError;
+
+    fn from_str(text: &str) -> Result<Self, NodeAddressError> {
+        if let Ok(address) = text.parse::<SocketAddr>() {
+            let is_reachable = address.port() != 0 && !address.ip().is_unspecified();
+            return is_reachable.then_some(Self::Ip(address)).ok_or(NodeAddressError);
+        }
+        let (name, port) = text.rsplit_once(':').ok_or(NodeAddressError)?;
+        let name = name.strip_suffix('.').unwrap_or(name);
+        match port.parse() {
+            Ok(port @ 1..) if is_host_name(name) => Ok(Self::Name(name.to_ascii_lowercase(), port)),
+            Ok(_) | Err(_) => Err(NodeAddressError),
+        }
+    }
+}
+
+impl fmt::Display for NodeAddress {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Ip(address) => address.fmt(f),
+            Self::Name(name, port) => write!(f, "{name}:{port}"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_address_is_a_name_or_an_ip_address_with_a_port() {
+        for (text, read) in [
+            ("192.0.2.1:4190", "192.0.2.1:4190"),
+            ("[2001:db8::1]:4190", "[2001:db8::1]:4190"),
+            ("MX1.example.net.:4190", "mx1.example.net:4190"),
+            ("mx1:1", "mx1:1"),
+        ] {
+            assert_eq!(text.parse::<NodeAddress>().unwrap().to_string(), read);
+        }
+        for text in ["", "mx1", "mx1:0", ":1", "0.0.0.0:1", "[::]:1", "::1:1", "1.2.3:1", "a b:1"] {
+            assert_eq!(text.parse::<NodeAddress>(), Err(NodeAddressError), "{text}");
+        }
+    }
+}

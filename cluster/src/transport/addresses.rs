@@ -1,0 +1,90 @@
+//! Where other hosts were seen, whatever the hosts table has.
+//!
+//! A change of the table needs a quorum, and a quorum needs hosts that reach each other. So each
+//! node remembers where its peers are, and passes that on when it greets another one.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, SocketAddr};
+
+use crate::raft::NodeId;
+use crate::state::NodeAddress;
+
+/// The addresses of one host.
+#[derive(Debug, Default)]
+struct Seen {
+    /// What it advertised in its last greeting.
+    advertised: Option<NodeAddress>,
+    /// Where the packets of that greeting came from.
+    source: Option<SocketAddr>,
+    /// The same two, from the last host that had a connection with it.
+    reported: Vec<NodeAddress>,
+}
+
+/// The addresses of all hosts that were seen.
+#[derive(Debug, Default)]
+pub(super) struct Addresses(BTreeMap<NodeId, Seen>);
+
+impl Addresses {
+    /// The host `node` has greeted this one.
+    pub(super) fn saw(&mut self, node: NodeId, advertised: &str, source: SocketAddr) {
+        let source = Some(SocketAddr::new(source.ip().to_canonical(), source.port()))
+            .filter(SocketAddr::is_ipv4)
+            .or(Some(source));
+        self.0.insert(node, Seen { advertised: advertised.parse().ok(), source, reported: vec![] });
+    }
+
+    /// Another host has reported the result of its [`Self::own`].
+    pub(super) fn report(&mut self, node: NodeId, addresses: &[String]) {
+        let addresses = addresses.iter().take(2).filter_map(|address| address.parse().ok());
+        self.0.entry(node).or_default().reported = addresses.collect();
+    }
+
+    /// What this node has seen itself.
+    pub(super) fn own(&self, node: NodeId) -> Vec<String> {
+        let Some(seen) = self.0.get(&node) else { return Vec::new() };
+        let own = seen.advertised.clone().into_iter().chain(seen.source.map(NodeAddress::Ip));
+        own.map(|address| address.to_string()).collect()
+    }
+
+    /// Where to call a host whose address in the table is `listed`, the most probable one first.
+    pub(super) fn of(&self, node: NodeId, listed: &str) -> Vec<NodeAddress> {
+        let nothing = Seen::default();
+        let seen = self.0.get(&node).unwrap_or(&nothing);
+        let all = [seen.advertised.clone(), listed.parse().ok(), seen.source.map(NodeAddress::Ip)];
+        let mut addresses = Vec::new();
+        for address in all.into_iter().flatten().chain(seen.reported.iter().cloned()) {
+            if !addresses.contains(&address) {
+                addresses.push(address);
+            }
+        }
+        addresses
+    }
+
+    /// Whether a host has greeted from this address.
+    pub(super) fn has(&self, ip: IpAddr) -> bool {
+        self.0.values().filter_map(|seen| seen.source).any(|at| at.ip() == ip.to_canonical())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn of(addresses: &Addresses, listed: &str) -> Vec<String> {
+        addresses.of(2, listed).iter().map(ToString::to_string).collect()
+    }
+
+    #[test]
+    fn a_host_is_called_where_it_is_listed_and_where_it_was_seen() {
+        let mut addresses = Addresses::default();
+        assert_eq!(of(&addresses, "192.0.2.1:1"), ["192.0.2.1:1"]);
+        addresses.report(2, &["192.0.2.2:1".to_owned(), "invalid".to_owned()]);
+        assert_eq!(of(&addresses, "192.0.2.1:1"), ["192.0.2.1:1", "192.0.2.2:1"]);
+        assert!(addresses.own(2).is_empty(), "reports are not passed on");
+
+        addresses.saw(2, "mx2.test:1", "[::ffff:192.0.2.3]:1".parse().unwrap());
+        assert_eq!(of(&addresses, "192.0.2.1:1"), ["mx2.test:1", "192.0.2.1:1", "192.0.2.3:1"]);
+        assert_eq!(of(&addresses, "mx2.test:1"), ["mx2.test:1", "192.0.2.3:1"]);
+        assert!(addresses.has([192, 0, 2, 3].into()) && !addresses.has([192, 0, 2, 2].into()));
+    }
+}

@@ -1,0 +1,110 @@
+//! Connects to a host that may be at one of several addresses.
+//!
+//! The handshake proves the key of the host, so a wrong address does no harm. As in RFC 8305, the
+//! attempts start one after the other, and the first connection is used.
+
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+
+use quinn::{ClientConfig, Connection, Endpoint};
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+
+use super::BoxFuture;
+use crate::state::NodeAddress;
+
+pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+/// The head start of each address over the next one (RFC 8305 section 5).
+const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
+/// Long enough to ask a second name server.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(4);
+/// The addresses of one name that are tried. A host has one of each family.
+const ADDRESSES_MAX: usize = 4;
+
+/// Looks up the addresses of a name; the error is a text for the log.
+pub type Resolver =
+    Arc<dyn Fn(String) -> BoxFuture<'static, Result<Vec<IpAddr>, String>> + Send + Sync>;
+
+/// A resolver for fleets whose hosts advertise IP addresses.
+pub fn no_resolver() -> Resolver {
+    Arc::new(|name| Box::pin(async move { Err(format!("there is no resolver to look up {name}")) }))
+}
+
+/// Opens connections.
+#[derive(Clone)]
+pub(super) struct Dialer {
+    pub(super) endpoint: Endpoint,
+    pub(super) config: ClientConfig,
+    pub(super) resolver: Resolver,
+}
+
+impl Dialer {
+    /// Connect to the server `name` at one of `addresses`, the most probable one first.
+    pub(super) async fn dial(
+        &self,
+        name: &str,
+        addresses: Vec<NodeAddress>,
+    ) -> Result<Connection, String> {
+        first_of(addresses.into_iter().map(|at| self.clone().dial_one(name.to_owned(), at))).await
+    }
+
+    async fn dial_one(self, name: String, address: NodeAddress) -> Result<Connection, String> {
+        let addresses = match address {
+            NodeAddress::Ip(address) => vec![address],
+            NodeAddress::Name(host, port) => {
+                let found = timeout(LOOKUP_TIMEOUT, (self.resolver)(host.clone())).await;
+                let found = found.map_err(|_| format!("the lookup of {host} timed out"))??;
+                if found.is_empty() {
+                    return Err(format!("{host} has no address"));
+                }
+                found.into_iter().take(ADDRESSES_MAX).map(|ip| (ip, port).into()).collect()
+            }
+        };
+        let attempt = |address| {
+            let (dialer, name) = (self.clone(), name.clone());
+            async move { connect(&dialer.endpoint, dialer.config, address, &name).await }
+        };
+        first_of(addresses.into_iter().map(attempt)).await
+    }
+}
+
+/// The result of the first attempt that succeeds, or all errors.
+async fn first_of<F>(attempts: impl Iterator<Item = F>) -> Result<Connection, String>
+where
+    F: Future<Output = Result<Connection, String>> + Send + 'static,
+{
+    let mut running = JoinSet::new();
+    for (turn, attempt) in (0..).zip(attempts) {
+        running.spawn(async move {
+            if turn > 0 {
+                sleep(ATTEMPT_DELAY * turn).await;
+            }
+            attempt.await
+        });
+    }
+    let mut errors = Vec::new();
+    while let Some(ended) = running.join_next().await {
+        match ended {
+            Ok(Ok(connection)) => return Ok(connection),
+            Ok(Err(error)) => errors.push(error),
+            Err(error) => errors.push(error.to_string()),
+        }
+    }
+    Err(if errors.is_empty() { "its address is unknown".to_owned() } else { errors.join("; ") })
+}
+
+pub(super) async fn connect(
+    endpoint: &Endpoint,
+    config: ClientConfig,
+    address: SocketAddr,
+    name: &str,
+) -> Result<Connection, String> {
+    let connecting =
+        endpoint.connect_with(config, address, name).map_err(|error| error.to_string())?;
+    match timeout(CONNECT_TIMEOUT, connecting).await {
+        Ok(Ok(connection)) => Ok(connection),
+        Ok(Err(error)) => Err(error.to_string()),
+        Err(_) => Err(format!("{address} does not answer")),
+    }
+}

@@ -118,8 +118,7 @@ impl Cluster {
         let admission = Admission::new(Arc::clone(&view), joined);
         let (credentials, endpoint) = open_port(&config, stored, Arc::clone(&admission))?;
         let transport = Arc::clone(&endpoint) as Arc<dyn crate::transport::Transport>;
-        let network =
-            Network { fleet, node: identity.node, transport, view: Arc::clone(&view), admission };
+        let network = Network::new(fleet, identity.node, transport, Arc::clone(&view), admission);
         let raft = start_raft(&config, &identity, network.clone(), log, machine).await?;
         tokio::spawn(follow_leader(raft.metrics(), Arc::clone(&config.observer)));
         view.time.start(home.saved_time().unwrap_or_else(|| view.state().clock_ms()));
@@ -142,6 +141,7 @@ impl Cluster {
             network,
             keyring: Arc::clone(&keyring),
             clock: Arc::clone(&config.clock),
+            version: config.version.clone(),
             peers: Arc::clone(&peers),
             asked_hosts: tokio::sync::Mutex::default(),
         });
@@ -162,7 +162,6 @@ impl Cluster {
             forwarder,
             config,
             stop: CancellationToken::new(),
-            digest: Mutex::default(),
             leader_since: Mutex::default(),
             saved: Mutex::default(),
             peers,

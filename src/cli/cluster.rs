@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::Subcommand;
-use mxfleet_cluster::{Cluster, Token, render_duration, some_of};
+use mxfleet_cluster::{Cluster, Difference, Token, render_duration, some_of};
 use serde_json::Value;
 
 use super::output::{brief, or_dash, write_json, write_out};
@@ -190,7 +190,21 @@ fn status(status: &Value, output: Output) -> anyhow::Result<()> {
         "leader {leader}, term {}, applied index {}, cluster version {}\n",
         status["term"], status["applied_index"], status["cluster_version"],
     ))?;
-    members(&status["members"], output)
+    members(&status["members"], output)?;
+    for host in status["differing_hosts"].as_array().into_iter().flatten() {
+        let name = host["name"].as_str().unwrap_or_default();
+        write_out(&match serde_json::from_value(host["difference"].clone())? {
+            Difference::Differs => format!(
+                "the state of {name} differs from that of other hosts; it is replaced as soon as \
+                 enough voters agree on the right one\n"
+            ),
+            Difference::Replaced => format!(
+                "the state of {name} differed within the last hour, and was replaced with the \
+                 leader's; its log has the reason\n"
+            ),
+        })?;
+    }
+    Ok(())
 }
 
 fn members(members: &Value, output: Output) -> anyhow::Result<()> {

@@ -9,7 +9,7 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use ipnet::IpNet;
-use mxfleet_cluster::{Cluster, Gauges, Host, HostState};
+use mxfleet_cluster::{Cluster, Difference, Gauges, Host, HostState};
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
@@ -175,6 +175,14 @@ fn look_at_fleet(gauges: &Gauges) {
     if let Some(ends_ms) = gauges.certificate_ends_ms {
         let ends = METRICS.certificate_expiry_timestamp_seconds.with_label_values(&["cluster"]);
         ends.set(whole(ends_ms / 1000));
+    }
+    METRICS.cluster_state_differs.reset();
+    for host in &gauges.differing_hosts {
+        let status = match host.difference {
+            Difference::Differs => "differs",
+            Difference::Replaced => "replaced",
+        };
+        METRICS.cluster_state_differs.with_label_values(&[host.name.as_str(), status]).set(1);
     }
     // Hosts that have left have no series.
     METRICS.raft_peer_lag_entries.reset();

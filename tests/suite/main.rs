@@ -43,6 +43,7 @@ mod fleet {
     mod monitoring;
     mod partition;
     mod power_loss;
+    mod reverted;
     mod rollback;
     mod second_copy;
     mod takeover;

@@ -66,6 +66,7 @@ pub(crate) async fn check(cluster: &Cluster) {
     let Some((length, acknowledged)) = ask(node, asked + CHECK_TIMEOUT).await else { return };
     let view = &cluster.shared.view;
     if timeout_at(asked + CHECK_TIMEOUT, view.reached(length)).await.is_ok()
+        && !view.replica.differs()
         && let Some(at) = asked.checked_sub(acknowledged)
     {
         view.set_current(at);

@@ -7,6 +7,7 @@ use openraft::ServerState;
 use tokio::sync::watch;
 
 use crate::events::{Event, Observer};
+use crate::handle::status::{DifferingHost, differing};
 use crate::handle::{Cluster, Detached};
 use crate::identity::authority::NODE_LIFE_MS;
 use crate::node::network::progress;
@@ -37,6 +38,8 @@ pub struct Gauges {
     pub certificate_ends_ms: Option<u64>,
     /// The other members.
     pub peers: Vec<PeerGauges>,
+    /// The hosts whose state differs or differed. Only the leader knows.
+    pub differing_hosts: Vec<DifferingHost>,
 }
 
 /// Measurements of another member.
@@ -76,6 +79,7 @@ impl Cluster {
         Ok(Gauges {
             has_leader: metrics.current_leader.is_some_and(|id| id != node.id() || !is_silent),
             is_leader: leads,
+            differing_hosts: differing(&state, &known),
             term: metrics.current_term,
             last_log_index: metrics.last_log_index.unwrap_or(0),
             applied_index: state.applied_index(),

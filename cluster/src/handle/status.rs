@@ -1,6 +1,5 @@
 //! The state of the fleet as this node sees it: leader, members and replication lag.
 
-use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use serde::Serialize;
@@ -10,7 +9,8 @@ use crate::handle::{Cluster, Detached};
 use crate::hex;
 use crate::node::Node;
 use crate::node::network::progress;
-use crate::raft::{NodeId, Peer, QUORUM_SILENCE_MS_MAX, snapshot};
+use crate::raft::replica::Difference;
+use crate::raft::{NodeId, Peer, QUORUM_SILENCE_MS_MAX};
 use crate::state::{Host, State};
 use crate::transport::wire::{Answer, Ask, Progress};
 
@@ -36,6 +36,17 @@ pub struct Status {
     pub cluster_version: Option<u16>,
     /// All members, in order of ID.
     pub members: Vec<Member>,
+    /// The hosts whose state the leader has found to differ.
+    pub differing_hosts: Vec<DifferingHost>,
+}
+
+/// A host whose state differs or differed from that of the fleet.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct DifferingHost {
+    /// Its name.
+    pub name: String,
+    /// Whether it still differs.
+    pub difference: Difference,
 }
 
 /// A node of the fleet.
@@ -65,7 +76,7 @@ impl Cluster {
     /// The leader, the members and their progress. Never waits for a quorum.
     pub async fn status(&self) -> Result<Status, Detached> {
         let (node, state) = (self.node()?, self.view());
-        let (leader, members) = look(node, &state).await;
+        let (leader, members, differing_hosts) = look(node, &state).await;
         let term = node.raft.metrics().borrow().current_term;
         Ok(Status {
             node: node.identity.name.clone(),
@@ -73,8 +84,12 @@ impl Cluster {
             term,
             applied_index: state.applied_index(),
             cluster_version: state.hosts().cluster_version(),
-            state_digest: digest(node, state).await,
+            state_digest: match self.shared.view.digest(state).await {
+                Ok(digest) => hex::encode(&digest.hash),
+                Err(error) => format!("failed: {error}"),
+            },
             members,
+            differing_hosts,
         })
     }
 
@@ -84,8 +99,8 @@ impl Cluster {
     }
 }
 
-/// The leader's name, and all members.
-async fn look(node: &Node, state: &State) -> (Option<String>, Vec<Member>) {
+/// The leader's name, all members, and those that differ.
+async fn look(node: &Node, state: &State) -> (Option<String>, Vec<Member>, Vec<DifferingHost>) {
     let metrics = node.raft.metrics().borrow().clone();
     // A leader that no quorum acknowledges does not count.
     let is_silent = metrics.millis_since_quorum_ack.is_none_or(|ms| ms > QUORUM_SILENCE_MS_MAX);
@@ -131,7 +146,7 @@ async fn look(node: &Node, state: &State) -> (Option<String>, Vec<Member>) {
     let leaving = membership.nodes().filter(|(id, _)| state.hosts().was_removed(**id));
     members.extend(leaving.map(|(id, peer)| member(*id, None, Some(peer))));
     members.sort_by_key(|member| member.id);
-    (leader.and_then(named), members)
+    (leader.and_then(named), members, differing(state, progress.as_deref().unwrap_or_default()))
 }
 
 /// The progress of all members; `None` if the leader does not answer.
@@ -146,26 +161,13 @@ async fn members_progress(node: &Node, leader: Option<NodeId>) -> Option<Vec<Pro
     }
 }
 
-/// The digest of a state; the last one is cached.
-async fn digest(node: &Node, state: Arc<State>) -> String {
-    let index = state.applied_index();
-    {
-        let known = node.digest.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some((at, digest)) = &*known
-            && *at == index
-        {
-            return digest.clone();
-        }
-    }
-    let work = tokio::task::spawn_blocking(move || snapshot::digest(&state));
-    let digest = match work.await {
-        Ok(Ok(digest)) => hex::encode(&digest),
-        Ok(Err(error)) => return format!("failed: {error}"),
-        Err(error) => return format!("failed: {error}"),
+/// The members whose state differs or differed.
+pub(super) fn differing(state: &State, progress: &[Progress]) -> Vec<DifferingHost> {
+    let differing = |member: &Progress| {
+        let name = state.hosts().get(member.node)?.name.clone();
+        Some(DifferingHost { name, difference: member.difference? })
     };
-    let mut known = node.digest.lock().unwrap_or_else(PoisonError::into_inner);
-    *known = Some((index, digest.clone()));
-    digest
+    progress.iter().filter_map(differing).collect()
 }
 
 #[expect(clippy::cast_precision_loss, reason = "for display")]

@@ -18,7 +18,7 @@ const TIMEOUT: Duration = Duration::from_secs(4);
 /// # Errors
 ///
 /// If no other node was elected in time; this node then continues to lead.
-pub(super) async fn transfer(proposer: &Proposer) -> Result<(), String> {
+pub(crate) async fn transfer(proposer: &Proposer) -> Result<(), String> {
     let _silence = Silence::begin(proposer);
     let mut metrics = proposer.raft.metrics();
     let other = |leader| leader != proposer.node;

@@ -3,7 +3,7 @@
 //!
 //! This file decides the steps, `reconcile.rs` takes them.
 
-mod leadership;
+pub(crate) mod leadership;
 pub(crate) mod reconcile;
 #[cfg(test)]
 mod tests;

@@ -10,6 +10,7 @@ use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
 use tokio::task::JoinHandle;
 
 use crate::node::network::Network;
+use crate::raft::replica::Difference;
 use crate::raft::{LogId, NodeId, Types, Vote};
 use crate::transport::wire::{Answer, Ask};
 use crate::transport::{CallError, Tail};
@@ -49,6 +50,11 @@ impl Link {
 
     pub(super) async fn ask(&self, ask: Ask, tail: Tail) -> Result<Answer, CallError> {
         self.network.ask(self.to, &self.address, ask, tail).await
+    }
+
+    /// The other node has applied entries that this log lacks. Its state must be replaced soon.
+    pub(super) fn note_difference(&self) {
+        self.network.comparisons.lock().differences.insert(self.to, Difference::Differs);
     }
 
     /// Send log entries up to `last`.
@@ -177,7 +183,7 @@ mod tests {
         let view = Arc::new(View::new(State::default()));
         let admission = Admission::new(Arc::clone(&view), HostList::default());
         let transport = Arc::clone(&line) as Arc<dyn Transport>;
-        let mut network = Network { fleet: 1, node: 1, transport, view, admission };
+        let mut network = Network::new(1, 1, transport, view, admission);
         let mut link = network.new_client(2, &Peer::default()).await;
         for attempt in 1..99 {
             let entry = |index| Entry { log_id: log_id(1, 1, index), payload: EntryPayload::Blank };

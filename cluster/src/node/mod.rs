@@ -5,10 +5,12 @@
 //! - [`service`]: answers them.
 //! - [`propose`]: brings commands to the leader, and batches them there.
 //! - [`position`]: lets a node find out whether its state is current.
+//! - [`differences`]: lets the leader find and replace a state that differs.
 //! - [`peers`]: passes calls on to the product, such as the transfer of a queue.
 
 pub(crate) mod admission;
 mod append;
+pub(crate) mod differences;
 pub(crate) mod network;
 pub(crate) mod peers;
 pub(crate) mod position;
@@ -73,8 +75,6 @@ pub(crate) struct Node {
     pub(crate) forwarder: Forwarder,
     pub(crate) config: ClusterConfig,
     pub(crate) stop: CancellationToken,
-    /// The digest of the state at a log index, computed on demand.
-    pub(crate) digest: Mutex<Option<(u64, String)>>,
     pub(crate) peers: Arc<Peers>,
     pub(crate) keyring: Arc<Keyring>,
     /// When it became the leader, if it is.

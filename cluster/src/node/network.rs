@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::node::admission::Admission;
+use crate::node::differences::Comparisons;
 use crate::raft::view::View;
 use crate::raft::{NodeId, Raft};
 use crate::transport::wire::{Answer, Ask, Call, Progress};
@@ -17,9 +18,20 @@ pub(crate) struct Network {
     pub(crate) transport: Arc<dyn Transport>,
     pub(crate) view: Arc<View>,
     pub(crate) admission: Arc<Admission>,
+    pub(crate) comparisons: Arc<Comparisons>,
 }
 
 impl Network {
+    pub(crate) fn new(
+        fleet: u128,
+        node: NodeId,
+        transport: Arc<dyn Transport>,
+        view: Arc<View>,
+        admission: Arc<Admission>,
+    ) -> Self {
+        Self { fleet, node, transport, view, admission, comparisons: Arc::default() }
+    }
+
     /// Call `to` at its address in the hosts table, or else at `fallback`.
     pub(crate) async fn ask(
         &self,
@@ -48,7 +60,8 @@ pub(crate) fn progress(raft: &Raft, network: &Network) -> Vec<Progress> {
         let me = *id == network.node;
         let known = if me { last } else { matched.get(id).copied().unwrap_or(0) };
         let silent_ms = if me { Some(0) } else { network.transport.silent_ms(*id) };
-        Progress { node: *id, lag_entries: last.saturating_sub(known), silent_ms }
+        let difference = network.comparisons.lock().differences.get(id).copied();
+        Progress { node: *id, lag_entries: last.saturating_sub(known), silent_ms, difference }
     };
     metrics.membership_config.membership().nodes().map(progress_of).collect()
 }

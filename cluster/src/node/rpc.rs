@@ -37,6 +37,7 @@ impl RaftNetworkFactory<Types> for Network {
 fn unexpected(answer: &Answer) -> CallError {
     CallError::Broken(match answer {
         Answer::Refused(why) => why.clone(),
+        Answer::Differs { .. } => "it has applied entries that this log lacks".to_owned(),
         _ => "the answer has the wrong type".to_owned(),
     })
 }
@@ -61,6 +62,10 @@ impl RaftNetwork<Types> for Link {
         };
         match answer {
             Ok(Answer::Append(response)) => Ok(response),
+            Ok(answer @ Answer::Differs { .. }) => {
+                self.note_difference();
+                Err(Unreachable::new(&unexpected(&answer)).into())
+            }
             Ok(answer) => Err(Unreachable::new(&unexpected(&answer)).into()),
             Err(error) => Err(rpc_error(&error)),
         }

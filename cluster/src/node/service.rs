@@ -12,6 +12,7 @@ use tokio::time::{Instant, timeout};
 use crate::identity::authority;
 use crate::identity::hosts::HostList;
 use crate::identity::keyring::Keyring;
+use crate::node::differences::{self, refuse_other_log};
 use crate::node::network::{Network, progress};
 use crate::node::peers::Peers;
 use crate::node::position;
@@ -19,7 +20,7 @@ use crate::node::propose::{Forwarder, Proposer};
 use crate::raft::machine::check_snapshot;
 use crate::raft::time::Clock;
 use crate::raft::view::View;
-use crate::raft::{NodeId, Raft};
+use crate::raft::{NodeId, Raft, SnapshotMeta, Vote};
 use crate::random::random_id;
 use crate::state::{ClusterCommand, Command, Hash, Request, Standing};
 use crate::transport::wire::{Answer, Ask, Call, JoinRequest, JoinResponse};
@@ -39,6 +40,8 @@ pub(crate) struct Service {
     pub(crate) network: Network,
     pub(crate) keyring: Arc<Keyring>,
     pub(crate) clock: Clock,
+    /// The version of the program.
+    pub(crate) version: String,
     pub(crate) peers: Arc<Peers>,
     /// When other hosts were last asked for their host lists; locked meanwhile.
     pub(crate) asked_hosts: Mutex<Option<Instant>>,
@@ -68,39 +71,9 @@ impl Handler for Service {
                 return refused("no disk space for the Raft log");
             }
             match call.ask {
-                Ask::Append(rpc) => {
-                    self.raft.append_entries(rpc).await.map_or_else(refused, Answer::Append)
-                }
+                Ask::Append(rpc) => differences::append(&self.raft, &self.view, rpc).await,
                 Ask::Vote(rpc) => self.raft.vote(rpc).await.map_or_else(refused, Answer::Vote),
-                Ask::Snapshot { vote, meta } => {
-                    let place = match self.raft.begin_receiving_snapshot().await {
-                        Ok(place) => place,
-                        Err(error) => return refused(error),
-                    };
-                    let path = place.path.clone();
-                    let received = match save(rest, &path).await {
-                        Ok(()) => check_snapshot(path.clone()).await,
-                        failed => failed,
-                    };
-                    if let Err(error) = received {
-                        let _ = tokio::fs::remove_file(&path).await; // there may be none
-                        let why = error.to_string();
-                        // The leader sends the snapshot again as soon as it has this answer.
-                        let _ = self.proposer.space.wait_for_snapshot(error).await;
-                        return refused(why);
-                    }
-                    let snapshot = Snapshot { meta, snapshot: place };
-                    match self.raft.install_full_snapshot(vote, snapshot).await {
-                        Ok(response) => {
-                            // An installed snapshot has another name by now.
-                            let _ = tokio::fs::remove_file(&path).await;
-                            Answer::Snapshot(response)
-                        }
-                        // Raft stopped. The file stays, because the log may depend on it already;
-                        // the next start takes it over.
-                        Err(error) => refused(error),
-                    }
-                }
+                Ask::Snapshot { vote, meta } => self.install(vote, meta, rest).await,
                 Ask::Propose(request) => self.proposer.submit(request, from).await,
                 Ask::Members => self.members(),
                 Ask::KeepKey { pem } => self.keep_key(pem).await,
@@ -108,6 +81,10 @@ impl Handler for Service {
                 Ask::Peer { topic, body } => self.peers.answer(from, topic, body, rest).await,
                 Ask::Keys => Answer::Keys(self.keyring.keys()),
                 Ask::Hosts => Answer::Hosts(HostList::of(&self.view.state())),
+                Ask::Digest { index } => {
+                    Answer::Digest(differences::report(&self.view, index, &self.version).await)
+                }
+                Ask::Differs => self.stop_applying(from).await,
                 Ask::Position { clock_ms } => {
                     let (time, local_ms) = (&self.view.time, (self.clock)());
                     position::answer(&self.proposer, time, local_ms, (from, clock_ms))
@@ -187,6 +164,51 @@ impl Service {
             Answer::Proposed { outcome: Err(refusal), .. } => refused(refusal),
             other => other,
         }
+    }
+
+    /// Receive a snapshot of the leader, and install it.
+    async fn install(&self, vote: Vote, meta: SnapshotMeta, rest: Rest) -> Answer {
+        let last = meta.last_log_id.as_slice();
+        if let Some(refusal) = refuse_other_log(&self.raft, &self.view, vote, last).await {
+            return refusal;
+        }
+        let place = match self.raft.begin_receiving_snapshot().await {
+            Ok(place) => place,
+            Err(error) => return refused(error),
+        };
+        let path = place.path.clone();
+        let received = match save(rest, &path).await {
+            Ok(()) => check_snapshot(path.clone()).await,
+            failed => failed,
+        };
+        if let Err(error) = received {
+            let _ = tokio::fs::remove_file(&path).await; // there may be none
+            let why = error.to_string();
+            // The leader sends the snapshot again as soon as it has this answer.
+            let _ = self.proposer.space.wait_for_snapshot(error).await;
+            return refused(why);
+        }
+        let snapshot = Snapshot { meta, snapshot: place };
+        match self.raft.install_full_snapshot(vote, snapshot).await {
+            Ok(response) => {
+                // An installed snapshot has another name by now.
+                let _ = tokio::fs::remove_file(&path).await;
+                Answer::Snapshot(response)
+            }
+            // Raft stopped. The file stays, because the log may depend on it already;
+            // the next start takes it over.
+            Err(error) => refused(error),
+        }
+    }
+
+    /// The node `from` has found that the state of this one differs.
+    async fn stop_applying(&self, from: NodeId) -> Answer {
+        let leader = self.raft.metrics().borrow().current_leader;
+        if leader != Some(from) {
+            return Answer::NotLeader { leader };
+        }
+        self.view.replica.stop_applying();
+        differences::differs(&self.raft).await
     }
 
     async fn keep_key(&self, pem: String) -> Answer {

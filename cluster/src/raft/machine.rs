@@ -46,6 +46,7 @@ impl Machine {
             view.set_saved(file, 0);
         }
         let (last, membership) = (meta.last_log_id, meta.last_membership);
+        view.replica.applied(last, &state);
         let observer: Observer = Arc::new(|_| ());
         let (received, space) = Default::default();
         Ok(Self { state, last, membership, view, snapshots, received, space, observer })
@@ -95,6 +96,7 @@ impl Machine {
         };
         self.state.skip_to(id.index);
         self.last = Some(id);
+        self.view.replica.applied(self.last, &self.state);
         Ok(replies)
     }
 }
@@ -155,6 +157,7 @@ impl RaftStateMachine<Types> for Machine {
         self.last = meta.last_log_id;
         self.membership = meta.last_membership.clone();
         self.view.publish(self.state.clone());
+        self.view.replica.installed(self.last);
         if let Ok(Some(file)) = self.snapshots.newest() {
             self.view.set_saved(&file, u64::MAX);
         }

@@ -3,6 +3,7 @@
 
 pub(crate) mod log;
 pub(crate) mod machine;
+pub(crate) mod replica;
 pub(crate) mod snapshot;
 pub(crate) mod time;
 pub(crate) mod view;
@@ -51,7 +52,7 @@ pub(crate) const HEARTBEAT_MS: u64 = 200;
 const ELECTION_MIN_MS: u64 = 600;
 const ELECTION_MAX_MS: u64 = 1000;
 /// The timeout of a whole snapshot transfer; each piece has a shorter one.
-const SNAPSHOT_MS: u64 = 600_000;
+pub(crate) const SNAPSHOT_MS: u64 = 600_000;
 /// openraft considers a learner up to date if it is fewer entries behind.
 const LAG_ENTRIES: u64 = 20_000;
 /// The maximum number of entries kept after a snapshot, so that a restarted node catches up without

@@ -8,9 +8,19 @@ use arc_swap::ArcSwap;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
-use crate::raft::snapshot::SnapshotFile;
+use crate::raft::replica::Replica;
+use crate::raft::snapshot::{self, SnapshotFile};
 use crate::raft::time::FleetTime;
-use crate::state::State;
+use crate::state::{Hash, State};
+
+/// The digest of the state at a log index.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Digest {
+    index: u64,
+    pub(crate) hash: Hash,
+    /// How long it took to compute.
+    pub(crate) took_ms: u64,
+}
 
 /// The applied state, shared by the state machine and all readers.
 #[derive(Debug)]
@@ -29,6 +39,9 @@ pub(crate) struct View {
     started: Instant,
     /// The time that the fleet agrees on.
     pub(crate) time: FleetTime,
+    pub(crate) replica: Replica,
+    /// The last digest that was computed.
+    digest: Mutex<Option<Digest>>,
     /// Why log entries cannot be applied any more, with instructions.
     halted: OnceLock<String>,
 }
@@ -46,6 +59,8 @@ impl View {
             current_us: AtomicU64::new(0),
             started: Instant::now(),
             time: FleetTime::default(),
+            replica: Replica::default(),
+            digest: Mutex::default(),
             halted: OnceLock::new(),
         }
     }
@@ -74,6 +89,36 @@ impl View {
             }
             moved.await;
         }
+    }
+
+    /// Wait for the state at a log index; `None` if later entries are applied already.
+    pub(crate) async fn state_at(&self, index: u64) -> Option<Arc<State>> {
+        let passing = self.replica.expect(index);
+        tokio::select! {
+            biased;
+            state = passing => state.ok(),
+            () = self.reached(index) => {
+                Some(self.state()).filter(|state| state.applied_index() == index)
+            }
+        }
+    }
+
+    /// The digest of a state of this node; the last one is cached.
+    pub(crate) async fn digest(&self, state: Arc<State>) -> std::io::Result<Digest> {
+        let cache = || self.digest.lock().unwrap_or_else(PoisonError::into_inner);
+        let index = state.applied_index();
+        if let Some(known) = cache().filter(|known| known.index == index) {
+            return Ok(known);
+        }
+        let compute = move || {
+            let begun = Instant::now();
+            let hash = snapshot::digest(&state)?;
+            let took_ms = u64::try_from(begun.elapsed().as_millis()).unwrap_or(u64::MAX);
+            std::io::Result::Ok(Digest { index, hash, took_ms })
+        };
+        let digest = tokio::task::spawn_blocking(compute).await??;
+        *cache() = Some(digest);
+        Ok(digest)
     }
 
     /// A snapshot was started.

@@ -100,8 +100,7 @@ impl Fleet {
         let transport = SimTransport { world: Arc::clone(&self.world), node: id, incarnation };
         let transport = Arc::new(transport);
         let admission = Admission::new(Arc::clone(&view), HostList::default());
-        let network =
-            Network { fleet: FLEET, node: id, transport, view: Arc::clone(&view), admission };
+        let network = Network::new(FLEET, id, transport, Arc::clone(&view), admission);
         let mut config = openraft::Config::clone(&raft::config("simulated").unwrap());
         // Snapshots and purges within a few seconds, or they would never be simulated.
         config.max_in_snapshot_log_to_keep = 5;
@@ -131,6 +130,7 @@ impl Fleet {
             network,
             keyring: Arc::new(Keyring::new(home, Vec::new().into(), Vec::new())),
             clock,
+            version: String::new(),
             peers: Arc::default(),
             asked_hosts: tokio::sync::Mutex::default(),
         };

@@ -12,8 +12,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::codec::{self, CodecError, Kind};
 use crate::identity::hosts::HostList;
+use crate::raft::replica::Difference;
 use crate::raft::{NodeId, SnapshotMeta, Types, Vote};
-use crate::state::{NewHost, Outcome, Request};
+use crate::state::{Hash, NewHost, Outcome, Request};
 
 /// The close code for a removed host. One that was down cannot find out otherwise.
 pub(super) const REMOVED: VarInt = VarInt::from_u32(2);
@@ -97,6 +98,12 @@ pub(crate) enum Ask {
     Position {
         clock_ms: u64,
     },
+    /// From the leader: the digest of the state at this log index.
+    Digest {
+        index: u64,
+    },
+    /// From the leader: the state differs, so apply nothing until a snapshot replaces it.
+    Differs,
 }
 
 /// A request to join, with the hash of the token's secret.
@@ -154,6 +161,23 @@ pub(crate) enum Answer {
         acknowledged_ms: u64,
         time_ms: u64,
     },
+    Digest(StateReport),
+    /// The state of the node differs, and it applies nothing after this log index.
+    Differs {
+        committed_index: u64,
+    },
+}
+
+/// The state of a node at the log index that the leader has asked for.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct StateReport {
+    /// The version of its program.
+    pub(crate) version: String,
+    pub(crate) difference: Option<Difference>,
+    /// `None` if it has not reached the index, or has passed it.
+    pub(crate) digest: Option<Hash>,
+    /// How long the digest took to compute.
+    pub(crate) took_ms: u64,
 }
 
 /// The progress of a member, as the leader knows it.
@@ -162,6 +186,7 @@ pub(crate) struct Progress {
     pub(crate) node: NodeId,
     pub(crate) lag_entries: u64,
     pub(crate) silent_ms: Option<u64>,
+    pub(crate) difference: Option<Difference>,
 }
 
 impl Call {

@@ -1,7 +1,9 @@
-//! The periodic work of a node: Raft's membership, due commands, snapshots and certificates.
+//! The periodic work of a node: Raft's membership, due commands, comparisons of the states,
+//! snapshots and certificates.
 
 mod ca_rotation;
 mod commands;
+mod comparison;
 mod renewal;
 mod snapshots;
 
@@ -25,6 +27,7 @@ pub(crate) fn start(cluster: &Cluster) {
     every(&shared, seconds(1), async |cluster| contact::keep(&cluster).await);
     every(&shared, seconds(1), async |cluster| commands::apply_due(&cluster).await);
     every(&shared, seconds(1), async |cluster| commands::announce(&cluster).await);
+    every(&shared, seconds(1), async |cluster| comparison::step(&cluster).await);
     every(&shared, seconds(1), async |cluster| snapshots::save(&cluster).await);
     every(&shared, seconds(1), async |cluster| ca_rotation::follow(&cluster).await);
     every(&shared, seconds(2), async |cluster| ca_rotation::reseal(&cluster).await);

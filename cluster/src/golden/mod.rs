@@ -3,28 +3,27 @@
 //! A difference means that two versions could not communicate, or that a node could not read its
 //! own disk after an upgrade. `GOLDEN=write cargo test -p mxfleet-cluster golden` writes new files.
 
+mod messages;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest};
 use openraft::testing::log_id;
 use openraft::{EntryPayload, Membership};
 use serde::Serialize;
 
 use crate::codec::{self, Kind};
 use crate::hex;
-use crate::identity::hosts::{HostList, KnownHost};
-use crate::raft::{Batch, Entry, Peer, Replies, SnapshotMeta, Vote};
+use crate::raft::{Batch, Entry, Peer, SnapshotMeta, Vote};
 use crate::state::{
-    BlacklistCommand, Certificate, CertificateCommand, ClusterCommand, Command, CommandError,
-    ConnectionReport, Customer, CustomerCommand, CustomerStatus, Domain, DomainChange,
-    DomainCommand, Finding, HostCommand, IncidentCommand, LinkCommand, LinkRequest, LossCommand,
-    MaintenanceWindow, MessageKey, MigrationCommand, NameCommand, NewHost, NoticeCommand,
-    OperatorCommand, OperatorRole, ProblemKind, RecipientEvent, RecipientObservation,
-    RecipientsCommand, Request, Resealed, ReturnPathCommand, SenderRule, ServerProblem,
-    ServerReport, SettingCommand, State, Survey, SurveyRow, TlsPolicy, TrafficCount, WaitingChange,
+    BlacklistCommand, Certificate, CertificateCommand, ClusterCommand, Command, ConnectionReport,
+    Customer, CustomerCommand, CustomerStatus, Domain, DomainChange, DomainCommand, Finding,
+    HostCommand, IncidentCommand, LinkCommand, LinkRequest, LossCommand, MaintenanceWindow,
+    MessageKey, MigrationCommand, NameCommand, NewHost, NoticeCommand, OperatorCommand,
+    OperatorRole, ProblemKind, RecipientEvent, RecipientObservation, RecipientsCommand, Request,
+    Resealed, ReturnPathCommand, SenderRule, ServerProblem, ServerReport, SettingCommand, State,
+    Survey, SurveyRow, TlsPolicy, TrafficCount, WaitingChange,
 };
-use crate::transport::wire::{Answer, Ask, Call, JoinRequest, JoinResponse, Progress, Topic};
 
 /// The content of a golden file. If `GOLDEN` is set, it is written first.
 fn golden(name: &str, found: &[u8]) -> String {
@@ -444,55 +443,4 @@ fn stored_data_keeps_its_format() {
     for (at, part) in state.parts().enumerate() {
         check(&format!("part_{at}"), Kind::SnapshotPart, &part);
     }
-}
-
-#[test]
-fn messages_keep_their_format() {
-    let append = AppendEntriesRequest {
-        vote: Vote::new_committed(3, 2),
-        prev_log_id: Some(log_id(3, 2, 39)),
-        entries: vec![entry()],
-        leader_commit: Some(log_id(3, 2, 38)),
-    };
-    let joining = JoinRequest { token: [1; 32], host: host(), csr: vec![1, 2] };
-    let asks = [
-        Ask::Append(append),
-        Ask::Vote(VoteRequest { vote: Vote::new(4, 1), last_log_id: None }),
-        Ask::Snapshot { vote: Vote::new_committed(3, 2), meta: meta() },
-        Ask::Propose(requests().swap_remove(0).into()),
-        Ask::Members,
-        Ask::KeepKey { pem: "pem".to_owned() },
-        Ask::Join(joining),
-        Ask::Peer { topic: Topic::COPIES, body: vec![1, 2] },
-        Ask::Keys,
-        Ask::Hosts,
-        Ask::Position { clock_ms: 5 },
-    ];
-    for (at, ask) in asks.into_iter().enumerate() {
-        check(&format!("ask_{at}"), Kind::Call, &Call { fleet: 7, from: 2, to: 1, ask });
-    }
-    let known = KnownHost { id: 1, address: "192.0.2.1:7946".to_owned(), key: [5; 32] };
-    let hosts = HostList { applied_index: 40, last_id: 3, hosts: vec![known] };
-    let (authority, keys) = (vec![1], vec!["pem".to_owned()]);
-    let joined = JoinResponse { fleet: 7, node: 2, authority, keys, hosts: hosts.clone() };
-    let refusal = CommandError::Conflict("it exists".to_owned());
-    let answers = [
-        Answer::Append(AppendEntriesResponse::Success),
-        Answer::Proposed { index: 40, outcome: Err(refusal.clone()) },
-        Answer::Members(vec![Progress { node: 1, lag_entries: 2, silent_ms: Some(3) }]),
-        Answer::Done,
-        Answer::Joined(joined),
-        Answer::NotLeader { leader: Some(2) },
-        Answer::NoQuorum,
-        Answer::Unknown,
-        Answer::Refused("no".to_owned()),
-        Answer::Peer { body: vec![3] },
-        Answer::Keys(vec!["pem".to_owned()]),
-        Answer::Hosts(hosts),
-        Answer::Position { last_index: 6, acknowledged_ms: 7, time_ms: 8 },
-    ];
-    for (at, answer) in answers.iter().enumerate() {
-        check(&format!("answer_{at}"), Kind::Answer, answer);
-    }
-    check("replies", Kind::Answer, &Replies(vec![Ok(1), Err(refusal)]));
 }

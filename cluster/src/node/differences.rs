@@ -1,0 +1,100 @@
+//! What a node does so that the leader can compare states and replace those that differ.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
+use tokio::time::{Instant, timeout};
+
+use crate::raft::replica::Difference;
+use crate::raft::view::View;
+use crate::raft::{LogId, NodeId, Raft, Types, Vote};
+use crate::transport::wire::{Answer, StateReport};
+
+/// How long a node waits for the entry at which its state is compared.
+const APPLY_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// What the leader knows about its comparisons.
+#[derive(Debug, Default)]
+pub(crate) struct Comparisons(Mutex<Findings>);
+
+/// The results of comparisons, and when the next one is due.
+#[derive(Debug, Default)]
+pub(crate) struct Findings {
+    pub(crate) differences: BTreeMap<NodeId, Difference>,
+    /// The earliest time of the next comparison, and the usual one. `None` means at once.
+    pub(crate) next: Option<(Instant, Instant)>,
+}
+
+impl Comparisons {
+    pub(crate) fn lock(&self) -> MutexGuard<'_, Findings> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The digest of this node's state at a log index.
+pub(crate) async fn report(view: &View, index: u64, version: &str) -> StateReport {
+    let difference = view.replica.difference();
+    let mut report =
+        StateReport { version: version.to_owned(), difference, digest: None, took_ms: 0 };
+    if difference != Some(Difference::Differs)
+        && let Ok(Some(state)) = timeout(APPLY_TIMEOUT, view.state_at(index)).await
+    {
+        match view.digest(state).await {
+            Ok(digest) => (report.digest, report.took_ms) = (Some(digest.hash), digest.took_ms),
+            Err(error) => tracing::warn!(%error, "the state cannot be compared"),
+        }
+    }
+    report
+}
+
+/// Pass entries of the leader on to Raft. A node that differs stores them, because the leader may
+/// need it for a quorum, but does not apply them: Raft installs only a snapshot that is ahead.
+pub(super) async fn append(
+    raft: &Raft,
+    view: &View,
+    mut rpc: AppendEntriesRequest<Types>,
+) -> Answer {
+    let ends = [rpc.prev_log_id, rpc.leader_commit].into_iter().flatten();
+    let entries: Vec<LogId> = ends.chain(rpc.entries.iter().map(|entry| entry.log_id)).collect();
+    if let Some(refusal) = refuse_other_log(raft, view, rpc.vote, &entries).await {
+        return refusal;
+    }
+    if view.replica.differs() {
+        rpc.leader_commit = None;
+    }
+    raft.append_entries(rpc).await.map_or_else(|e| Answer::Refused(e.to_string()), Answer::Append)
+}
+
+/// The answer to a leader whose log has these entries, if it lacks one that this node has applied.
+/// Raft must not see them: it takes every committed index for a match, and would join two logs.
+pub(super) async fn refuse_other_log(
+    raft: &Raft,
+    view: &View,
+    vote: Vote,
+    entries: &[LogId],
+) -> Option<Answer> {
+    if !view.replica.is_contradicted_by(entries) {
+        return None;
+    }
+    // A former leader may have any entries. The heartbeat also keeps this node from an election.
+    let heartbeat =
+        AppendEntriesRequest { vote, prev_log_id: None, entries: vec![], leader_commit: None };
+    match raft.append_entries(heartbeat).await {
+        Ok(AppendEntriesResponse::Success) if view.replica.compare_log(entries) => {
+            Some(differs(raft).await)
+        }
+        Ok(AppendEntriesResponse::Success) => None, // its state has just been replaced
+        Ok(response) => Some(Answer::Append(response)),
+        Err(error) => Some(Answer::Refused(error.to_string())),
+    }
+}
+
+/// The answer of a node that applies nothing more.
+pub(super) async fn differs(raft: &Raft) -> Answer {
+    match raft.with_raft_state(|state| state.committed).await {
+        Ok(committed) => Answer::Differs { committed_index: committed.map_or(0, |id| id.index) },
+        Err(error) => Answer::Refused(error.to_string()),
+    }
+}

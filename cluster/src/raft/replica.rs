@@ -1,0 +1,158 @@
+//! Whether the state of this host is that of the fleet.
+//!
+//! Raft assumes that disks keep what they have confirmed, and that all hosts apply a command in the
+//! same way. A reverted disk or a bug breaks that. A host that is found to differ applies nothing
+//! more, until a snapshot of the leader has replaced its state (`upkeep/comparison`).
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+
+use crate::raft::LogId;
+use crate::state::State;
+
+/// How long a replaced state is reported, so that operators see it.
+const REPORTED_FOR: Duration = Duration::from_hours(1);
+
+/// How the state of a host differs from that of the fleet.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Difference {
+    /// It differs now.
+    Differs,
+    /// It differed within the last hour, and was replaced with the leader's.
+    Replaced,
+}
+
+/// This host's copy of the replicated state, as far as comparisons need it.
+#[derive(Debug, Default)]
+pub(crate) struct Replica(Mutex<Inner>);
+
+#[derive(Debug, Default)]
+struct Inner {
+    applied: Option<LogId>,
+    differs: bool,
+    replaced: Option<Instant>,
+    /// Those who wait for the state at a log index.
+    waiting: Vec<(u64, oneshot::Sender<Arc<State>>)>,
+}
+
+impl Replica {
+    /// The entry `id` was applied, and has led to `state`.
+    pub(super) fn applied(&self, id: Option<LogId>, state: &State) {
+        let mut inner = self.lock();
+        inner.applied = id;
+        let index = state.applied_index();
+        let due = inner.waiting.extract_if(.., |(at, to)| *at <= index || to.is_closed());
+        for (_, to) in due.filter(|(at, _)| *at == index) {
+            let _ = to.send(Arc::new(state.clone())); // it may have given up
+        }
+    }
+
+    /// A snapshot of the leader up to the entry `id` has replaced the state.
+    pub(super) fn installed(&self, id: Option<LogId>) {
+        let mut inner = self.lock();
+        inner.applied = id;
+        if std::mem::take(&mut inner.differs) {
+            inner.replaced = Some(Instant::now());
+            tracing::warn!("the state of this host was replaced with that of the leader");
+        }
+    }
+
+    /// Receives the state at a log index when that is applied; fails if the index is passed.
+    pub(super) fn expect(&self, index: u64) -> oneshot::Receiver<Arc<State>> {
+        let (to, state) = oneshot::channel();
+        self.lock().waiting.push((index, to));
+        state
+    }
+
+    /// Whether a log with these entries lacks the last one that this host has applied.
+    pub(crate) fn is_contradicted_by(&self, entries: &[LogId]) -> bool {
+        self.lock().is_contradicted_by(entries)
+    }
+
+    /// The log of the leader has these entries. Returns whether this host differs for that reason.
+    pub(crate) fn compare_log(&self, entries: &[LogId]) -> bool {
+        let mut inner = self.lock();
+        let is_contradicted = inner.is_contradicted_by(entries);
+        if is_contradicted && !std::mem::replace(&mut inner.differs, true) {
+            tracing::error!(
+                applied_index = inner.applied.map(|id| id.index),
+                "this host has applied changes that the leader's log lacks: the disks of other \
+                 hosts went back in time. These changes are lost; its state will be replaced"
+            );
+        }
+        is_contradicted
+    }
+
+    /// The leader has found another digest on this host.
+    pub(crate) fn stop_applying(&self) {
+        if !std::mem::replace(&mut self.lock().differs, true) {
+            tracing::error!(
+                "the state of this host differs from the leader's; it will be replaced"
+            );
+        }
+    }
+
+    /// This host is the leader, which always applies its log. It is compared with the others again.
+    pub(crate) fn resume(&self) {
+        self.lock().differs = false;
+    }
+
+    pub(crate) fn difference(&self) -> Option<Difference> {
+        let inner = self.lock();
+        let is_recent = inner.replaced.is_some_and(|at| at.elapsed() < REPORTED_FOR);
+        inner.differs.then_some(Difference::Differs).or(is_recent.then_some(Difference::Replaced))
+    }
+
+    pub(crate) fn differs(&self) -> bool {
+        self.lock().differs
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Inner> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Inner {
+    fn is_contradicted_by(&self, entries: &[LogId]) -> bool {
+        self.applied.is_some_and(|applied| entries.iter().any(|id| contradict(*id, applied)))
+    }
+}
+
+/// Whether no log can have both entries. IDs are ordered by term, and terms never decrease.
+fn contradict(one: LogId, other: LogId) -> bool {
+    one.index.cmp(&other.index) != one.cmp(&other)
+}
+
+#[cfg(test)]
+mod tests {
+    use openraft::testing::log_id;
+
+    use super::*;
+
+    #[test]
+    fn entries_contradict_each_other_if_a_term_would_decrease_or_an_index_has_two() {
+        let applied = log_id(5, 1, 10);
+        for (term, index) in [(4, 9), (5, 9), (5, 10), (5, 11), (6, 11)] {
+            assert!(!contradict(log_id(term, 1, index), applied), "{term} {index}");
+        }
+        for (term, index) in [(6, 9), (4, 10), (6, 10), (4, 11)] {
+            assert!(contradict(log_id(term, 1, index), applied), "{term} {index}");
+        }
+    }
+
+    #[test]
+    fn the_state_at_an_index_is_kept_only_for_those_who_ask_in_time() {
+        let (replica, mut state) = (Replica::default(), State::default());
+        let [mut passed, mut now, mut later] = [4, 5, 6].map(|index| replica.expect(index));
+        state.skip_to(5);
+        replica.applied(Some(log_id(1, 1, 5)), &state);
+        assert_eq!(passed.try_recv().unwrap_err(), oneshot::error::TryRecvError::Closed);
+        assert_eq!(now.try_recv().unwrap().applied_index(), 5);
+        assert_eq!(later.try_recv().unwrap_err(), oneshot::error::TryRecvError::Empty);
+    }
+}

@@ -1,0 +1,114 @@
+//! Decides from the digests of all hosts whose state is wrong. Pure.
+
+use std::collections::BTreeMap;
+
+use crate::raft::NodeId;
+use crate::state::Hash;
+
+/// What the leader knows about the state of a member at the compared index.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Found {
+    Digest(Hash),
+    /// It has no digest that can be compared: it is down, behind, or of another version.
+    Unknown,
+    /// It is known to differ, and waits for a new state.
+    Waiting,
+}
+
+/// A member of the fleet.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Compared {
+    pub(super) id: NodeId,
+    pub(super) votes: bool,
+    pub(super) found: Found,
+}
+
+/// The result of a comparison.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Verdict {
+    /// More voters agree on another state than on the leader's, so one of them should lead.
+    LeaderDiffers,
+    /// The leader's state counts as that of the fleet.
+    Others {
+        /// These hosts get the leader's state.
+        replace: Vec<NodeId>,
+        /// These differ, but could be the majority together with voters that are unknown.
+        undecided: Vec<NodeId>,
+    },
+}
+
+/// Compare all members, including the leader, with the leader's digest. Only voters count, because
+/// only they can lead. The leader wins a tie.
+pub(super) fn judge(leader: Hash, members: &[Compared]) -> Verdict {
+    let (mut voters, mut unknown) = (BTreeMap::<Hash, usize>::new(), 0);
+    for member in members.iter().filter(|member| member.votes) {
+        match member.found {
+            Found::Digest(digest) => *voters.entry(digest).or_default() += 1,
+            Found::Unknown => unknown += 1,
+            Found::Waiting => {}
+        }
+    }
+    let agreeing = voters.remove(&leader).unwrap_or(0);
+    let rivals = voters.into_values().max().unwrap_or(0);
+    if rivals > agreeing {
+        return Verdict::LeaderDiffers;
+    }
+    let is_certain = agreeing >= rivals + unknown;
+    let (mut replace, mut undecided) = (Vec::new(), Vec::new());
+    for member in members {
+        match member.found {
+            Found::Digest(digest) if digest == leader => {}
+            Found::Digest(_) if !is_certain => undecided.push(member.id),
+            Found::Digest(_) | Found::Waiting => replace.push(member.id),
+            Found::Unknown => {}
+        }
+    }
+    Verdict::Others { replace, undecided }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A letter for each member: its digest, `?` or `!`. Learners follow a space. The first leads.
+    fn judged(members: &str) -> Verdict {
+        let voters = members.find(' ').unwrap_or(members.len());
+        let member = |(id, letter): (u64, u8)| {
+            let found = match letter {
+                b'?' => Found::Unknown,
+                b'!' => Found::Waiting,
+                digest => Found::Digest([digest; 32]),
+            };
+            Compared { id, votes: id <= voters as u64, found }
+        };
+        let members: Vec<_> =
+            (1..).zip(members.bytes().filter(|b| *b != b' ')).map(member).collect();
+        judge([b'a'; 32], &members)
+    }
+
+    #[test]
+    fn a_state_is_replaced_only_if_it_cannot_be_that_of_most_voters() {
+        for (members, replace, undecided) in [
+            ("aaa", &[][..], &[][..]),
+            ("a??", &[], &[]),
+            ("aab", &[3], &[]),
+            ("ab", &[2], &[]),
+            ("abc", &[2, 3], &[]),
+            ("aaab?", &[4], &[]),
+            ("aaa bbbb", &[4, 5, 6, 7], &[]),
+            ("a!?", &[2], &[]),
+            ("ab?", &[], &[2]),
+            ("aabb?", &[], &[3, 4]),
+        ] {
+            let (replace, undecided) = (replace.to_vec(), undecided.to_vec());
+            assert_eq!(judged(members), Verdict::Others { replace, undecided }, "{members}");
+        }
+    }
+
+    #[test]
+    fn a_leader_that_differs_from_more_voters_does_not_spread_its_state() {
+        for members in ["abb", "abb??", "aabbb", "abb aaa"] {
+            assert_eq!(judged(members), Verdict::LeaderDiffers, "{members}");
+        }
+    }
+}

@@ -260,6 +260,26 @@ groups:
             were added meanwhile is answered with 450, and mail for domains that were removed is
             still accepted.
           runbook_url: https://docs.example/mxfleet/runbooks/StateStale.md
+      - alert: StateDiffers
+        expr: |
+          max by (cluster, peer, status) (max_over_time(mxfleet_cluster_state_differs[5m])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "The state of {{ $labels.peer }} was found to differ from that of the fleet"
+          description: >-
+            Status: {{ $labels.status }}. The host may have accepted or rejected mail by other rules
+            than the fleet. If disks were reverted to snapshots, confirmed changes may be lost.
+          runbook_url: https://docs.example/mxfleet/runbooks/StateDiffers.md
+      - alert: HostCloned
+        expr: |
+          sum by (cluster, instance) (increase(mxfleet_cluster_peers_refused_total{reason="clone"}[1h])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} refused a clone of a host"
+          description: >-
+            Two processes ran with the identity of one host. The younger one was stopped, but takes
+            the place of the original if it starts while that is down.
+          runbook_url: https://docs.example/mxfleet/runbooks/HostCloned.md
       - alert: BlacklistEventsPending
         expr: |
           mxfleet_blacklist_events_pending > 50000
@@ -754,7 +774,7 @@ groups:
           runbook_url: https://docs.example/mxfleet/runbooks/MigrationOverdue.md
       - alert: PeersRefused
         expr: |
-          sum by (cluster, instance, reason) (increase(mxfleet_cluster_peers_refused_total[15m])) > 20
+          sum by (cluster, instance, reason) (increase(mxfleet_cluster_peers_refused_total{reason!="clone"}[15m])) > 20
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} refused {{ $value | humanize }} connections on its cluster port"

@@ -187,6 +187,49 @@ tests:
       - {series: 'mxfleet_cluster_state_age_seconds{cluster="main", instance="mx1:9090", job="mxfleet"}', values: '1x20'}
     alert_rule_test:
       - {eval_time: 15m, alertname: StateStale, exp_alerts: []}
+  - name: StateDiffers fires
+    interval: 1m
+    input_series:
+      - {series: 'mxfleet_cluster_state_differs{cluster="main", instance="mx1:9090", job="mxfleet", peer="mx2", status="replaced"}', values: '1x10'}
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: StateDiffers
+        exp_alerts:
+          - exp_labels: {cluster: "main", peer: "mx2", status: "replaced", severity: "warning"}
+            exp_annotations:
+              description: >-
+                Status: replaced. The host may have accepted or rejected mail by other rules than
+                the fleet. If disks were reverted to snapshots, confirmed changes may be lost.
+              runbook_url: "https://docs.example/mxfleet/runbooks/StateDiffers.md"
+              summary: "The state of mx2 was found to differ from that of the fleet"
+  - name: StateDiffers is silent
+    interval: 1m
+    input_series:
+      - {series: 'mxfleet_cluster_state_differs{cluster="main", instance="mx1:9090", job="mxfleet", peer="mx2", status="replaced"}', values: '1x10 stale'}
+    alert_rule_test:
+      - {eval_time: 20m, alertname: StateDiffers, exp_alerts: []}
+  - name: HostCloned fires
+    interval: 1m
+    input_series:
+      - {series: 'mxfleet_cluster_peers_refused_total{cluster="main", instance="mx1:9090", job="mxfleet", reason="clone"}', values: '0x5 1x25'}
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: HostCloned
+        exp_alerts:
+          - exp_labels: {cluster: "main", instance: "mx1:9090", severity: "warning"}
+            exp_annotations:
+              description: >-
+                Two processes ran with the identity of one host. The younger one was stopped, but
+                takes the place of the original if it starts while that is down.
+              runbook_url: "https://docs.example/mxfleet/runbooks/HostCloned.md"
+              summary: "mx1:9090 refused a clone of a host"
+  - name: HostCloned is silent
+    interval: 1m
+    input_series:
+      - {series: 'mxfleet_cluster_peers_refused_total{cluster="main", instance="mx1:9090", job="mxfleet", reason="clone"}', values: '0x30'}
+      - {series: 'mxfleet_cluster_peers_refused_total{cluster="main", instance="mx1:9090", job="mxfleet", reason="handshake"}', values: '0+1x30'}
+    alert_rule_test:
+      - {eval_time: 20m, alertname: HostCloned, exp_alerts: []}
   - name: BlacklistEventsPending fires
     interval: 1m
     input_series:

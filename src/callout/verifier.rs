@@ -8,6 +8,7 @@ use mxfleet_cluster::{RecipientObservation, Verify};
 use super::{Finding, Inner};
 use crate::blacklist::excerpt;
 use crate::client::{Answer, Connection, Response, Stage};
+use crate::route::RouteInUse;
 use crate::smtp::{Address, Destination};
 use crate::system::clock;
 use crate::system::random::random_u64;
@@ -16,7 +17,8 @@ use crate::verdict::{Class, classify};
 
 /// Make callouts until there have been none for a while, or the server is unreachable.
 pub(super) async fn run(inner: Arc<Inner>, domain: String) {
-    let mut verifier = Verifier { inner, domain, connection: None };
+    let route = RouteInUse::new(inner.parts.cluster.view());
+    let mut verifier = Verifier { inner, domain, connection: None, route };
     loop {
         let next = verifier.inner.queue().next(&verifier.domain);
         match next {
@@ -35,6 +37,7 @@ struct Verifier {
     inner: Arc<Inner>,
     domain: String,
     connection: Option<Connection>,
+    route: RouteInUse,
 }
 
 impl Verifier {
@@ -129,7 +132,10 @@ impl Verifier {
 
     /// Send the commands on the connection, or on a new one; `None` if no server can be reached.
     async fn send(&mut self, recipient: &Address) -> Option<Response> {
-        if !self.connection.as_mut().is_some_and(Connection::is_usable) {
+        let view = self.inner.parts.cluster.view();
+        let is_current = self.route.is_current(&self.domain, Arc::clone(&view));
+        if !is_current || !self.connection.as_mut().is_some_and(Connection::is_usable) {
+            (self.connection, self.route) = (None, RouteInUse::new(view));
             self.connection = self.connect().await;
         }
         Some(self.connection.as_mut()?.verify(recipient).await)

@@ -7,6 +7,7 @@
 //!
 //! **Invariant:** only generated mail is sent to domains that belong to no customer.
 
+mod change;
 mod identity;
 mod plan;
 #[cfg(test)]
@@ -25,6 +26,7 @@ use crate::smtp::Destination;
 use crate::smtp::Enhanced;
 use crate::system::random::random_u64;
 
+pub use change::{RouteInUse, is_unchanged};
 pub use identity::{FleetIdentity, HostIdentity, interface_addresses};
 use plan::{Exchanger, Located, PlanBounds, Target};
 

@@ -8,7 +8,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use mxfleet_cluster::{State, settings};
+use mxfleet_cluster::settings;
 use tokio::sync::oneshot;
 
 use super::maintenance::maintenance;
@@ -21,9 +21,8 @@ use crate::attempt::{
     self, Attempt, LoadedMessage, NextStep, Progress, Replies, ReturnPaths, Unavailable,
 };
 use crate::client::Hop;
-use crate::route::RouteFailure;
+use crate::route::{RouteFailure, RouteInUse};
 use crate::schedule::{Cause, Permit, Rest};
-use crate::smtp::Destination;
 use crate::spool::{EntryId, ReadError};
 use crate::system::clock::micros;
 use crate::telemetry::delivery_log::Delays;
@@ -53,8 +52,9 @@ impl Engine {
         } else if self.parts.local.accepts(permit.destination()) {
             self.deliver_locally(&permit, job).await;
         } else {
+            let route = RouteInUse::new(self.parts.cluster.view());
             match self.parts.router.hops(permit.destination()).await {
-                Ok(hops) => self.deliver_to_hops(&permit, hops, job).await,
+                Ok(hops) => self.deliver_to_hops(&permit, route, hops, job).await,
                 Err(failure) => {
                     self.enter(&permit, &[]);
                     self.fail_route(&permit, job, &failure).await;
@@ -65,12 +65,18 @@ impl Engine {
     }
 
     /// Deliver messages until none is due.
-    async fn deliver_to_hops(self: &Arc<Self>, permit: &Permit, hops: Vec<Hop>, first: Job) {
+    async fn deliver_to_hops(
+        self: &Arc<Self>,
+        permit: &Permit,
+        mut route: RouteInUse,
+        hops: Vec<Hop>,
+        first: Job,
+    ) {
         let mut servers = Servers::new(hops);
-        let mut route = RouteInUse { view: self.parts.cluster.view() };
         let mut next = Some(first);
         while let Some(job) = next.take() {
-            let is_current = route.is_current(permit.destination(), self.parts.cluster.view());
+            let is_current =
+                route.is_current(permit.destination().domain(), self.parts.cluster.view());
             if !is_current || maintenance(&self.parts.cluster, permit.destination()).is_some() {
                 self.update(|state, now| state.give_back(job, now));
                 break;
@@ -340,26 +346,4 @@ async fn send(
     };
     server.sent += u32::from(!replies.results.is_empty());
     replies
-}
-
-/// The route that a connection was opened for. When the domain's route changes, the connection
-/// sends no more messages.
-struct RouteInUse {
-    view: Arc<State>,
-}
-
-impl RouteInUse {
-    fn is_current(&mut self, destination: &Destination, now: Arc<State>) -> bool {
-        if Arc::ptr_eq(&self.view, &now) {
-            return true;
-        }
-        let route = |view: &State| {
-            view.domains().get(destination.domain()).map(|row| (row.route.clone(), row.tls.clone()))
-        };
-        let is_same = route(&self.view) == route(&now);
-        if is_same {
-            self.view = now;
-        }
-        is_same
-    }
 }

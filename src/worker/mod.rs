@@ -41,7 +41,7 @@ use tokio_util::task::TaskTracker;
 use crate::attempt::ReturnPaths;
 use crate::client::Client;
 use crate::config::Limits;
-use crate::route::Router;
+use crate::route::{Router, is_unchanged};
 use crate::schedule::{Arrival, Bounds, Due, Limit, Permit, Recipients, Schedule};
 use crate::smtp::{Destination, Enhanced};
 use crate::spool::{EntryId, Message, Queued, ReadError, Spool};
@@ -292,17 +292,14 @@ impl Engine {
         });
     }
 
-    /// Deliver waiting mail of domains whose servers or TLS policy differ from those in `known`,
-    /// because the reason for the delay may be gone. Returns the current state.
+    /// Deliver waiting mail of domains whose servers, TLS policy or options differ from those in
+    /// `known`, because the reason for the delay may be gone. Returns the current state.
     fn retry_rerouted(self: &Arc<Self>, known: &State) -> Arc<State> {
         let view = self.parts.cluster.view();
         let is_rerouted = |destination: &Destination| {
-            let Some(name) = destination.relayed_domain() else { return false };
-            let Some(new) = view.domains().get(name) else { return false };
+            let domain = destination.domain();
             // Mail of a new domain has just arrived, and nothing has delayed it.
-            known.domains().get(name).is_some_and(|old| {
-                (&old.route, &old.tls, &old.smtp) != (&new.route, &new.tls, &new.smtp)
-            })
+            known.domains().get(domain).is_some() && !is_unchanged(domain, known, &view)
         };
         self.update(|state, now| state.schedule.retry_where(is_rerouted, now));
         view

@@ -125,7 +125,7 @@ pub struct Replies {
     pub shows_working_server: bool,
     /// The server closed the connection at a recipient, and may accept others on a new one.
     pub has_hung_up: bool,
-    /// The reply of a server that rejects everybody: other messages need not be offered now.
+    /// The reply of a server that rejects all mail for the domain: other messages for it wait.
     pub error: Option<String>,
     /// Messages that a local delivery wrote, to be queued once the results are recorded.
     pub generated: Vec<Queued>,

@@ -116,9 +116,10 @@ impl RecheckQueue {
         None
     }
 
-    /// The server did not answer: the recipient is verified next again.
+    /// The server did not answer: the recipient is verified again after the others, because the
+    /// failure may concern only its domain.
     fn put_back(&mut self, server: u64, recipient: Waiting) {
-        self.waiting.entry(server).or_default().push_front(recipient);
+        self.waiting.entry(server).or_default().push_back(recipient);
     }
 }
 

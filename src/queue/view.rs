@@ -307,7 +307,7 @@ fn recipient(queue: &QueueManager, message: &Message, index: usize) -> Option<Re
     let state = message.states.get(index)?;
     let destination = message.envelope.destination(recipient);
     let (job, error) = queue.schedule(|schedule| {
-        let error = schedule.error_of(&destination).map(str::to_owned);
+        let error = schedule.error_of(&destination);
         (schedule.jobs.state(message.id, &destination), error)
     });
     let name = match (state.outcome, job) {

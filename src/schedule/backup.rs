@@ -26,8 +26,7 @@ pub fn avoid_failing<I: Id>(
     if !fails(schedule, destination.server) {
         return;
     }
-    let is_generated = permit.destination.relayed_domain().is_none();
-    let numbers = schedule.servers.find(servers, is_generated, destination.limit, share);
+    let numbers = schedule.servers.find(servers, destination, share);
     if let Some(working) = numbers.iter().find(|number| !fails(schedule, **number)) {
         schedule.lead(permit.number, *working, now_ms);
     }

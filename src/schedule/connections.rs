@@ -4,8 +4,9 @@ use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::time::Instant;
 
-use super::pace::Failure;
+use super::pace::{Failure, Pace};
 use super::server::Server;
+use super::suspension::entropy;
 use super::{Id, Next, Permit, Schedule, Start};
 
 /// Messages that a connection may deliver while other destinations wait for a connection.
@@ -27,7 +28,7 @@ impl<I: Id> Schedule<I> {
     /// Returns the position of the first server that works. If it has all the connections that are
     /// allowed, or none works, the result is `None`: return the job, and it will wait for its turn.
     /// From now on, the jobs of the destination wait for the chosen server, unless this connection
-    /// only probes it. Without `servers`, the destination fails by itself.
+    /// only probes it. Without `servers`, the destination leaves the server that it had.
     pub fn enter(
         &mut self,
         permit: &Permit,
@@ -37,9 +38,8 @@ impl<I: Id> Schedule<I> {
     ) -> Option<usize> {
         let now_ms = self.epoch.floor_ms(now);
         let old = server_at(&self.open, permit)?;
-        let limit = self.jobs.destinations.get(permit.number)?.limit;
-        let is_generated = permit.destination.relayed_domain().is_none();
-        let numbers = self.servers.find(servers, is_generated, limit, share);
+        let queue = self.jobs.destinations.get(permit.number)?;
+        let (limit, numbers) = (queue.limit, self.servers.find(servers, queue, share));
         let mut in_order: Vec<(usize, u32)> = numbers.iter().copied().enumerate().collect();
         let hangs = |server: &Server| server.pace.hangs(now_ms);
         in_order.sort_by_key(|(_, number)| self.servers.rows.get(*number).is_some_and(hangs));
@@ -99,7 +99,14 @@ impl<I: Id> Schedule<I> {
         let rivals_wait = is_full && server.waiting.len() > usize::from(destination.is_waiting);
         let others_wait = scarce && self.servers.ready.len() > usize::from(server.is_ready);
         let has_its_turn = carried >= SHARED_MESSAGES_MAX;
-        if pace.connections > pace.window()
+        // Transactions of one destination may be slow, so another does not wait for many of them.
+        let has_none = |rival: &u32| {
+            self.jobs.destinations.get(*rival).is_some_and(|rival| rival.connections == 0)
+        };
+        let must_share =
+            rivals_wait && destination.connections > 1 && server.waiting.iter().any(has_none);
+        if destination.pace().into_iter().chain([pace]).any(|pace| pace.connections > pace.window())
+            || must_share
             || (others_wait
                 && (has_its_turn
                     || pace.connections as usize > self.servers.fair_share(self.connections_max)))
@@ -157,47 +164,39 @@ impl<I: Id> Schedule<I> {
         }
     }
 
-    /// The server works, whatever it replied. If it failed before, everything that waited for it is
-    /// due now.
+    /// The server works for this destination, whatever it replied. If one of them failed before,
+    /// everything that waited for it is due now.
     pub fn record_success(&mut self, permit: &Permit, now: Instant) {
         let now_ms = self.epoch.floor_ms(now);
         if let Some(destination) = self.jobs.destinations.get_mut(permit.number) {
             destination.deferred_since_ms = None;
-        }
-        let Some(number) = server_at(&self.open, permit) else { return };
-        let has_recovered =
-            self.servers.record(number, |pace, _| pace.success(permit.serial, now_ms));
-        if has_recovered == Some(true) {
-            // During the probe, it waited for the next server, which may fail as well.
-            self.lead(permit.number, number, now_ms);
-            let waiting = self.servers.rows.get(number).map(|server| server.waiting.iter());
-            // All destinations with such jobs are in this queue, to probe the server.
-            for number in waiting.into_iter().flatten().chain([&permit.number]) {
-                if let Some(destination) = self.jobs.destinations.get_mut(*number) {
-                    destination.wake_blocked(&mut self.jobs.slab, now_ms);
-                }
+            if destination.pace_mut().is_some_and(|pace| pace.success(permit.serial, now_ms)) {
+                destination.wake_blocked(&mut self.jobs.slab, now_ms);
+                self.dead.remove(&permit.number);
             }
         }
-        // The destination may wait for another server in the meantime.
-        self.update(permit.number, now_ms);
-        self.servers.update(number, now_ms);
+        record_answer(self, permit, |pace| pace.success(permit.serial, now_ms), now_ms);
     }
 
-    /// The server deferred everything without a reason that concerns a recipient.
+    /// The server answered, but accepted nothing and gave no reason that concerns a recipient. That
+    /// may be about this destination, so others no longer wait if the server failed before.
     pub fn record_deferral(&mut self, permit: &Permit, now: Instant) {
         let now_ms = self.epoch.floor_ms(now);
         if let Some(destination) = self.jobs.destinations.get_mut(permit.number) {
             destination.deferred_since_ms.get_or_insert(now_ms);
         }
-        if let Some(number) = server_at(&self.open, permit) {
-            self.servers.record(number, |pace, _| pace.answered(now_ms));
-        }
+        let record = |pace: &mut Pace| {
+            pace.answered(now_ms);
+            pace.failing().is_some() && pace.success(permit.serial, now_ms)
+        };
+        record_answer(self, permit, record, now_ms);
     }
 
-    /// The connection failed, or the server rejects all mail for now.
+    /// The server cannot be reached, or does not greet. All its destinations may see `error`, so it
+    /// must not contain the name that one of them has for the server.
     pub fn record_failure(&mut self, permit: &Permit, error: &str, now: Instant) {
         let now_ms = self.epoch.floor_ms(now);
-        let entropy = self.seed ^ self.serial.rotate_left(32) ^ permit.serial;
+        let entropy = entropy(self, permit);
         let Some(number) = server_at(&self.open, permit) else { return };
         let newest = self.serial;
         self.servers.record(number, |pace, bounds| {
@@ -216,6 +215,9 @@ impl<I: Id> Schedule<I> {
         let Some(Connection { server, .. }) = self.open.remove(&permit.serial) else { return };
         if let Some(destination) = self.jobs.destinations.get_mut(permit.number) {
             destination.connections -= 1;
+            if let Some(pace) = destination.pace_mut() {
+                pace.close(permit.serial, now_ms);
+            }
         }
         let close = |server: &mut Server| {
             server.closing.retain(|serial| *serial != permit.serial);
@@ -235,9 +237,10 @@ impl<I: Id> Schedule<I> {
         let destination = self.servers.first_waiting(number, &mut self.jobs, now_ms)?;
         let server = self.servers.rows.get_mut(number)?;
         if server.may_open(now_ms) {
-            let is_probe = server.is_failing();
             server.waiting.pop_front();
-            self.jobs.destinations.get_mut(destination)?.is_waiting = false;
+            let queue = self.jobs.destinations.get_mut(destination)?;
+            queue.is_waiting = false;
+            let is_probe = server.is_failing() || queue.is_suspended();
             let ticket = self.start(destination, now_ms, is_probe)?;
             let permit = open_at(self, destination, number, now_ms)?;
             self.update(destination, now_ms);
@@ -257,6 +260,31 @@ impl<I: Id> Schedule<I> {
     }
 }
 
+/// The server of a connection has answered. `record` returns whether it failed before.
+fn record_answer<I: Id>(
+    schedule: &mut Schedule<I>,
+    permit: &Permit,
+    record: impl FnOnce(&mut Pace) -> bool,
+    now_ms: u64,
+) {
+    let Some(number) = server_at(&schedule.open, permit) else { return };
+    if schedule.servers.record(number, |pace, _| record(pace)) == Some(true) {
+        // During the probe, it waited for the next server, which may fail as well.
+        schedule.lead(permit.number, number, now_ms);
+        let waiting = schedule.servers.rows.get(number).map(|server| server.waiting.iter());
+        // All destinations with such jobs are in this queue, to probe the server.
+        for number in waiting.into_iter().flatten().chain([&permit.number]) {
+            let destination = schedule.jobs.destinations.get_mut(*number);
+            if let Some(destination) = destination.filter(|found| !found.is_suspended()) {
+                destination.wake_blocked(&mut schedule.jobs.slab, now_ms);
+            }
+        }
+    }
+    // The destination may wait for another server in the meantime.
+    schedule.update(permit.number, now_ms);
+    schedule.servers.update(number, now_ms);
+}
+
 /// Count a new connection of this destination to this server.
 fn open_at<I: Id>(
     schedule: &mut Schedule<I>,
@@ -267,6 +295,9 @@ fn open_at<I: Id>(
     let destination = schedule.jobs.destinations.get_mut(number)?;
     schedule.serial += 1;
     destination.connections += 1;
+    if let Some(pace) = destination.pace_mut() {
+        pace.open(schedule.serial, now_ms);
+    }
     let (serial, destination) = (schedule.serial, destination.destination.clone());
     schedule.open.insert(serial, Connection { destination: number, server });
     schedule.servers.occupy(server, serial, now_ms);

@@ -4,7 +4,8 @@ use std::hash::Hash;
 
 use super::heap::{Heap, Order};
 use super::job::{Lane, Slab};
-use super::terms::Limit;
+use super::pace::Pace;
+use super::terms::{Addressing, Fault, Limit};
 use crate::smtp::Destination;
 
 /// The order in which lanes with due jobs are served. Fresh mail gets half of the turns.
@@ -13,6 +14,14 @@ const TURNS: [Lane; 4] = [Lane::Fresh, Lane::Waiting, Lane::Fresh, Lane::Backlog
 /// Number of deferred jobs from which on the server is the cause, and not one of the messages.
 const DEFERRED_MIN: usize = 3;
 
+/// The window and failures of a destination that has been suspended. It is kept afterward, so that
+/// the backlog starts slowly.
+#[derive(Debug)]
+pub(super) struct Throttle {
+    pub(super) pace: Pace,
+    pub(super) fault: Fault,
+}
+
 /// The jobs of one destination.
 #[derive(Debug)]
 pub(super) struct DestinationQueue {
@@ -20,6 +29,9 @@ pub(super) struct DestinationQueue {
     /// The server that its connections lead to.
     pub(super) server: u32,
     pub(super) limit: Limit,
+    pub(super) addressing: Addressing,
+    /// Set once it has been suspended.
+    pub(super) throttle: Option<Box<Throttle>>,
     fresh: Heap,
     backlog: Heap,
     waiting: Heap,
@@ -53,6 +65,8 @@ impl DestinationQueue {
             destination,
             server,
             limit,
+            addressing: Addressing::default(),
+            throttle: None,
             fresh: Heap::new(Order::Lane(Lane::Fresh)),
             backlog: Heap::new(Order::Lane(Lane::Backlog)),
             waiting: Heap::new(Order::Lane(Lane::Waiting)),
@@ -126,6 +140,31 @@ impl DestinationQueue {
             || self.head(slab, Lane::Waiting, now_ms, is_probe).is_some()
     }
 
+    /// Its own window and failures, if it has been suspended.
+    pub(super) fn pace(&self) -> Option<&Pace> {
+        self.throttle.as_ref().map(|throttle| &throttle.pace)
+    }
+
+    pub(super) fn pace_mut(&mut self) -> Option<&mut Pace> {
+        self.throttle.as_mut().map(|throttle| &mut throttle.pace)
+    }
+
+    pub(super) fn is_suspended(&self) -> bool {
+        self.pace().is_some_and(|pace| pace.failing().is_some())
+    }
+
+    /// Whether it has a job for a new connection, and may have one. `is_probe`: its server fails.
+    pub(super) fn needs_connection<K>(&self, slab: &Slab<K>, now_ms: u64, is_probe: bool) -> bool {
+        self.pace().is_none_or(|pace| pace.may_open(now_ms))
+            && self.has_due(slab, now_ms, is_probe || self.is_suspended())
+    }
+
+    /// When it may need a connection if nothing changes before: a job or a probe is due.
+    pub(super) fn next_alarm_ms<K>(&self, slab: &Slab<K>, now_ms: u64) -> Option<u64> {
+        let probe_ms = self.pace().and_then(Pace::failing).map(|failing| failing.probe_ms);
+        self.next_due_ms(slab).into_iter().chain(probe_ms).filter(|at_ms| *at_ms > now_ms).min()
+    }
+
     /// The first `count` due jobs of each lane.
     pub(super) fn upcoming<K: Ord>(
         &self,
@@ -173,7 +212,7 @@ impl DestinationQueue {
     }
 
     /// The oldest job, if it may expire. A job that is due gets an attempt first, unless the
-    /// server fails.
+    /// destination fails.
     pub(super) fn oldest_to_expire<K>(&self, slab: &Slab<K>, is_failing: bool) -> Option<u32> {
         let slot = self.age.peek()?;
         let waits = matches!(slab[slot].place.lane(), Lane::Waiting | Lane::Blocked);

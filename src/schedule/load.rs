@@ -1,5 +1,6 @@
 //! How many connections to each server this host needs, for the other hosts of the fleet.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Instant;
 
@@ -26,7 +27,21 @@ pub struct ServerLoad {
 /// The servers of customers that mail is queued for or that have connections.
 pub fn loads<I: Id>(schedule: &Schedule<I>, now: Instant) -> Vec<ServerLoad> {
     let now_ms = schedule.epoch.floor_ms(now);
-    schedule.servers.rows.iter().filter_map(|server| load(&schedule.jobs, server, now_ms)).collect()
+    let all = schedule.servers.rows.iter().filter_map(|row| load(&schedule.jobs, row, now_ms));
+    let mut by_address = BTreeMap::<SocketAddr, ServerLoad>::new();
+    for load in all {
+        // There are two if only some destinations use the PROXY protocol.
+        by_address.entry(load.address).and_modify(|first| first.add(load)).or_insert(load);
+    }
+    by_address.into_values().collect()
+}
+
+impl ServerLoad {
+    fn add(&mut self, other: Self) {
+        self.connections += other.connections;
+        self.needed = (self.needed + other.needed).min(self.limit);
+        self.is_short |= other.is_short;
+    }
 }
 
 fn load<I: Id>(jobs: &Jobs<I>, server: &Server, now_ms: u64) -> Option<ServerLoad> {
@@ -39,8 +54,8 @@ fn load<I: Id>(jobs: &Jobs<I>, server: &Server, now_ms: u64) -> Option<ServerLoa
             break;
         }
         let Some(destination) = jobs.destinations.get(*number) else { continue };
-        if destination.has_due(&jobs.slab, now_ms, server.is_failing()) {
-            needed += destination.due().max(1);
+        if destination.needs_connection(&jobs.slab, now_ms, server.is_failing()) {
+            needed += if destination.is_suspended() { 1 } else { destination.due().max(1) };
         }
     }
     // A failing server gets only a probe, and other hosts may be able to reach it.

@@ -5,8 +5,9 @@
 //! probes servers that fail. It does no I/O and has no clock: callers pass the time.
 //!
 //! Jobs wait in the queue of their destination. Destinations whose mail goes to the same server
-//! share its connections and its failures. At first, nothing is known about the server of a
-//! destination; [`Schedule::enter`] reports it before the first connection is opened.
+//! share its connections, and wait together while it cannot be reached. Other failures suspend only
+//! one destination (`suspension.rs`). At first, nothing is known about the server of a destination;
+//! [`Schedule::enter`] reports it before the first connection is opened.
 //!
 //! **Invariant:** a job is in exactly one lane (fresh, backlog, waiting, blocked, held or running).
 //! A [`Ticket`] exists for each running job and for no other.
@@ -22,6 +23,7 @@ mod index;
 mod job;
 mod jobs;
 mod load;
+mod obstacle;
 mod operate;
 mod pace;
 pub mod retry;
@@ -29,6 +31,7 @@ mod server;
 mod servers;
 mod summary;
 mod suspended;
+mod suspension;
 mod sweep;
 mod table;
 mod terms;
@@ -43,7 +46,6 @@ use std::time::{Duration, Instant};
 use connections::Connection;
 use job::Lane;
 use pace::PaceBounds;
-use server::Server;
 use servers::Servers;
 
 use crate::smtp::Destination;
@@ -58,8 +60,11 @@ pub use summary::{
     census, summary,
 };
 pub use suspended::Suspended;
+pub use suspension::{set_addressing, suspend};
 pub use sweep::Swept;
-pub use terms::{Arrival, Bounds, Cause, Due, Id, Limit, Next, Permit, Rest, Start, Ticket};
+pub use terms::{
+    Addressing, Arrival, Bounds, Cause, Due, Fault, Id, Limit, Next, Permit, Rest, Start, Ticket,
+};
 
 /// The queued jobs, and the connections that deliver them.
 #[derive(Debug)]
@@ -70,6 +75,8 @@ pub struct Schedule<I> {
     /// The jobs by destination.
     pub jobs: Jobs<I>,
     servers: Servers,
+    /// Destinations that are suspended, and several of whose probes have failed.
+    dead: BTreeSet<u32>,
     /// Connections by number.
     open: HashMap<u64, Connection>,
     /// Idle connections among them.
@@ -99,6 +106,7 @@ impl<I: Id> Schedule<I> {
                 probe_pause_min: bounds.probe_pause_min,
                 probe_pause_max: bounds.probe_pause_max,
             }),
+            dead: BTreeSet::new(),
             open: HashMap::new(),
             idle: BTreeSet::new(),
             serial: 0,
@@ -116,7 +124,7 @@ impl<I: Id> Schedule<I> {
             Due::At(at) => self.epoch.ceil_ms(at),
             Due::Fresh | Due::Held => now_ms,
         };
-        let is_failing = self.server_of(number).is_some_and(Server::is_failing);
+        let is_failing = self.obstacle(number).is_some();
         let lane = match arrival.due {
             Due::Held => Lane::Held,
             Due::Fresh if !is_failing => Lane::Fresh,
@@ -192,9 +200,10 @@ impl<I: Id> Schedule<I> {
     /// An attempt has ended, and the job waits again.
     fn stop(&mut self, slot: u32, lane: Lane, due_ms: u64, now_ms: u64) {
         let number = self.jobs.slab[slot].destination;
-        let server = self.jobs.destinations.get(number).map(|queue| queue.server);
-        if let Some(server) = server.filter(|_| self.jobs.is_repeated(slot)) {
-            self.servers.probe_now(server, now_ms);
+        if self.jobs.is_repeated(slot)
+            && let Some(queue) = self.jobs.destinations.get_mut(number)
+        {
+            self.servers.probe_now(queue, now_ms);
         }
         self.jobs.stop(slot, lane, due_ms);
         self.update(number, now_ms);
@@ -241,7 +250,7 @@ impl<I: Id> Schedule<I> {
         number: u32,
         is_expired: &impl Fn(&Destination, I) -> bool,
     ) -> Option<(Destination, Ticket<I>)> {
-        let is_failing = self.server_of(number).is_some_and(Server::is_failing);
+        let is_failing = self.obstacle(number).is_some();
         let queue = self.jobs.destinations.get(number)?;
         let slot = queue.oldest_to_expire(&self.jobs.slab, is_failing)?;
         if !is_expired(&queue.destination, self.jobs.slab[slot].id) {

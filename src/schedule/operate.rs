@@ -28,7 +28,7 @@ impl<I: Id> Schedule<I> {
         let Some(queue) = self.jobs.destinations.get_mut(number) else { return (0, 0) };
         queue.wake_all(&mut self.jobs.slab, now_ms);
         let counts = (queue.queued(), queue.held as usize);
-        self.servers.probe_now(queue.server, now_ms);
+        self.servers.probe_now(queue, now_ms);
         self.jobs.repeat_all(number);
         self.update(number, now_ms);
         counts
@@ -64,8 +64,8 @@ impl<I: Id> Schedule<I> {
             Lane::Fresh | Lane::Backlog | Lane::Vacant => {}
         }
         let number = self.jobs.slab[slot].destination;
-        if let Some(queue) = self.jobs.destinations.get(number) {
-            self.servers.probe_now(queue.server, now_ms);
+        if let Some(queue) = self.jobs.destinations.get_mut(number) {
+            self.servers.probe_now(queue, now_ms);
         }
         self.update(number, now_ms);
         true

@@ -112,6 +112,12 @@ impl Pace {
         }
     }
 
+    /// Without a limit, and with this number of open connections.
+    pub(super) fn in_use(bounds: &PaceBounds, connections: u32) -> Self {
+        let pace = Self::new(bounds, Limit::Default(u32::MAX));
+        Self { connections, window: pace.window.max(connections), ..pace }
+    }
+
     pub(super) fn failing(&self) -> Option<&Failing> {
         self.failing.as_ref()
     }

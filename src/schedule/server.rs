@@ -12,6 +12,9 @@ use super::terms::Limit;
 pub(super) struct ServerKey {
     pub(super) address: SocketAddr,
     pub(super) is_generated: bool,
+    /// A server greets either with the PROXY protocol or without it. The destinations that have
+    /// this option wrong must not make it fail for the others.
+    pub(super) uses_proxy: bool,
 }
 
 /// A server, or the unknown server of one destination.

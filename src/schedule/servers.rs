@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::collections::{BinaryHeap, HashMap, VecDeque};
 use std::net::SocketAddr;
 
+use super::destination::DestinationQueue;
 use super::pace::{Pace, PaceBounds};
 use super::server::{Server, ServerKey};
 use super::table::Table;
@@ -14,7 +15,7 @@ use super::{Id, Jobs, Limit};
 pub(super) struct Servers {
     pub(super) rows: Table<Server>,
     numbers: HashMap<ServerKey, u32>,
-    bounds: PaceBounds,
+    pub(super) bounds: PaceBounds,
     /// Servers that may get a connection for a due job, in order.
     pub(super) ready: VecDeque<u32>,
     alarms: BinaryHeap<Reverse<(u64, u32)>>,
@@ -37,18 +38,19 @@ impl Servers {
         }
     }
 
-    /// The servers with these addresses. `limit`: the limit of the destination that leads there.
-    /// `share`: how many of the connections to a server this host may use.
+    /// The servers of a destination that have these addresses. `share`: how many of the connections
+    /// to a server this host may use.
     pub(super) fn find(
         &mut self,
         addresses: &[SocketAddr],
-        is_generated: bool,
-        limit: Limit,
+        queue: &DestinationQueue,
         share: impl Fn(SocketAddr, u32) -> u32,
     ) -> Vec<u32> {
+        let is_generated = queue.destination.relayed_domain().is_none();
+        let (limit, uses_proxy) = (queue.limit, queue.addressing.uses_proxy);
         let mut found = Vec::with_capacity(addresses.len());
         for address in addresses {
-            let key = ServerKey { address: *address, is_generated };
+            let key = ServerKey { address: *address, is_generated, uses_proxy };
             let known = self.numbers.get(&key).copied();
             let number = known.unwrap_or_else(|| self.add(Some(key), limit));
             if let Some(server) = self.rows.get_mut(number) {
@@ -141,7 +143,7 @@ impl Servers {
             let place = server.waiting.iter().position(has_none).unwrap_or(0);
             let first = server.waiting.remove(place)?;
             let destination = jobs.destinations.get_mut(first)?;
-            if destination.has_due(&jobs.slab, now_ms, server.is_failing()) {
+            if destination.needs_connection(&jobs.slab, now_ms, server.is_failing()) {
                 server.waiting.push_front(first);
                 return Some(first);
             }
@@ -155,11 +157,10 @@ impl Servers {
         (connections_max / servers).max(1)
     }
 
-    /// An operator wants a failing server to be probed now.
-    pub(super) fn probe_now(&mut self, number: u32, now_ms: u64) {
-        if let Some(server) = self.rows.get_mut(number) {
-            server.pace.probe_now(now_ms);
-        }
+    /// An operator wants a destination and its server to be probed now, if they fail.
+    pub(super) fn probe_now(&mut self, queue: &mut DestinationQueue, now_ms: u64) {
+        let server = self.rows.get_mut(queue.server).map(|server| &mut server.pace);
+        server.into_iter().chain(queue.pace_mut()).for_each(|pace| pace.probe_now(now_ms));
     }
 
     /// Record a success or failure of a server.

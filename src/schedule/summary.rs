@@ -3,8 +3,9 @@
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
+use super::obstacle::Obstacle;
 use super::server::Server;
-use super::{Id, Schedule};
+use super::{Fault, Id, Schedule};
 use crate::smtp::Destination;
 
 /// The state of a destination.
@@ -34,7 +35,7 @@ pub struct DestinationSummary<I> {
     pub server: Option<ServerSummary>,
     /// Since when no mail has been delivered although the server answers. May be in the future.
     pub stuck_since: Option<Instant>,
-    /// Set if the server fails.
+    /// Set if it is suspended, or its server fails.
     pub failing: Option<FailingSummary>,
 }
 
@@ -58,9 +59,9 @@ pub struct ServerSummary {
 pub struct Census {
     /// Destinations that have jobs or connections.
     pub all: usize,
-    /// Those whose server fails.
+    /// Those that are suspended, or whose server fails.
     pub throttled: usize,
-    /// Those whose server has failed several times.
+    /// Those of them that have failed several times.
     pub dead: usize,
     /// Those whose server answers while none of their mail is delivered.
     pub stalled: usize,
@@ -75,6 +76,8 @@ pub struct FailingSummary {
     pub dead: bool,
     /// When the next probe is due.
     pub next_probe: Instant,
+    /// The kind of failure.
+    pub fault: Fault,
     /// The last error.
     pub error: String,
 }
@@ -110,7 +113,8 @@ pub struct Counts {
     pub jobs: usize,
     /// Upper bound for the number of destinations.
     pub destinations: usize,
-    /// Destinations whose server is dead: several probes have failed.
+    /// Destinations that are dead: several probes have failed. One that is suspended while its
+    /// server is dead, too, counts twice.
     pub dead: usize,
     /// Connections.
     pub connections: usize,
@@ -122,15 +126,15 @@ impl<I: Id> Schedule<I> {
         Counts {
             jobs: self.jobs.slab.len(),
             destinations: self.jobs.destinations.end() as usize,
-            dead: self.servers.dead,
+            dead: self.servers.dead + self.dead.len(),
             connections: self.open.len(),
         }
     }
 
     /// The last error of a destination that fails.
-    pub fn error_of(&self, destination: &Destination) -> Option<&str> {
+    pub fn error_of(&self, destination: &Destination) -> Option<String> {
         let number = *self.jobs.numbers.get(destination)?;
-        self.server_of(number)?.pace.failing().map(|failing| failing.error.as_str())
+        self.obstacle(number).map(|obstacle| obstacle.error())
     }
 }
 
@@ -139,8 +143,8 @@ pub fn summary<I: Id>(schedule: &Schedule<I>) -> impl Iterator<Item = Destinatio
     let Schedule { epoch, jobs, servers, .. } = schedule;
     jobs.destinations.iter().map(|queue| {
         let server = servers.rows.get(queue.server);
-        let failing = server.and_then(|server| server.pace.failing());
-        let stuck_since_ms = queue.stuck_since_ms(&jobs.slab).filter(|_| failing.is_none());
+        let obstacle = Obstacle::of(queue, &servers.rows);
+        let stuck_since_ms = queue.stuck_since_ms(&jobs.slab).filter(|_| obstacle.is_none());
         DestinationSummary {
             destination: queue.destination.clone(),
             messages: queue.queued() + queue.held as usize + queue.running as usize,
@@ -154,11 +158,12 @@ pub fn summary<I: Id>(schedule: &Schedule<I>) -> impl Iterator<Item = Destinatio
             connections: queue.connections,
             server: server.and_then(server_summary),
             stuck_since: stuck_since_ms.map(|ms| epoch.instant(ms)),
-            failing: failing.map(|failing| FailingSummary {
-                since: epoch.instant(failing.since_ms),
-                dead: failing.is_dead(),
-                next_probe: epoch.instant(failing.probe_ms),
-                error: failing.error.clone(),
+            failing: obstacle.map(|obstacle| FailingSummary {
+                since: epoch.instant(obstacle.failing.since_ms),
+                dead: obstacle.failing.is_dead(),
+                next_probe: epoch.instant(obstacle.failing.probe_ms),
+                fault: obstacle.fault,
+                error: obstacle.error(),
             }),
         }
     })
@@ -168,12 +173,12 @@ pub fn summary<I: Id>(schedule: &Schedule<I>) -> impl Iterator<Item = Destinatio
 pub fn census<I: Id>(schedule: &Schedule<I>, now: Instant, stalled_after: Duration) -> Census {
     let now_ms = schedule.epoch.floor_ms(now);
     let after_ms = super::ceil_ms(stalled_after);
-    let mut census = Census { dead: schedule.servers.dead, ..Census::default() };
+    let mut census = Census::default();
     for queue in schedule.jobs.destinations.iter() {
         census.all += 1;
-        let server = schedule.servers.rows.get(queue.server);
-        if server.is_some_and(Server::is_failing) {
+        if let Some(obstacle) = Obstacle::of(queue, &schedule.servers.rows) {
             census.throttled += 1;
+            census.dead += usize::from(obstacle.failing.is_dead());
         } else if let Some(since_ms) = queue.stuck_since_ms(&schedule.jobs.slab) {
             census.stalled += usize::from(now_ms.saturating_sub(since_ms) >= after_ms);
         }

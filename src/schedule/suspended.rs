@@ -20,8 +20,7 @@ impl<I: Id> Schedule<I> {
     pub fn suspended(&mut self, most: usize) -> Vec<Suspended<I>> {
         let mut found = Vec::new();
         for number in 0..self.jobs.destinations.end() {
-            let failing = self.server_of(number).and_then(|server| server.pace.failing());
-            let Some(error) = failing.map(|failing| failing.error.clone()) else { continue };
+            let Some(error) = self.obstacle(number).map(|found| found.error()) else { continue };
             let first = |jobs: &Jobs<I>| jobs.destinations.get(number)?.first_fresh();
             while let Some(slot) = first(&self.jobs) {
                 if found.len() >= most {

@@ -1,6 +1,7 @@
 //! The input and output types of the schedule.
 
 use std::hash::Hash;
+use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use super::Recipients;
@@ -102,7 +103,7 @@ pub struct Rest {
 pub enum Cause {
     /// The message or its recipients: it keeps its retry time, whatever happens to others.
     Message,
-    /// The server: the message is due when the server recovers, and may be used to probe it.
+    /// The server: the message is due when it accepts mail again, and may be used to probe it.
     Server,
 }
 
@@ -147,4 +148,23 @@ pub enum Next<I> {
     Idle,
     /// Close, so that other destinations get a connection.
     Close,
+}
+
+/// Why a destination is suspended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Fault {
+    /// Its servers cannot be found, or do not accept its mail.
+    Unavailable,
+    /// Its route leads back to the fleet.
+    Loop,
+}
+
+/// How a destination addresses its servers.
+#[derive(Debug, Clone, Default)]
+pub struct Addressing {
+    /// Its own name for each server, as `name[ip]:port`. Other destinations may have other names,
+    /// which its customer must not see.
+    pub relays: Vec<(SocketAddr, String)>,
+    /// Its connections begin with a header of the PROXY protocol.
+    pub uses_proxy: bool,
 }

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 
 use super::destination::DestinationQueue;
-use super::server::Server;
+use super::obstacle::Obstacle;
 use super::{Id, Limit, Schedule};
 use crate::smtp::Destination;
 
@@ -23,13 +23,12 @@ impl<I: Id> Schedule<I> {
         }
         if let Some(server) = self.servers.rows.get_mut(destination.server)
             && !destination.is_waiting
-            && destination.has_due(slab, now_ms, server.is_failing())
+            && destination.needs_connection(slab, now_ms, server.is_failing())
         {
             destination.is_waiting = true;
             server.waiting.push_back(number);
         }
-        if let Some(at_ms) = destination.next_due_ms(slab)
-            && at_ms > now_ms
+        if let Some(at_ms) = destination.next_alarm_ms(slab, now_ms)
             && at_ms < destination.alarm_ms
         {
             destination.alarm_ms = at_ms;
@@ -54,8 +53,9 @@ impl<I: Id> Schedule<I> {
         self.servers.fire_alarms(now_ms);
     }
 
-    pub(super) fn server_of(&self, number: u32) -> Option<&Server> {
-        self.servers.rows.get(self.jobs.destinations.get(number)?.server)
+    /// Why the mail of a destination waits, if it or its server fails.
+    pub(super) fn obstacle(&self, number: u32) -> Option<Obstacle<'_>> {
+        Obstacle::of(self.jobs.destinations.get(number)?, &self.servers.rows)
     }
 
     /// The destination leads to this server from now on.
@@ -85,6 +85,7 @@ impl<I: Id> Schedule<I> {
     fn remove_destination(&mut self, number: u32, now_ms: u64) {
         let Some(queue) = self.jobs.destinations.remove(number) else { return };
         self.jobs.numbers.remove(&queue.destination);
+        self.dead.remove(&number);
         if queue.is_resumable {
             self.resumable.retain(|other| *other != number);
         }

@@ -79,7 +79,7 @@ impl DelaySearch {
             let (jobs, running, is_end) = engine.update(|state, now| {
                 let swept = state.schedule.jobs.sweep(|id| pass.covers(id), CHECKED_MAX, left);
                 let job = |(destination, ticket)| {
-                    let error = state.schedule.error_of(&destination).map(str::to_owned);
+                    let error = state.schedule.error_of(&destination);
                     (state.job(ticket, now), error)
                 };
                 let jobs: Vec<_> = swept.taken.into_iter().map(job).collect();

@@ -22,7 +22,7 @@ use crate::attempt::{
 };
 use crate::client::Hop;
 use crate::route::{RouteFailure, RouteInUse};
-use crate::schedule::{Cause, Permit, Rest};
+use crate::schedule::{Cause, Fault, Permit, Rest, suspend};
 use crate::spool::{EntryId, ReadError};
 use crate::system::clock::micros;
 use crate::telemetry::delivery_log::Delays;
@@ -72,7 +72,7 @@ impl Engine {
         hops: Vec<Hop>,
         first: Job,
     ) {
-        let mut servers = Servers::new(hops);
+        let mut servers = Servers::new(self, permit, hops);
         let mut next = Some(first);
         while let Some(job) = next.take() {
             let is_current =
@@ -131,8 +131,8 @@ impl Engine {
             let goes_on = goes_on && self.settle(&attempt, &mut replies).await;
             if goes_on {
                 // The next connection may be to another server, or fail.
-                let (error, works) = (replies.error.as_deref(), replies.shows_working_server);
-                self.update(|state, now| record_server(state, permit, error, works, now));
+                let works = replies.shows_working_server && replies.error.is_none();
+                self.update(|state, now| record_server(state, permit, works, now));
             }
             last = Some((attempt, Replies { is_interrupted: goes_on, ..replies }));
             if !goes_on {
@@ -150,6 +150,9 @@ impl Engine {
             return next;
         }
         job.message = Some(message);
+        if let Some(error) = &tried.own_error {
+            self.suspend(permit, Fault::Unavailable, error);
+        }
         match tried.unavailable {
             Some((relay, why)) => self.postpone(permit, job, Some(relay), &why).await,
             None => self.update(|state, now| state.give_back(job, now)),
@@ -176,6 +179,7 @@ impl Engine {
             }
             Err(why) => {
                 job.message = Some(message);
+                self.suspend(permit, Fault::Unavailable, &format!("{LOCAL_RELAY}: {}", why.text));
                 self.postpone(permit, job, relay, &why).await;
             }
         }
@@ -254,7 +258,11 @@ impl Engine {
         })
     }
 
-    /// The destination is unavailable: its messages wait for it without using up their retries.
+    fn suspend(self: &Arc<Self>, permit: &Permit, fault: Fault, error: &str) {
+        self.update(|state, now| suspend(&mut state.schedule, permit, (fault, error), now));
+    }
+
+    /// The destination or its servers fail: a message waits for them without using up its retries.
     async fn postpone(
         self: &Arc<Self>,
         permit: &Permit,
@@ -263,26 +271,16 @@ impl Engine {
         why: &Unavailable,
     ) {
         self.parts.holders.unreachable(permit.destination());
-        let text = match &relay {
-            Some(relay) => format!("{relay}: {}", why.text),
-            None => why.text.clone(),
-        };
         let message = match self.load(&mut job).await {
             Ok(message) => message,
-            Err(error) => {
-                self.update(|state, now| state.schedule.record_failure(permit, &text, now));
-                return drop(self.skip(permit, job, &error, None));
-            }
+            Err(error) => return drop(self.skip(permit, job, &error, None)),
         };
         let attempt = self.attempt_of(&job, message, relay, Instant::now());
         let verdict =
             Verdict::Retry { dsn: why.dsn, text: why.text.clone(), scope: Scope::Destination };
         let recipients = job.ticket.recipients.as_slice();
         Replies::same(recipients, &verdict).results.iter().for_each(|r| self.log(&attempt, r));
-        self.update(|state, now| {
-            state.schedule.record_failure(permit, &text, now);
-            state.schedule.give_back(job.ticket, now);
-        });
+        self.update(|state, now| state.schedule.give_back(job.ticket, now));
     }
 
     /// There is no server to connect to.
@@ -292,6 +290,7 @@ impl Engine {
             dsn.0 = 4; // the domain may have another route by now
         }
         if dsn.0 == 4 {
+            self.suspend(permit, Fault::Unavailable, &text);
             return self.postpone(permit, job, None, &Unavailable { dsn, text }).await;
         }
         let message = match self.load(&mut job).await {

@@ -68,7 +68,7 @@ impl Expiry {
             let expired = engine.update(|state, now| {
                 let expired = state.schedule.expired(is_expired, CHECKED_MAX).into_iter();
                 let jobs = expired.map(|(destination, ticket)| {
-                    let error = state.schedule.error_of(&destination).map(str::to_owned);
+                    let error = state.schedule.error_of(&destination);
                     (error, ticket)
                 });
                 let jobs: Vec<_> = jobs.collect();

@@ -16,8 +16,8 @@ use crate::spool::{EntryId, Message, Queued, RecoveredEntry, StatusUpdate};
 /// Interprets and reports the results of deliveries: relay rejections, bounces, the blacklist.
 pub trait Results: Send + Sync + 'static {
     /// Compare a server's replies with its earlier ones, and defer what may be a rejection of this
-    /// relay. Returns the reply of a server that rejects everybody, so that it is probed instead of
-    /// receiving every message.
+    /// relay. Returns the reply of a server that rejects all mail for the domain, so that this
+    /// domain is probed instead of receiving every message.
     fn interpret(&self, attempt: &Attempt, results: &mut [RecipientResult]) -> Option<String>;
 
     /// Whether [`Results::report`] must run before the result is recorded.

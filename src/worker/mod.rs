@@ -268,7 +268,7 @@ impl Engine {
             for (destination, recipients) in &destinations {
                 let error = state.schedule.error_of(destination);
                 if let Some(error) = error.filter(|_| !queued.hold.is_held()) {
-                    suspended.push((recipients, error.to_owned()));
+                    suspended.push((recipients, error));
                 }
                 let Some(recipients) = Recipients::new(recipients) else { continue };
                 let limit = limit(&view, destination);

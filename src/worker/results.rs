@@ -13,7 +13,7 @@ use super::Engine;
 use super::interface::Reported;
 use super::state::{Job, Next, QueueState};
 use crate::attempt::{Attempt, LoadedMessage, RecipientResult, Replies, expired};
-use crate::schedule::{Cause, Permit, Recipients, Rest, Ticket, retry};
+use crate::schedule::{Cause, Fault, Permit, Recipients, Rest, Ticket, retry, suspend};
 use crate::smtp::Destination;
 use crate::spool::{EntryId, Queued, StatusUpdate};
 use crate::system::clock::wall_us;
@@ -69,7 +69,10 @@ impl Engine {
         unrecorded.retry.cause = if error.is_some() { Cause::Server } else { Cause::Message };
         let record = |state: &mut QueueState, now: Instant| {
             if !is_recorded {
-                record_server(state, permit, error.as_deref(), works, now);
+                record_server(state, permit, works && error.is_none(), now);
+            }
+            if let Some(error) = &error {
+                suspend(&mut state.schedule, permit, (Fault::Unavailable, error), now);
             }
         };
         let select = |state: &mut QueueState, now: Instant| state.next(permit, sent, now);
@@ -336,19 +339,12 @@ impl Engine {
     }
 }
 
-/// Record what replies show about the server that `permit` is connected to. `error`: its reply, if
-/// it rejects everybody.
-pub(super) fn record_server(
-    state: &mut QueueState,
-    permit: &Permit,
-    error: Option<&str>,
-    works: bool,
-    now: Instant,
-) {
-    match error {
-        Some(error) => state.schedule.record_failure(permit, error, now),
-        None if works => state.schedule.record_success(permit, now),
-        None => state.schedule.record_deferral(permit, now),
+/// Record that the server that `permit` is connected to has replied. `works`: the replies show that
+/// it accepts mail for the destination.
+pub(super) fn record_server(state: &mut QueueState, permit: &Permit, works: bool, now: Instant) {
+    match works {
+        true => state.schedule.record_success(permit, now),
+        false => state.schedule.record_deferral(permit, now),
     }
 }
 

@@ -1,14 +1,16 @@
 //! The servers of a route, and the connection to one of them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
+use mxfleet_cluster::Extension;
+
 use super::Engine;
 use crate::attempt::Unavailable;
 use crate::client::{Connection, Hop, Response, Stage};
-use crate::schedule::{self, Permit};
+use crate::schedule::{self, Addressing, Permit};
 use crate::verdict::Verdict;
 
 /// The servers of a destination. At most one connection is open at a time.
@@ -38,6 +40,10 @@ pub(super) struct Tried {
     has_skipped: bool,
     /// The last server that could not be reached, and why.
     pub(super) unavailable: Option<(Arc<str>, Unavailable)>,
+    /// The last failure that may concern only this destination.
+    pub(super) own_error: Option<String>,
+    /// The errors at addresses that are down for every destination.
+    down: BTreeMap<SocketAddr, String>,
 }
 
 impl Tried {
@@ -52,17 +58,59 @@ impl Tried {
         self.servers.insert(server);
         self.unavailable = Some((relay, Unavailable { dsn, text }));
     }
+
+    /// The last failure shows nothing about other destinations.
+    fn blame_destination(&mut self) {
+        let last = self.unavailable.as_ref();
+        self.own_error = last.map(|(relay, why)| format!("{relay}: {}", why.text));
+    }
 }
 
-/// A connection was opened or failed.
-fn note_connected(engine: &Engine, permit: &Permit, hop: &Hop, is_open: bool) {
+/// No address of a server could be used. It fails for all destinations only if all are down, also
+/// the one that identifies it: anybody can add the address of another server to those of a name.
+fn record_unavailable(
+    engine: &Arc<Engine>,
+    permit: &Permit,
+    hops: &[Hop],
+    server: SocketAddr,
+    tried: &mut Tried,
+) {
+    let mut addresses = hops.iter().filter(|hop| hop.server == server);
+    let are_down = addresses.all(|hop| tried.down.contains_key(&hop.address));
+    match tried.down.get(&server).filter(|_| are_down) {
+        Some(error) => {
+            engine.update(|state, now| state.schedule.record_failure(permit, error, now))
+        }
+        None if tried.own_error.is_none() => tried.blame_destination(),
+        None => {}
+    }
+}
+
+/// An address has answered, or is down.
+fn note_connected(engine: &Engine, permit: &Permit, hop: &Hop, is_up: bool) {
     let mut state = engine.lock();
-    state.addresses.connected(hop.address, is_open, Instant::now());
+    state.addresses.connected(hop.address, is_up, Instant::now());
     state.schedule.record_greeting(permit); // it waits for none any more
 }
 
+/// Whether a failure to connect is the same for every destination at this address. From STARTTLS
+/// on, it depends on the name and the TLS policy.
+fn is_down(hop: &Hop, response: &Response) -> bool {
+    match response.stage {
+        Stage::Connect | Stage::Banner => true,
+        Stage::Helo => !hop.smtp.without.contains(Extension::Ehlo),
+        Stage::StartTls | Stage::Mail | Stage::Rcpt | Stage::Data | Stage::FinalDot => false,
+    }
+}
+
 impl Servers {
-    pub(super) fn new(hops: Vec<Hop>) -> Self {
+    pub(super) fn new(engine: &Engine, permit: &Permit, hops: Vec<Hop>) -> Self {
+        let relay = |hop: &Hop| (hop.server, Hop { address: hop.server, ..hop.clone() }.relay());
+        let addressing = Addressing {
+            relays: hops.iter().map(relay).collect(),
+            uses_proxy: hops.iter().any(|hop| hop.smtp.proxy_protocol),
+        };
+        schedule::set_addressing(&mut engine.lock().schedule, permit, addressing);
         Self { hops, open: None }
     }
 
@@ -102,7 +150,8 @@ impl Servers {
             let relay: Arc<str> = hop.relay().into();
             engine.lock().addresses.connecting(hop.address, Instant::now());
             let connected = engine.parts.client.connect(hop).await;
-            note_connected(engine, permit, hop, connected.is_ok());
+            let is_up = !connected.as_ref().is_err_and(|response| is_down(hop, response));
+            note_connected(engine, permit, hop, is_up);
             match connected {
                 Ok(connection) => {
                     return Some(Open {
@@ -118,13 +167,16 @@ impl Servers {
                     let is_last_address = untried
                         .iter()
                         .all(|next| *next == server || self.hops[*next].server != hop.server);
-                    if is_last_address {
-                        let error = format!("{relay}: {}", verdict.text());
-                        engine.update(|state, now| {
-                            state.schedule.record_failure(permit, &error, now);
-                        });
-                    }
                     tried.add(server, relay, &verdict);
+                    if is_up {
+                        tried.blame_destination();
+                        engine.update(|state, now| state.schedule.record_deferral(permit, now));
+                    } else {
+                        tried.down.insert(hop.address, verdict.text());
+                    }
+                    if is_last_address {
+                        record_unavailable(engine, permit, &self.hops, hop.server, tried);
+                    }
                 }
             }
         }
@@ -149,6 +201,7 @@ impl Servers {
         if let Some(open) = self.open.as_ref().filter(|open| open.sent == 0) {
             let response = Response::broken(Stage::Mail, "the server closed the connection");
             tried.add(open.server, Arc::clone(&open.relay), &Verdict::from(&response));
+            tried.blame_destination();
         }
         self.close().await;
     }

@@ -1,0 +1,41 @@
+//! Why the mail of a destination waits, in words that its customer may see.
+
+use super::destination::{DestinationQueue, Throttle};
+use super::pace::Failing;
+use super::server::Server;
+use super::table::Table;
+use super::terms::Fault;
+
+/// What the mail of a destination waits for: its server, or else its own suspension.
+pub(super) struct Obstacle<'a> {
+    pub(super) failing: &'a Failing,
+    pub(super) fault: Fault,
+    /// The destination's name for the server that fails.
+    relay: Option<&'a str>,
+}
+
+impl<'a> Obstacle<'a> {
+    pub(super) fn of(queue: &'a DestinationQueue, servers: &'a Table<Server>) -> Option<Self> {
+        let of_server = || {
+            let server = servers.get(queue.server)?;
+            let failing = server.pace.failing()?;
+            let address = server.key.map(|key| key.address);
+            let relay = queue.addressing.relays.iter().find(|(at, _)| Some(*at) == address);
+            let relay = relay.map(|(_, relay)| relay.as_str());
+            Some(Self { failing, fault: Fault::Unavailable, relay })
+        };
+        let own = || {
+            let Throttle { pace, fault } = queue.throttle.as_deref()?;
+            Some(Self { failing: pace.failing()?, fault: *fault, relay: None })
+        };
+        of_server().or_else(own)
+    }
+
+    /// The last error, as the destination's customer may see it.
+    pub(super) fn error(&self) -> String {
+        match self.relay {
+            Some(relay) => format!("{relay}: {}", self.failing.error),
+            None => self.failing.error.clone(),
+        }
+    }
+}

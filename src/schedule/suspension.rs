@@ -1,0 +1,46 @@
+//! Failures of one destination, which do not affect the others on its server.
+//!
+//! A server fails only if it cannot be reached or does not greet. Whatever happens after that may
+//! depend on the domain: its recipients, its TLS policy, its options. So it suspends only that
+//! destination, which is then probed as a server is (`pace.rs`), over connections that count at its
+//! server.
+
+use std::time::Instant;
+
+use super::destination::Throttle;
+use super::pace::{Failure, Pace};
+use super::{Addressing, Fault, Id, Permit, Schedule};
+
+/// Record how a destination addresses its servers. Call this before [`Schedule::enter`].
+pub fn set_addressing<I: Id>(schedule: &mut Schedule<I>, permit: &Permit, addressing: Addressing) {
+    if let Some(destination) = schedule.jobs.destinations.get_mut(permit.number) {
+        destination.addressing = addressing;
+    }
+}
+
+/// No mail of this destination can be delivered now. It waits until a probe succeeds.
+pub fn suspend<I: Id>(
+    schedule: &mut Schedule<I>,
+    permit: &Permit,
+    (fault, error): (Fault, &str),
+    now: Instant,
+) {
+    let now_ms = schedule.epoch.floor_ms(now);
+    let (entropy, bounds) = (entropy(schedule, permit), schedule.servers.bounds);
+    let Some(destination) = schedule.jobs.destinations.get_mut(permit.number) else { return };
+    let new = || Throttle { pace: Pace::in_use(&bounds, destination.connections), fault };
+    let mut throttle = destination.throttle.take().unwrap_or_else(|| Box::new(new()));
+    let failure = Failure { bounds: &bounds, error, now_ms, entropy };
+    throttle.pace.failure(permit.serial, schedule.serial, &failure);
+    throttle.fault = fault;
+    if throttle.pace.is_dead() {
+        schedule.dead.insert(permit.number);
+    }
+    destination.throttle = Some(throttle);
+    schedule.update(permit.number, now_ms);
+}
+
+/// Varies the pause after a failure of this connection.
+pub(super) fn entropy<I>(schedule: &Schedule<I>, permit: &Permit) -> u64 {
+    schedule.seed ^ schedule.serial.rotate_left(32) ^ permit.serial
+}

@@ -1,6 +1,7 @@
 //! Writes our Received field (RFC 5321 section 4.4). Counts existing ones, and finds the fields
 //! that identify a message.
 
+use std::borrow::Cow;
 use std::fmt::{self, Write as _};
 use std::net::IpAddr;
 
@@ -36,7 +37,7 @@ pub(super) fn protocol(extended: bool, tls: bool, utf8: bool) -> &'static str {
     }
 }
 
-/// The field, folded, with its CRLF.
+/// The field in ASCII, folded, with its CRLF.
 pub(super) fn received(trace: &Trace<'_>) -> String {
     let mut field = String::with_capacity(256);
     // Writing to a String cannot fail.
@@ -53,11 +54,18 @@ pub(super) fn received(trace: &Trace<'_>) -> String {
         ")\r\n\tby {} (mxfleet) with {} id {}",
         trace.hostname, trace.protocol, trace.id
     );
-    if let Some(recipient) = trace.recipient {
+    // The clause is optional, and must not make the header need SMTPUTF8.
+    if let Some(recipient) = trace.recipient.and_then(ascii_spelling) {
         let _ = write!(field, "\r\n\tfor <{recipient}>");
     }
     let _ = write!(field, ";\r\n\t{}\r\n", date(trace.now_us));
     field
+}
+
+/// An address as written, or with its domain as A-label. `None` if its local part is not ASCII.
+fn ascii_spelling(address: &Address) -> Option<Cow<'_, str>> {
+    let spelling = if address.is_ascii() { address.as_str().into() } else { address.mailbox() };
+    spelling.is_ascii().then_some(spelling)
 }
 
 /// Counts the Received fields of a header and finds Message-ID and From, as a stream with bounded
@@ -231,6 +239,11 @@ mod tests {
         let named = received(&Trace { client_name: Some("out.example"), ..trace });
         let first = "Received: from client.example (out.example [IPv6:2001:db8::1])\r\n";
         assert!(named.starts_with(first), "{named}");
+        let field_for = |recipient: &str| {
+            received(&Trace { recipient: Some(&Address::parse(recipient, true).unwrap()), ..trace })
+        };
+        assert!(field_for("jane@bücher.test").contains("\tfor <jane@xn--bcher-kva.test>;"));
+        assert!(field_for("jörg@bücher.test").contains(" id 4gB1;\r\n"));
     }
 
     #[test]

@@ -447,6 +447,17 @@ groups:
             It takes more than 30 seconds to accept a message, so mail is late. The customer is
             notified by mail.
           runbook_url: https://docs.example/mxfleet/runbooks/CustomerServerSlow.md
+      - alert: CustomerMailLoop
+        expr: |
+          max by (cluster, customer, domain) (mxfleet_customer_server_problem_seconds{problem="loop", cause!="host"}) >= 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "The mail of customer {{ $labels.customer }} for {{ $labels.domain }} is routed back to the fleet"
+          description: >-
+            The route or the best MX record of the domain leads to a host of the fleet. Its mail
+            stays in the queue. The customer is notified by mail.
+          runbook_url: https://docs.example/mxfleet/runbooks/CustomerMailLoop.md
       - alert: ManyServersFailing
         expr: |
           max by (cluster) (count by (cluster, instance) (mxfleet_customer_server_problem_seconds{cause="host"})) > 0

@@ -133,6 +133,7 @@ fn server(domain: &DomainRow) -> String {
         let problem = match incident.problem.as_str() {
             "rejects_relay" => "rejects us",
             "rejects_recipients" => "rejects all recipients",
+            "loop" => "mail loop",
             other => other,
         };
         let cause = match incident.cause.as_str() {

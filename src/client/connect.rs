@@ -171,6 +171,10 @@ impl Client {
         if !banner.is_positive() {
             return Err(Failure::Final(Response::reply(Stage::Banner, banner)));
         }
+        let greeting = banner.lines.first().map_or("", String::as_str);
+        if self.loops.as_ref().is_some_and(|loops| loops.detect(hop.address, greeting)) {
+            return Err(Failure::Final(Response::loops_back()));
+        }
         observer(Progress::Banner(&banner));
         let without = workarounds.without.and(hop.smtp.without);
         let mut capabilities = self.greet(&mut wire, without, observer).await?;

@@ -91,6 +91,12 @@ pub enum ClientError {
     Tls(String),
 }
 
+/// Recognizes the hosts of the fleet, so that no mail is sent to them.
+pub trait LoopDetector: std::fmt::Debug + Send + Sync {
+    /// Whether the text of a `220` from this address is the greeting of a host of the fleet.
+    fn detect(&self, address: SocketAddr, greeting: &str) -> bool;
+}
+
 /// Connects to servers. Clones share what they learn about servers.
 #[derive(Debug, Clone)]
 pub struct Client {
@@ -100,6 +106,7 @@ pub struct Client {
     known: Arc<workarounds::Known>,
     /// For domains whose servers ask for a certificate.
     certificate: Option<Arc<dyn ResolvesClientCert>>,
+    loops: Option<Arc<dyn LoopDetector>>,
 }
 
 impl Client {
@@ -116,6 +123,7 @@ impl Client {
             tls,
             known: Arc::default(),
             certificate: None,
+            loops: None,
         })
     }
 
@@ -123,6 +131,12 @@ impl Client {
     #[must_use]
     pub fn with_certificate(self, certificate: Arc<dyn ResolvesClientCert>) -> Self {
         Self { certificate: Some(certificate), ..self }
+    }
+
+    /// End connections at the greeting if `loops` recognizes it.
+    #[must_use]
+    pub fn with_loop_detector(self, loops: impl LoopDetector + 'static) -> Self {
+        Self { loops: Some(Arc::new(loops)), ..self }
     }
 
     /// What this node has learned about a server, and how long it will use that.

@@ -38,6 +38,8 @@ impl ServerCheck {
                     connection.quit().await;
                     return Finding::Works { at_ms: since_ms };
                 }
+                // The servers before it are the cause, and those after it get no mail.
+                Ok(Err(response)) if response.is_loop() && !error.is_empty() => break,
                 Ok(Err(response)) => Verdict::from(&response).text(),
                 Err(_) => format!("no greeting within {} seconds", TIMEOUT.as_secs()),
             };

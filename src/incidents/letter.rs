@@ -85,6 +85,7 @@ fn subject(kinds: &BTreeSet<ProblemKind>) -> &'static str {
             "Action required: your mail server rejects all recipients"
         }
         Some(ProblemKind::Slow) => "Your mail server is very slow",
+        Some(ProblemKind::Loop) => "Action required: your mail is routed back to us",
         Some(ProblemKind::Down) | None => "Action required: we cannot reach your mail server",
     }
 }
@@ -96,6 +97,7 @@ pub fn words(kind: ProblemKind) -> &'static str {
         ProblemKind::RejectsRelay => "the server rejects mail from us",
         ProblemKind::RejectsRecipients => "the server rejects all recipients",
         ProblemKind::Slow => "the server is very slow",
+        ProblemKind::Loop => "the mail is routed back to us",
     }
 }
 
@@ -118,6 +120,11 @@ fn advice(kind: ProblemKind) -> &'static str {
             "Your mail server takes a very long time to accept a message. Please check its load, \
              its DNS servers and its mail filter, and exempt our addresses from delays \
              (tarpitting)."
+        }
+        ProblemKind::Loop => {
+            "The name or address at which we look for your mail server leads back to us. If we are \
+             your backup MX, your own server needs an MX record with a lower preference number \
+             than ours. Otherwise please send us a name or address that leads to your server."
         }
     }
 }

@@ -33,7 +33,7 @@ use crate::policy::{Policy, RejectionMonitor, SpoolShares};
 use crate::probe::{self, Prober, Probes};
 use crate::resolver::Dns;
 use crate::retention::Retention;
-use crate::route::{HostIdentity, Router, interface_addresses};
+use crate::route::{Aliases, HostIdentity, Router, interface_addresses};
 use crate::site::Site;
 use crate::spool::{OsFs, Queued, Recovered, Spool, SpoolConfig};
 use crate::system::clock::wall_ms;
@@ -137,7 +137,8 @@ impl Node {
         let tls = Arc::new(TlsIdentity::load(&[])?);
         load_certificates(config, &tls);
         let client = Client::new(hostname.clone(), Arc::clone(&limits), &roots(config))?
-            .with_certificate(tls.client_certificate());
+            .with_certificate(tls.client_certificate())
+            .with_loop_detector(router.clone());
         let delivery = Delivery::new(delivery::Parts {
             spool: spool.clone(),
             cluster: cluster.clone(),
@@ -322,6 +323,7 @@ fn own(config: &Config) -> HostIdentity {
         addresses: interface_addresses(),
         listeners: config.smtp.listen.clone(),
         allow_loopback: config.delivery.allow_loopback_routes,
+        aliases: Aliases::default(),
     }
 }
 

@@ -106,7 +106,8 @@ impl Prober {
     pub fn new(parts: Parts<'_>) -> Result<Self, ClientError> {
         let delivery_limits = Arc::new(parts.limits.clone());
         let hostname = || parts.hostname.to_owned();
-        let delivery_client = Client::new(hostname(), delivery_limits, parts.roots)?;
+        let delivery_client = Client::new(hostname(), delivery_limits, parts.roots)?
+            .with_loop_detector(parts.router.clone());
         let limits = Limits {
             connect_timeout: parts.limits.connect_timeout.min(CONNECT_TIMEOUT),
             reply_timeout: parts.limits.reply_timeout.min(REPLY_TIMEOUT),
@@ -114,7 +115,8 @@ impl Prober {
             reply_bytes_max: parts.limits.reply_bytes_max.min(REPLY_BYTES_MAX),
             ..parts.limits.clone()
         };
-        let client = Client::new(hostname(), Arc::new(limits), parts.roots)?;
+        let client = Client::new(hostname(), Arc::new(limits), parts.roots)?
+            .with_loop_detector(parts.router.clone());
         Ok(Self {
             cluster: parts.cluster,
             router: parts.router,

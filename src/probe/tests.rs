@@ -45,6 +45,7 @@ async fn prober(route: &str) -> Prober {
         listeners: Vec::new(),
         // Operators may route to this address, but visitors may not test it.
         allow_loopback: true,
+        ..HostIdentity::default()
     };
     let parts = Parts {
         router: Router::new(cluster.clone(), dns.clone(), own, 25, &limits),

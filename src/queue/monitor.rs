@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use mxfleet_cluster::{Finding, ProblemKind, ServerProblem, State};
 
 use super::health::{Observation, ServerHealth, classify_temporary};
-use crate::schedule;
+use crate::schedule::{self, Fault};
 use crate::system::clock::{millis, wall_ms};
 use crate::verdict::Class;
 use crate::worker::{QueueManager, Rejection};
@@ -124,7 +124,11 @@ fn problems(queue: &QueueManager, now_ms: u64) -> Vec<(String, ServerProblem)> {
             let failing = row.failing.filter(|failing| failing.dead)?;
             let since_ms =
                 now_ms.saturating_sub(millis(now.saturating_duration_since(failing.since)));
-            let (kind, reply) = (kind_of(&failing.error), failing.error);
+            let kind = match failing.fault {
+                Fault::Loop => ProblemKind::Loop,
+                Fault::Unavailable => kind_of(&failing.error),
+            };
+            let reply = failing.error;
             Some((domain, ServerProblem { kind, since_ms, reply }))
         });
         problem.collect()

@@ -2,8 +2,12 @@
 
 use std::collections::HashSet;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
+use std::time::Instant;
 
-use mxfleet_cluster::{NameStatus, State};
+use mxfleet_cluster::{HostState, NameStatus, State};
+
+use super::aliases::Aliases;
+use crate::smtp::GREETING;
 
 /// The names and addresses of this node.
 #[derive(Debug, Clone, Default)]
@@ -16,6 +20,8 @@ pub struct HostIdentity {
     pub listeners: Vec<SocketAddr>,
     /// Loopback addresses may be customers' servers, in tests and on development machines.
     pub allow_loopback: bool,
+    /// Other addresses that have turned out to lead to the fleet.
+    pub aliases: Aliases,
 }
 
 /// The port on which a host accepts mail.
@@ -80,17 +86,33 @@ pub struct FleetIdentity<'a> {
 }
 
 impl FleetIdentity<'_> {
-    /// Whether this is a name of this host or an MX name of the fleet.
+    /// Whether this is the name of a host or an MX name of the fleet.
     pub fn is_named(&self, host: &str) -> bool {
         let name = self.fleet.names().get(&host.to_ascii_lowercase());
-        self.own.is_named(host) || name.is_some_and(|name| name.status() != NameStatus::Removed)
+        self.is_hostname(host) || name.is_some_and(|name| name.status() != NameStatus::Removed)
+    }
+
+    fn is_hostname(&self, name: &str) -> bool {
+        let hosts = self.fleet.hosts().iter();
+        let mut hosts = hosts.filter(|host| !matches!(host.state, HostState::Retired { .. }));
+        let is_known = hosts.any(|host| host.outbound.hostname.eq_ignore_ascii_case(name));
+        self.own.is_named(name) || (is_known && !name.is_empty())
+    }
+
+    /// Whether the text of a `220` from this port comes from a host of the fleet. As in Postfix,
+    /// the hostname is enough only on port 25: other programs on a host use its name, too.
+    pub fn is_greeting(&self, text: &str, port: u16) -> bool {
+        let (name, rest) = text.split_once(' ').unwrap_or((text, ""));
+        (port == SMTP_PORT || rest == GREETING) && self.is_hostname(name)
     }
 
     /// Whether a connection to this address ends at a host of the fleet.
     pub fn is_reached_by(&self, address: SocketAddr) -> bool {
         let ip = address.ip().to_canonical();
         let carries = || self.fleet.hosts().iter().any(|host| host.addresses.contains(&ip));
-        self.own.is_reached_by(address) || (address.port() == SMTP_PORT && carries())
+        self.own.is_reached_by(address)
+            || (address.port() == SMTP_PORT && carries())
+            || self.own.aliases.contains(address, Instant::now())
     }
 
     /// Whether mail may be sent to this address: it is valid and not in the fleet.
@@ -146,6 +168,7 @@ mod tests {
             addresses: ["192.0.2.2", "2001:db8::2"].map(|a| a.parse().unwrap()).into(),
             listeners: vec!["0.0.0.0:2525".parse().unwrap(), "127.0.0.5:26".parse().unwrap()],
             allow_loopback,
+            aliases: Aliases::default(),
         }
     }
 
@@ -193,6 +216,21 @@ mod tests {
     fn own_names_are_recognized_in_any_case() {
         assert!(own(false).is_named("MX1.Relay.Example"));
         assert!(!own(false).is_named("mx2.relay.example"));
+    }
+
+    #[test]
+    fn only_the_exact_hostname_in_a_greeting_is_ours() {
+        let us = FleetIdentity { own: &own(false), fleet: &State::default() };
+        for (text, on_25, on_others) in [
+            ("mx1.relay.example ESMTP mxfleet", true, true),
+            ("MX1.relay.example ESMTP Postfix", true, false),
+            ("mx1.relay.example.org ESMTP mxfleet", false, false),
+            ("mx9.relay.example ESMTP mxfleet", false, false),
+            ("mail.acme.test ESMTP behind mx1.relay.example", false, false),
+            ("", false, false),
+        ] {
+            assert_eq!([25, 10025].map(|port| us.is_greeting(text, port)), [on_25, on_others]);
+        }
     }
 
     #[test]

@@ -7,6 +7,7 @@
 //!
 //! **Invariant:** only generated mail is sent to domains that belong to no customer.
 
+mod aliases;
 mod change;
 mod identity;
 mod plan;
@@ -15,20 +16,25 @@ mod tests;
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use mxfleet_cluster::{Cluster, Route, Server, SmtpOptions, State, TlsPolicy};
 use tokio::task::JoinSet;
 
-use crate::client::Hop;
+use crate::client::{Hop, LoopDetector};
 use crate::config::Limits;
 use crate::resolver::{Dns, LookupError};
 use crate::smtp::Destination;
 use crate::smtp::Enhanced;
 use crate::system::random::random_u64;
 
+pub use aliases::Aliases;
 pub use change::{RouteInUse, is_unchanged};
 pub use identity::{FleetIdentity, HostIdentity, interface_addresses};
 use plan::{Exchanger, Located, PlanBounds, Target};
+
+/// An alias must outlast the next lookup of the route, or the message would find it again.
+const ALIAS_LIFETIME_MIN: Duration = Duration::from_secs(1);
 
 /// Why there is no server to try.
 ///
@@ -43,11 +49,11 @@ pub enum RouteFailure {
     /// The domain accepts no mail (RFC 7505).
     #[error("the domain does not accept mail (null MX)")]
     NullMx,
-    /// The best MX record points to this fleet.
-    #[error("the MX records point to this fleet (mail loop)")]
+    /// The best MX record points to this fleet. The records can be repaired.
+    #[error("no MX record is preferred to those that point to this relay (mail loop)")]
     LoopsBack,
     /// All servers of a fixed route belong to the fleet. The configuration can be repaired.
-    #[error("the route of {0} points to this fleet")]
+    #[error("the route of {0} points back to this relay (mail loop)")]
     RouteLoopsBack(String),
     /// The DNS lookup failed.
     #[error(transparent)]
@@ -63,11 +69,15 @@ impl RouteFailure {
         match self {
             // RFC 7505 section 4.
             Self::NullMx => Enhanced(5, 1, 10),
-            Self::LoopsBack => Enhanced(5, 4, 6),
-            Self::RouteLoopsBack(_) => Enhanced(4, 3, 5),
+            Self::LoopsBack | Self::RouteLoopsBack(_) => Enhanced::LOOP,
             Self::Dns(_) => Enhanced(4, 4, 3),
             Self::NotServed(_) | Self::NoAddress(_) => Enhanced(4, 4, 4),
         }
+    }
+
+    /// Whether the mail would come back to the fleet.
+    pub fn is_loop(&self) -> bool {
+        self.dsn() == Enhanced::LOOP
     }
 
     /// Whether the failure is permanent.
@@ -102,6 +112,8 @@ pub struct Router {
     own: Arc<HostIdentity>,
     mx_port: u16,
     bounds: PlanBounds,
+    /// How long an alias is avoided: it is tested again as often as a failing server.
+    alias_lifetime: Duration,
     has_route: fn(SocketAddr) -> bool,
 }
 
@@ -118,8 +130,9 @@ impl Router {
             targets_max: limits.servers_per_attempt_max,
             addresses_per_host_max: limits.addresses_per_host_max,
         };
-        let has_route = identity::has_route;
-        Self { cluster, dns, own: Arc::new(own), mx_port, bounds, has_route }
+        let (has_route, alias_lifetime) =
+            (identity::has_route, limits.probe_pause_max.max(ALIAS_LIFETIME_MIN));
+        Self { cluster, dns, own: Arc::new(own), mx_port, bounds, alias_lifetime, has_route }
     }
 
     /// The servers to try for a destination, in order. There is at least one. Generated mail may go
@@ -251,6 +264,19 @@ impl Router {
         located.sort_by_key(|(place, _)| *place);
         let located = located.into_iter().map(|(_, located)| located).collect();
         plan::routable(located, self.has_route)
+    }
+}
+
+/// From now on, routes treat the address as they treat those of hosts. So MX hosts that are not
+/// better than it get no mail either (RFC 5321 section 5.1).
+impl LoopDetector for Router {
+    fn detect(&self, address: SocketAddr, greeting: &str) -> bool {
+        let is_ours = self.us(&self.cluster.view()).is_greeting(greeting, address.port());
+        if is_ours {
+            tracing::debug!(%address, greeting, "this address leads back to the fleet");
+            self.own.aliases.insert(address, Instant::now() + self.alias_lifetime);
+        }
+        is_ours
     }
 }
 

@@ -72,6 +72,7 @@ async fn router(
         addresses: HashSet::from(["192.0.2.2".parse().unwrap()]),
         listeners: vec!["127.0.0.1:2525".parse().unwrap()],
         allow_loopback: false,
+        ..HostIdentity::default()
     };
     let mut router = Router::new(cluster, dns, own, 25, &limits);
     router.has_route = |_| true;
@@ -147,9 +148,9 @@ async fn permanent_failures_are_distinguished() {
     ];
     for (zones, dsn) in [
         (&[("acme.test", Zone::Has(vec![mx(0, ".")]))][..], Enhanced(5, 1, 10)),
-        (&[("acme.test", Zone::Has(vec![mx(0, "mx-a.relay.test.")]))], Enhanced(5, 4, 6)),
-        (&us_by_address, Enhanced(5, 4, 6)),
-        (&loopback, Enhanced(5, 4, 6)),
+        (&[("acme.test", Zone::Has(vec![mx(0, "mx-a.relay.test.")]))], Enhanced::LOOP),
+        (&us_by_address, Enhanced::LOOP),
+        (&loopback, Enhanced::LOOP),
         (&[("acme.test", Zone::ServFail)], Enhanced(4, 4, 3)),
         (&[("acme.test", Zone::Silent)], Enhanced(4, 4, 3)),
         (&broken_host, Enhanced(4, 4, 3)),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use crate::config::Limits;
-use crate::smtp::Recipient;
+use crate::smtp::{GREETING, Recipient};
 
 /// Memory that every envelope may use. If the memory for all envelopes is used up, ordinary mail
 /// still passes, and only long lists of recipients are deferred.
@@ -80,7 +80,7 @@ impl ServerIdentity {
     /// The server with this hostname and these limits.
     pub fn new(hostname: &str, limits: Arc<Limits>) -> Self {
         Self {
-            banner: format!("220 {hostname} ESMTP mxfleet\r\n"),
+            banner: format!("220 {hostname} {GREETING}\r\n"),
             helo: format!("250 {hostname}\r\n"),
             ehlo: ehlo(hostname, &limits, false),
             ehlo_with_tls: ehlo(hostname, &limits, true),

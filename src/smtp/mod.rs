@@ -31,3 +31,6 @@ pub use rejections::{RejectionKind, RejectionLog};
 pub use reply::{Enhanced, Reply, is_unprintable};
 pub use response::{Answer, Response, Stage};
 pub use role::Role;
+
+/// What follows the hostname in the greeting of every host. Hosts recognize each other by it.
+pub const GREETING: &str = "ESMTP mxfleet";

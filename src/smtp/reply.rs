@@ -15,6 +15,9 @@ impl fmt::Display for Enhanced {
 }
 
 impl Enhanced {
+    /// Routing loop detected (RFC 3463 section 3.5), as a temporary failure.
+    pub const LOOP: Self = Self(4, 4, 6);
+
     /// Parse `5.1.1` at the start of `text`. Also returns the rest.
     pub fn parse_prefix(text: &str) -> Option<(Self, &str)> {
         let end = text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len());

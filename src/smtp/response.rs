@@ -84,6 +84,17 @@ impl Response {
     pub fn unsupported(stage: Stage, enhanced: Enhanced, text: impl Into<String>) -> Self {
         Self { stage, answer: Answer::Unsupported { enhanced, text: text.into() } }
     }
+
+    /// The greeting came from a host of this fleet.
+    pub fn loops_back() -> Self {
+        let text = "this address leads back to one of our own hosts (mail loop)";
+        Self::unsupported(Stage::Banner, Enhanced::LOOP, text)
+    }
+
+    /// Whether this is [`Response::loops_back`].
+    pub fn is_loop(&self) -> bool {
+        matches!(self.answer, Answer::Unsupported { enhanced: Enhanced::LOOP, .. })
+    }
 }
 
 /// Names in logs and on the command line.

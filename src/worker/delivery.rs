@@ -22,7 +22,7 @@ use crate::attempt::{
 };
 use crate::client::Hop;
 use crate::route::{RouteFailure, RouteInUse};
-use crate::schedule::{Cause, Fault, Permit, Rest, suspend};
+use crate::schedule::{self, Cause, Fault, Permit, Rest};
 use crate::spool::{EntryId, ReadError};
 use crate::system::clock::micros;
 use crate::telemetry::delivery_log::Delays;
@@ -151,7 +151,7 @@ impl Engine {
         }
         job.message = Some(message);
         if let Some(error) = &tried.own_error {
-            self.suspend(permit, Fault::Unavailable, error);
+            suspend(self, permit, Fault::Unavailable, error);
         }
         match tried.unavailable {
             Some((relay, why)) => self.postpone(permit, job, Some(relay), &why).await,
@@ -179,7 +179,7 @@ impl Engine {
             }
             Err(why) => {
                 job.message = Some(message);
-                self.suspend(permit, Fault::Unavailable, &format!("{LOCAL_RELAY}: {}", why.text));
+                suspend(self, permit, Fault::Unavailable, &format!("{LOCAL_RELAY}: {}", why.text));
                 self.postpone(permit, job, relay, &why).await;
             }
         }
@@ -258,10 +258,6 @@ impl Engine {
         })
     }
 
-    fn suspend(self: &Arc<Self>, permit: &Permit, fault: Fault, error: &str) {
-        self.update(|state, now| suspend(&mut state.schedule, permit, (fault, error), now));
-    }
-
     /// The destination or its servers fail: a message waits for them without using up its retries.
     async fn postpone(
         self: &Arc<Self>,
@@ -290,17 +286,15 @@ impl Engine {
             dsn.0 = 4; // the domain may have another route by now
         }
         if dsn.0 == 4 {
-            self.suspend(permit, Fault::Unavailable, &text);
+            let fault = if failure.is_loop() { Fault::Loop } else { Fault::Unavailable };
+            suspend(self, permit, fault, &text);
             return self.postpone(permit, job, None, &Unavailable { dsn, text }).await;
         }
         let message = match self.load(&mut job).await {
             Ok(message) => message,
             Err(error) => return drop(self.skip(permit, job, &error, None)),
         };
-        let reason = match failure {
-            RouteFailure::LoopsBack => Reason::Loop,
-            _ => Reason::Unroutable,
-        };
+        let reason = Reason::Unroutable;
         let replies =
             Replies::same(job.ticket.recipients.as_slice(), &Verdict::Fail { reason, dsn, text });
         let attempt = self.attempt_of(&job, message, None, Instant::now());
@@ -327,6 +321,11 @@ impl Engine {
         delays.due_us = total_us.saturating_sub(delays.total_us());
         Attempt { id, message, relay, offers_dsn: false, delays }
     }
+}
+
+/// The other mail of this destination waits, too.
+fn suspend(engine: &Arc<Engine>, permit: &Permit, fault: Fault, error: &str) {
+    engine.update(|state, now| schedule::suspend(&mut state.schedule, permit, (fault, error), now));
 }
 
 /// Send a message to some of its recipients over an open connection.

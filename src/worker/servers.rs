@@ -162,6 +162,11 @@ impl Servers {
                         sent: 0,
                     });
                 }
+                // The router knows the address now, and leaves it out of the next route.
+                Err(response) if response.is_loop() => {
+                    tried.has_skipped = true;
+                    return None;
+                }
                 Err(response) => {
                     let verdict = Verdict::from(&response);
                     let is_last_address = untried

@@ -25,6 +25,27 @@ tests:
       - {series: 'mxfleet_delivery_attempts_total{cluster="main", instance="mx1:9090", job="mxfleet", outcome="failed", reason="unknown_user", provider="other"}', values: '0+600x40'}
     alert_rule_test:
       - {eval_time: 30m, alertname: DeliveryFailureRatioHigh, exp_alerts: []}
+  - name: CustomerMailLoop fires
+    interval: 1m
+    input_series:
+      - {series: 'mxfleet_customer_server_problem_seconds{cluster="main", customer="acme", domain="acme.test", problem="loop", cause="server", instance="mx1:9090", job="mxfleet"}', values: '60+60x20'}
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: CustomerMailLoop
+        exp_alerts:
+          - exp_labels: {cluster: "main", customer: "acme", domain: "acme.test", severity: "warning"}
+            exp_annotations:
+              description: >-
+                The route or the best MX record of the domain leads to a host of the fleet. Its mail
+                stays in the queue. The customer is notified by mail.
+              runbook_url: "https://docs.example/mxfleet/runbooks/CustomerMailLoop.md"
+              summary: "The mail of customer acme for acme.test is routed back to the fleet"
+  - name: CustomerMailLoop is silent
+    interval: 1m
+    input_series:
+      - {series: 'mxfleet_customer_server_problem_seconds{cluster="main", customer="acme", domain="acme.test", problem="down", cause="server", instance="mx1:9090", job="mxfleet"}', values: '60+60x20'}
+    alert_rule_test:
+      - {eval_time: 15m, alertname: CustomerMailLoop, exp_alerts: []}
   - name: CustomerServerDown fires
     interval: 1m
     input_series:

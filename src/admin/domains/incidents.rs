@@ -14,7 +14,7 @@ use crate::system::clock::wall_ms;
 /// An incident.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct IncidentRow {
-    /// `down`, `rejects_relay`, `rejects_recipients` or `slow`.
+    /// `down`, `rejects_relay`, `rejects_recipients`, `slow` or `loop`.
     pub problem: String,
     /// `server`, `path` (only some hosts have the problem) or `host` (our hosts are the cause).
     pub cause: String,

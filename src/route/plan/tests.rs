@@ -18,6 +18,7 @@ fn own() -> HostIdentity {
         addresses: HashSet::from(["192.0.2.2".parse().unwrap()]),
         listeners: vec!["0.0.0.0:25".parse().unwrap()],
         allow_loopback: false,
+        ..HostIdentity::default()
     }
 }
 

@@ -30,7 +30,7 @@ use waiting::Waiting;
 /// A report expires after this time.
 const REPORT_LIFETIME_MS: u64 = 30 * 60_000;
 
-/// What is wrong with a customer's server, the most serious fault first.
+/// What is wrong with a customer's server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ProblemKind {
@@ -42,6 +42,8 @@ pub enum ProblemKind {
     RejectsRecipients,
     /// It takes very long to accept a message.
     Slow,
+    /// The route or the MX records lead back to the fleet instead of to it.
+    Loop,
 }
 
 impl ProblemKind {
@@ -52,6 +54,7 @@ impl ProblemKind {
             Self::RejectsRelay => "rejects_relay",
             Self::RejectsRecipients => "rejects_recipients",
             Self::Slow => "slow",
+            Self::Loop => "loop",
         }
     }
 }

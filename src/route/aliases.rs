@@ -1,0 +1,57 @@
+//! Addresses that lead to the fleet although no host has them: NAT, load balancers. They are found
+//! by the greeting that comes from them.
+
+use std::collections::HashMap;
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
+
+/// Maximum number of addresses. A fleet has a few; strangers can imitate any number.
+const ALIASES_MAX: usize = 1000;
+
+/// Addresses at which a host of the fleet has greeted, and until when that counts. Clones share
+/// them.
+///
+/// A server that imitates the greeting stops only the mail that is routed to its own address.
+#[derive(Debug, Clone, Default)]
+pub struct Aliases(Arc<Mutex<HashMap<SocketAddr, Instant>>>);
+
+impl Aliases {
+    /// Add an address. If there are too many, the oldest one is forgotten.
+    pub(super) fn insert(&self, address: SocketAddr, until: Instant) {
+        let mut aliases = self.lock();
+        if aliases.len() >= ALIASES_MAX
+            && let Some((&oldest, _)) = aliases.iter().min_by_key(|(_, until)| **until)
+        {
+            aliases.remove(&oldest);
+        }
+        aliases.insert(address, until);
+    }
+
+    pub(super) fn contains(&self, address: SocketAddr, now: Instant) -> bool {
+        self.lock().get(&address).is_some_and(|until| now < *until)
+    }
+
+    fn lock(&self) -> MutexGuard<'_, HashMap<SocketAddr, Instant>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn aliases_expire_and_their_number_is_limited() {
+        let (aliases, now) = (Aliases::default(), Instant::now());
+        let at = |port| SocketAddr::from(([192, 0, 2, 1], port));
+        for port in 1..=2000 {
+            aliases.insert(at(port), now + Duration::from_secs(port.into()));
+        }
+        assert_eq!(aliases.lock().len(), ALIASES_MAX);
+        assert!(aliases.contains(at(2000), now) && !aliases.contains(at(1000), now));
+        assert!(!aliases.contains(at(2000), now + Duration::from_secs(2000)));
+    }
+}

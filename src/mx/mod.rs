@@ -3,6 +3,7 @@
 //! The replicated state has the desired names and hosts; the controllers here bring it about.
 
 mod acme;
+pub mod advice;
 pub mod certificates;
 mod dns;
 mod migration;

@@ -213,6 +213,11 @@ impl Prober {
         Ok(texts.iter().any(|text| text.trim() == proof(code)))
     }
 
+    /// Finds the servers of domains, and recognizes the fleet among them.
+    pub fn router(&self) -> &Router {
+        &self.router
+    }
+
     /// The MX records of a domain: preference and name, in order.
     pub async fn records(&self, domain: &str) -> Result<Vec<(u16, String)>, RouteFailure> {
         let mut records = self.dns.exchangers(domain).await?;

@@ -37,7 +37,7 @@ pub(super) fn render_text(hosts: &DeliveryHosts) -> String {
 }
 
 pub(super) fn render(board: &Board, hosts: &DeliveryHosts) -> Markup {
-    let guides = guides(&hosts.addresses, EXAMPLE);
+    let guides = guides(&hosts.addresses, EXAMPLE, false);
     let notice = length(board.snapshot.state.settings().ms(settings::delivery::ADDRESS_NOTICE));
     let content = html! {
         h1 { "Let your mail server accept our mail" }

@@ -4,16 +4,17 @@ use axum::extract::{Extension, Query, State};
 use axum::http::StatusCode;
 use axum::response::Response;
 use maud::{Markup, html};
-use mxfleet_cluster::{Migration, MigrationStage, NameStatus, State as Tables};
+use mxfleet_cluster::{Migration, MigrationStage, State as Tables};
 use serde::Deserialize;
 
 use super::board::Level;
 use super::layout::{Page, domain_form, mark};
+use super::wanted::{Needs, Records};
 use super::{OUTDATED, Shared, page, refusal};
 use crate::admin::domain_name;
 use crate::customers::mail::moment;
 use crate::http::Visitor;
-use crate::mx::records::preferences;
+use crate::mx::advice::MxRecord;
 use crate::probe::LimitExceeded;
 
 /// Records of a domain that are shown.
@@ -46,13 +47,11 @@ pub(super) async fn answer(
         return wait(&shared, busy);
     }
     let tables = shared.cluster.view();
-    let wanted = wanted(&tables, &domain);
-    let now = shared.probes.local().records(&domain).await.map_err(|error| error.to_string());
+    let needs = Needs::of(&tables, &domain);
+    let records = needs.look_up(shared.probes.local(), &tables, &domain).await;
     let content = html! {
         (introduction(Some(&domain)))
-        (comparison(&domain, &wanted, now.as_deref().map_err(String::as_str), |name| {
-            ends(&tables, name)
-        }))
+        (comparison(&domain, &needs, &records, |name| ends(&tables, name)))
     };
     page(StatusCode::OK, render(&pages.board.title, &content))
 }
@@ -88,16 +87,6 @@ pub(super) fn asked_domain(
     Ok(Asked { domain: Some(domain), code })
 }
 
-/// The records that the domain needs: the names assigned to its customer, in order.
-pub(super) fn wanted(tables: &Tables, domain: &str) -> Vec<(u16, String)> {
-    let names = tables.domains().get(domain).map(|row| tables.names().of_customer(&row.customer));
-    let is_in_use = |name: &&String| {
-        tables.names().get(name).is_some_and(|row| row.status() != NameStatus::Removed)
-    };
-    let names = names.unwrap_or_default().iter().filter(is_in_use);
-    preferences().zip(names.cloned()).collect()
-}
-
 /// When an MX name will be removed, if that is announced.
 fn ends(tables: &Tables, name: &str) -> Option<u64> {
     let announced = |migration: &&Migration| {
@@ -116,9 +105,10 @@ fn introduction(domain: Option<&str>) -> Markup {
     html! {
         h1 { "Adding MX records" }
         p {
-            "MX records specify which servers receive the mail for a domain. The MX records of \
-             your domain must point to our servers, which deliver the mail to yours. Change the \
-             records at your DNS provider. Also "
+            "MX records specify which servers receive the mail for a domain. If we are your \
+             only MX, all records point to our servers, which deliver the mail to yours. If we \
+             are your backup MX, your own records stay and ours follow them. Change the records \
+             at your DNS provider. Also "
             a href=(super::delivery::PAGE) { "let your mail server accept our mail" } "."
         }
         (domain_form("/help/mx", "Show the records", domain))
@@ -127,47 +117,78 @@ fn introduction(domain: Option<&str>) -> Markup {
 
 fn comparison(
     domain: &str,
-    wanted: &[(u16, String)],
-    now: Result<&[(u16, String)], &str>,
+    needs: &Needs,
+    records: &Result<Records, String>,
     ends: impl Fn(&str) -> Option<u64>,
 ) -> Markup {
+    let wanted = match records {
+        Ok(records) => records.wanted.clone(),
+        Err(_) => Ok(needs.without_lookup()),
+    };
     html! {
         section aria-labelledby="wanted" {
             h2 #wanted { "MX records that " (domain) " needs" }
-            @if wanted.is_empty() {
-                p { "No MX names are assigned to you yet. Please contact us." }
-            } @else {
-                p { "Copy these lines into your zone file:" }
-                pre tabindex="0" aria-label="Records" { code { (zone_file(domain, wanted)) } }
-                p .aside {
-                    "If your DNS provider has a form, enter the preference (also called priority) \
-                     and the name. Remove all other MX records; otherwise mail is sent there, too."
+            @match &wanted {
+                Err(why) => p { (mark(Level::Issue)) " " (why) },
+                Ok(_) if needs.names.is_empty() => {
+                    p { "No MX names are assigned to you yet. Please contact us." }
                 }
+                Ok(wanted) => (instructions(domain, wanted, needs.is_backup)),
             }
         }
         section aria-labelledby="now" {
             h2 #now { "MX records that it has now" }
-            @match now {
-                Err(why) => p { (mark(Level::Issue)) " " (why) },
-                Ok([]) => p { (mark(Level::Issue)) " No MX records." },
-                Ok(now) => (present(wanted, now, ends)),
+            @match (records, &wanted) {
+                (Err(why), _) => p { (mark(Level::Issue)) " " (why) },
+                (Ok(records), _) if records.now.is_empty() => {
+                    p { (mark(Level::Issue)) " No MX records." }
+                }
+                (Ok(records), Ok(wanted)) => (present(wanted, &records.now, needs.is_backup, ends)),
+                (Ok(records), Err(_)) => ul .findings {
+                    @for (preference, name) in records.now.iter().take(RECORDS_MAX) {
+                        li { code { (preference) " " (name) } }
+                    }
+                },
             }
         }
     }
 }
 
+fn instructions(domain: &str, wanted: &[MxRecord], is_backup: bool) -> Markup {
+    html! {
+        @if is_backup {
+            p {
+                "We are the backup MX of this domain. Keep the records of your own mail servers: \
+                 we deliver to those with a lower preference number than ours."
+            }
+        }
+        p { "Your zone file needs these lines:" }
+        pre tabindex="0" aria-label="Records" { code { (zone_file(domain, wanted)) } }
+        p .aside {
+            "If your DNS provider has a form, enter the preference (also called priority) and the \
+             name."
+            @if !is_backup { " Remove all other MX records; otherwise mail is sent there, too." }
+        }
+    }
+}
+
 fn present(
-    wanted: &[(u16, String)],
-    now: &[(u16, String)],
+    wanted: &[MxRecord],
+    now: &[MxRecord],
+    is_backup: bool,
     ends: impl Fn(&str) -> Option<u64>,
 ) -> Markup {
-    let is_ours = |name: &str| wanted.iter().any(|(_, ours)| ours == name);
+    let is_wanted = |name: &str| wanted.iter().any(|(_, ours)| ours == name);
     let missing = wanted.iter().filter(|(_, name)| !now.iter().any(|(_, there)| there == name));
     html! {
         ul .findings {
-            @for (preference, name) in now.iter().take(RECORDS_MAX) {
+            @for record in now.iter().take(RECORDS_MAX) {
+                @let (preference, name) = record;
                 li {
-                    @if is_ours(name) {
+                    @if is_wanted(name) && is_backup && !wanted.contains(record) {
+                        (mark(Level::Issue)) code { (preference) " " (name) }
+                        span { "needs a higher number than your own server" }
+                    } @else if is_wanted(name) {
                         (mark(Level::Good)) code { (preference) " " (name) }
                     } @else {
                         (mark(Level::Reduced)) code { (preference) " " (name) }
@@ -215,7 +236,7 @@ mod tests {
         let wanted = records(&[(10, "mx-a.relay.example"), (20, "mx-b.relay.example")]);
         let now = [(5, "mx-a.relay.example"), (10, "mail.acme.test"), (20, "mx-o.relay.example")];
         let ends = |name: &str| (name == "mx-o.relay.example").then_some(1_275_264_000_000);
-        let page = present(&wanted, &records(&now), ends).into_string();
+        let page = present(&wanted, &records(&now), false, ends).into_string();
         let has_row = |name: &str, words: &str| {
             page.split("<li>").any(|line| line.contains(name) && line.contains(words))
         };

@@ -207,7 +207,7 @@ pub struct DomainOptions {
     #[arg(long)]
     pub customer: Option<String>,
     /// Customer's mail servers in order of preference, with `=` instead of `,` between servers of
-    /// equal preference; or `mx` to use the domain's MX records
+    /// equal preference; or `mx` if the fleet is the backup MX: the MX hosts preferred to it
     #[arg(long, value_name = "HOST:PORT,...")]
     pub route: Option<String>,
     /// TLS to these servers: `opportunistic`, `require` (a valid certificate) or

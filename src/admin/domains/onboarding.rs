@@ -55,7 +55,7 @@ fn guides_for(
     hosts: &DeliveryHosts,
     server: Option<&str>,
 ) -> Result<Vec<Guide>, ApiError> {
-    let mut all = guides(&hosts.addresses, &row.name);
+    let mut all = guides(&hosts.addresses, &row.name, row.route == Route::Mx);
     if let Some(server) = server {
         let ids: Vec<String> = all.iter().map(|guide| guide.id.clone()).collect();
         all.retain(|guide| guide.id == server);

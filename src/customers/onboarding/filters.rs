@@ -6,7 +6,7 @@ use crate::probe::Obstacle::{Address, Authentication, Later};
 /// See the documentation of Rspamd's module `external_relay`.
 pub(super) fn rspamd(values: Values<'_>) -> Guide {
     let quoted = values.each(|address| format!("\"{address}\"")).join(", ");
-    let steps = vec![
+    let mut steps = vec![
         Step::new(
             "Check the address of the original sender instead of ours",
             "With Rspamd 3.7 or later, write this to /etc/rspamd/local.d/external_relay.conf and \
@@ -22,6 +22,8 @@ pub(super) fn rspamd(values: Values<'_>) -> Guide {
             "}".to_owned(),
         ])
         .solves(&[Authentication, Address]),
+    ];
+    let if_only_mx = [
         Step::new(
             "With older versions: skip one server for all mail",
             "Older versions, such as the one in Debian 12, can only skip a fixed number of \
@@ -44,6 +46,9 @@ pub(super) fn rspamd(values: Values<'_>) -> Guide {
         .lines(["enabled = false;"])
         .solves(&[Later]),
     ];
+    if !values.is_backup {
+        steps.extend(if_only_mx);
+    }
     Guide::new("rspamd", "Rspamd", steps)
 }
 

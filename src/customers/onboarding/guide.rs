@@ -37,6 +37,8 @@ pub(super) struct Values<'a> {
     pub(super) addresses: &'a [IpAddr],
     /// A domain of the customer.
     pub(super) domain: &'a str,
+    /// The fleet is its backup MX, so most mail reaches the server directly.
+    pub(super) is_backup: bool,
 }
 
 impl Values<'_> {

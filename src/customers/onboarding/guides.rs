@@ -6,9 +6,10 @@ use super::guide::{Guide, Values};
 use super::{filters, hosted, servers};
 use crate::probe::Obstacle;
 
-/// The guides for all products, with our addresses and a domain of the customer.
-pub fn guides(addresses: &[IpAddr], domain: &str) -> Vec<Guide> {
-    let values = Values { addresses, domain };
+/// The guides for all products, with our addresses and a domain of the customer. If the fleet is
+/// its backup MX, the steps are left out that assume that all mail comes from us.
+pub fn guides(addresses: &[IpAddr], domain: &str, is_backup: bool) -> Vec<Guide> {
+    let values = Values { addresses, domain, is_backup };
     vec![
         hosted::microsoft_365(values),
         hosted::google_workspace(values),
@@ -60,7 +61,7 @@ mod tests {
 
     fn all() -> Vec<Guide> {
         let addresses = ["192.0.2.1", "2001:db8::1"].map(|address| address.parse().unwrap());
-        guides(&addresses, "acme.test")
+        guides(&addresses, "acme.test", false)
     }
 
     #[test]
@@ -73,6 +74,15 @@ mod tests {
             assert_eq!(lines.contains("2001:db8::1"), guide.id != "microsoft-365", "{guide:#?}");
             let solves = |step: &Step| step.solves.contains(&Obstacle::Authentication);
             assert!(guide.steps.iter().any(solves), "{guide:#?}");
+        }
+    }
+
+    #[test]
+    fn the_server_behind_a_backup_mx_keeps_accepting_mail_from_everybody() {
+        let backup = guides(&["192.0.2.1".parse().unwrap()], "acme.test", true);
+        let (backup, only) = (format!("{backup:?}"), format!("{:?}", all()));
+        for step in ["RestrictDomainsToIPAddresses", "off unless", "count = 3", "greylist.conf"] {
+            assert!(only.contains(step) && !backup.contains(step), "{step}");
         }
     }
 

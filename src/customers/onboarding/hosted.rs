@@ -45,20 +45,26 @@ pub(super) fn microsoft_365(values: Values<'_>) -> Guide {
         )
         .solves(&[Address]),
     );
-    steps.push(
-        Step::new(
-            "Optional: reject mail that bypasses us",
-            "Do this when the MX records of all your domains name our servers and nothing else \
-             sends mail directly to Microsoft 365. From then on, add each new address of ours \
-             before it delivers mail:",
-        )
-        .lines(["Set-InboundConnector \"Mail relay\" -RestrictDomainsToIPAddresses $true"]),
-    );
+    if !values.is_backup {
+        steps.push(
+            Step::new(
+                "Optional: reject mail that bypasses us",
+                "Do this only when we are the only MX of all your domains, not a backup MX, and \
+                 nothing else sends mail directly to Microsoft 365. From then on, add each new \
+                 address of ours before it delivers mail:",
+            )
+            .lines(["Set-InboundConnector \"Mail relay\" -RestrictDomainsToIPAddresses $true"]),
+        );
+    }
     Guide::new(MICROSOFT_365, "Microsoft 365", steps)
 }
 
 /// See "Set up an inbound mail gateway" in Google's help for administrators.
 pub(super) fn google_workspace(values: Values<'_>) -> Guide {
+    let condition = match values.is_backup {
+        true => "because we are only your backup MX",
+        false => "unless we are the only MX of all your domains",
+    };
     let steps = vec![
         Step::new(
             "Open the inbound gateway",
@@ -76,9 +82,11 @@ pub(super) fn google_workspace(values: Values<'_>) -> Guide {
         .solves(&[Authentication, Address, Later]),
         Step::new(
             "Check the options and save",
-            "Select \"Automatically detect external IP\" and \"Require TLS for connections from \
-             the email gateways listed above\". Leave \"Reject all mail not from gateway IPs\" off \
-             until the MX records of all your domains name our servers.",
+            &format!(
+                "Select \"Automatically detect external IP\" and \"Require TLS for connections \
+                 from the email gateways listed above\". Leave \"Reject all mail not from gateway \
+                 IPs\" off {condition}."
+            ),
         )
         .solves(&[Authentication, Address, Later]),
     ];

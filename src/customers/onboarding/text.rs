@@ -104,7 +104,7 @@ mod tests {
             host("mx2.relay.test", "2001:db8::2", Some("2010-05-31T00:00:00Z")),
         ];
         let addresses: Vec<_> = hosts.iter().flat_map(|host| host.addresses.clone()).collect();
-        let guides = guides(&addresses, "acme.test");
+        let guides = guides(&addresses, "acme.test", false);
         let hosts = DeliveryHosts { changed: String::new(), addresses, hosts };
         let text = render("acme.test", &hosts, &guides);
         for part in [

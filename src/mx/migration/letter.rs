@@ -3,7 +3,7 @@
 use mxfleet_cluster::{Customer, Migration, MigrationStage, MigrationStep, Survey};
 
 use crate::customers::mail::{Letter, moment, paragraph};
-use crate::mx::records::preferences;
+use crate::mx::advice::{MxRecord, as_only_mx, behind_unknown};
 use crate::system::clock::timestamp;
 
 /// Domains whose records are listed; the others follow the same pattern.
@@ -18,8 +18,10 @@ pub(super) struct Facts<'a> {
     pub(super) step: &'a MigrationStep,
     /// The customer's MX names from now on.
     pub(super) names: &'a [String],
-    /// The customer's domains.
+    /// The customer's domains whose only MX is the fleet.
     pub(super) domains: &'a [String],
+    /// Those whose backup MX it is.
+    pub(super) backup_domains: &'a [String],
 }
 
 /// The next letter to a customer. Its ID depends on the migration, the round and the customer only,
@@ -68,8 +70,7 @@ fn instructions(facts: &Facts<'_>) -> Vec<String> {
         paragraphs.push(text.to_owned());
         return paragraphs;
     }
-    paragraphs.push("Replace all MX records of your domains with these:".to_owned());
-    paragraphs.push(records(facts));
+    paragraphs.extend(changes(facts));
     paragraphs.push(policy(facts));
     paragraphs.push(paragraph(match () {
         () if migration.retire.is_empty() => "Your old MX names keep working.",
@@ -159,10 +160,9 @@ fn cancellation(facts: &Facts<'_>) -> Vec<String> {
     }
     let text = format!(
         "{canceled} If you have not changed your MX records, you do not have to do anything. If \
-         you have, please change them back today, because the new names may stop working. The \
-         correct records are:"
+         you have, please change them back today, because the new names may stop working."
     );
-    vec![paragraph(&text), records(facts)]
+    [paragraph(&text)].into_iter().chain(changes(facts)).collect()
 }
 
 fn list(names: &[String]) -> String {
@@ -170,11 +170,30 @@ fn list(names: &[String]) -> String {
     lines.join("\n")
 }
 
-/// The MX records of the customer's domains, one a line.
-fn records(facts: &Facts<'_>) -> String {
-    let Facts { domains, names, .. } = facts;
+/// What to do with the MX records of the customer's domains.
+fn changes(facts: &Facts<'_>) -> Vec<String> {
+    let Facts { domains, backup_domains, names, .. } = facts;
+    let mut paragraphs = Vec::new();
+    if backup_domains.is_empty() || !domains.is_empty() {
+        let which = if backup_domains.is_empty() { "your" } else { "the following" };
+        paragraphs.push(format!("Replace all MX records of {which} domains with these:"));
+        paragraphs.push(records(domains, &as_only_mx(names)));
+    }
+    if !backup_domains.is_empty() {
+        paragraphs.push(paragraph(
+            "We are the backup MX of the following domains. Keep the MX records of your own mail \
+             servers, and replace only those that name our servers. Our preference numbers must be \
+             higher than yours; raise them if necessary:",
+        ));
+        paragraphs.push(records(backup_domains, &behind_unknown(names)));
+    }
+    paragraphs
+}
+
+/// The same MX records for each domain, one a line.
+fn records(domains: &[String], records: &[MxRecord]) -> String {
     let of = |owner: String| {
-        let records = preferences().zip(*names);
+        let records = records.iter();
         records.map(move |(preference, name)| format!("    {owner}IN MX {preference} {name}."))
     };
     if domains.is_empty() {
@@ -227,6 +246,16 @@ mod tests {
         step: &MigrationStep,
         names: &[&str],
     ) -> Letter {
+        letter_about(stage, retire, step, names, [&["acme.test", "acme.example"], &[]])
+    }
+
+    fn letter_about(
+        stage: MigrationStage,
+        retire: &[&str],
+        step: &MigrationStep,
+        names: &[&str],
+        domains: [&[&str]; 2],
+    ) -> Letter {
         let migration = Migration {
             id: 7,
             retire: list(retire),
@@ -245,9 +274,9 @@ mod tests {
             contacts: Vec::new(),
             status: CustomerStatus::Active,
         };
-        let (names, domains) = (&list(names), &list(&["acme.test", "acme.example"]));
+        let (names, [domains, backup_domains]) = (&list(names), &domains.map(list));
         let (service, migration, customer) = ("Example Relay", &migration, &customer);
-        compose(&Facts { service, migration, customer, step, names, domains })
+        compose(&Facts { service, migration, customer, step, names, domains, backup_domains })
     }
 
     fn assert_contains(letter: &Letter, parts: &[&str]) {
@@ -275,6 +304,21 @@ mod tests {
             "mail sent to them does not reach you",
         ];
         assert_contains(&letter, &parts);
+    }
+
+    #[test]
+    fn a_domain_with_a_backup_mx_keeps_its_own_records() {
+        let step = step(Notified::No, Survey::Unknown);
+        let keep = "Keep the MX records of your own mail servers";
+        let ours = "if necessary: backup.test. IN MX 110 mx-e.relay.test.";
+        for stage in [ANNOUNCED, MigrationStage::Cancelled { at_ms: 0 }] {
+            let about = |domains| letter_about(stage, &[], &step, &["mx-e.relay.test"], domains);
+            let backup = about([&[], &["backup.test"]]);
+            assert_contains(&backup, &[keep, ours]);
+            assert!(!backup.body.contains("Replace all"), "{}", backup.body);
+            let only = "following domains with these: acme.test. IN MX 10 mx-e.relay.test. We are";
+            assert_contains(&about([&["acme.test"], &["backup.test"]]), &[only, keep, ours]);
+        }
     }
 
     #[test]

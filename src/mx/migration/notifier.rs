@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use mxfleet_cluster::{
-    Cluster, Command, CommandError, Customer, Migration, MigrationCommand, Request, State,
+    Cluster, Command, CommandError, Customer, Migration, MigrationCommand, Request, Route, State,
     random_id, settings,
 };
 use tokio::time::sleep;
@@ -90,10 +90,13 @@ impl MigrationNotifier {
         let Some(step) = state.migrations().step(&customer.id) else { return Ok(()) };
         // An operator may have assigned other names since the announcement.
         let names = state.names().of_customer(&customer.id);
-        let domains = state.domains().of_customer(&customer.id);
-        let domains: Vec<String> = domains.map(|domain| domain.name.clone()).collect();
+        let [domains, backup_domains] = &[false, true].map(|is_backup| {
+            let all = state.domains().of_customer(&customer.id);
+            let these = all.filter(|domain| (domain.route == Route::Mx) == is_backup);
+            these.map(|domain| domain.name.clone()).collect::<Vec<_>>()
+        });
         let service = state.settings().get(settings::site::TITLE);
-        let facts = Facts { service, migration, customer, step, names, domains: &domains };
+        let facts = Facts { service, migration, customer, step, names, domains, backup_domains };
         self.mailer.queue(state, to, letter::compose(&facts)).await
     }
 

@@ -4,16 +4,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use mxfleet_cluster::State as Tables;
+use mxfleet_cluster::{Route, State as Tables};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::super::Shared;
-use super::super::records::wanted;
+use super::super::wanted::{Needs, Records};
 use super::Login;
 use super::records::Changes;
 use crate::customers::portal::{MailSummary, SummaryQuery};
 use crate::fleet::peers::PeerReply;
+use crate::mx::advice::NoOwnServer;
 use crate::system::clock::wall_ms;
 
 /// Domains that are shown, those with waiting mail first.
@@ -45,13 +46,24 @@ pub(super) struct Gathered {
 pub(super) struct Domain {
     pub(super) name: String,
     pub(super) route: String,
+    /// The fleet is its backup MX.
+    pub(super) is_backup: bool,
     /// Waiting messages on all nodes that answered.
     pub(super) messages: usize,
     pub(super) oldest_seconds: Option<u64>,
     /// The last error on any node.
     pub(super) error: Option<String>,
     /// The required changes of its MX records, if they were looked up.
-    pub(super) records: Option<Result<Changes, String>>,
+    pub(super) records: Option<Checked>,
+}
+
+/// The result of a check of a domain's MX records.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Checked {
+    Compared(Changes),
+    Unusable(NoOwnServer),
+    /// Why the lookup failed.
+    Failed(String),
 }
 
 /// Rejected recipients.
@@ -109,6 +121,7 @@ fn read_state(tables: &Tables, customer: &str, now_ms: u64) -> Gathered {
     let domain = |row: &&mxfleet_cluster::Domain| Domain {
         name: row.name.clone(),
         route: row.route.to_string(),
+        is_backup: row.route == Route::Mx,
         ..Domain::default()
     };
     Gathered {
@@ -148,21 +161,24 @@ fn add_up(domains: &mut [Domain], replies: &[PeerReply<MailSummary>]) {
 }
 
 /// Look up the MX records of the first domains.
-async fn look_up(shared: &Shared, tables: &Tables, domains: &mut [Domain]) {
+async fn look_up(shared: &Shared, tables: &Arc<Tables>, domains: &mut [Domain]) {
     let mut asking = JoinSet::new();
     for (place, domain) in domains.iter().take(LOOKED_UP_MAX).enumerate() {
         let (prober, name) = (shared.probes.local().clone(), domain.name.clone());
-        let wanted = wanted(tables, &name);
-        if wanted.is_empty() {
+        let (needs, tables) = (Needs::of(tables, &name), Arc::clone(tables));
+        if needs.names.is_empty() {
             continue; // a customer without MX names must not remove its records
         }
         asking.spawn(async move {
-            let late = || Err("The name servers do not answer.".to_owned());
-            let records = match timeout(TIMEOUT, prober.records(&name)).await {
-                Ok(now) => now.map_err(|error| error.to_string()),
-                Err(_) => late(),
+            let checked = match timeout(TIMEOUT, needs.look_up(&prober, &tables, &name)).await {
+                Ok(Ok(Records { now, wanted: Ok(wanted) })) => {
+                    Checked::Compared(Changes::between(&name, &now, &wanted, needs.is_backup))
+                }
+                Ok(Ok(Records { wanted: Err(why), .. })) => Checked::Unusable(why),
+                Ok(Err(why)) => Checked::Failed(why),
+                Err(_) => Checked::Failed("The name servers do not answer.".to_owned()),
             };
-            (place, records.map(|now| Changes::between(&name, &now, &wanted)))
+            (place, checked)
         });
     }
     while let Some(ended) = asking.join_next().await {

@@ -9,7 +9,7 @@ use super::super::board::Level;
 use super::super::layout::{mark, time};
 use super::super::when::length;
 use super::Login;
-use super::gather::{Domain, Gathered, Refusal};
+use super::gather::{Checked, Domain, Gathered, Refusal};
 use super::records::Changes;
 use crate::customers::portal::MailSummary;
 use crate::trace::Failure;
@@ -77,7 +77,11 @@ fn domain_row(login: &Login, domain: &Domain) -> Markup {
                 span { (waiting(domain)) }
             }
             p .facts {
-                span { "delivered to " code { (domain.route) } }
+                @if domain.is_backup {
+                    span { "backup MX: delivered to your own MX hosts" }
+                } @else {
+                    span { "delivered to " code { (domain.route) } }
+                }
                 span { a href={ "/help/mx?domain=" (domain.name) } { "MX records" } }
                 span {
                     a href={ (login.path()) "/tools/mx?domain=" (domain.name) } {
@@ -89,11 +93,14 @@ fn domain_row(login: &Login, domain: &Domain) -> Markup {
                 p .facts { span { "Last error: " (error) } }
             }
             @match &domain.records {
-                Some(Ok(changes)) if changes.is_none() => p .facts {
+                Some(Checked::Compared(changes)) if changes.is_none() => p .facts {
                     span { (mark(Level::Good)) " Its MX records are correct." }
                 },
-                Some(Ok(changes)) => (records(&domain.name, changes)),
-                Some(Err(why)) => p .facts {
+                Some(Checked::Compared(changes)) => (records(&domain.name, changes)),
+                Some(Checked::Unusable(why)) => p .facts {
+                    span { (mark(Level::Issue)) " " (why) }
+                },
+                Some(Checked::Failed(why)) => p .facts {
                     span { (mark(Level::Reduced)) " Its MX records could not be checked: " (why) }
                 },
                 None => {}

@@ -95,8 +95,9 @@ pub(super) async fn send(
 /// The steps that solve the problem, for the customer's server if its name reveals the product.
 fn help(tables: &Tables, domain: &str, obstacle: Obstacle) -> Vec<Guide> {
     let hosts = DeliveryHosts::of(tables, wall_ms());
-    let mut all = guides(&hosts.addresses, domain);
-    if let Some(Route::Servers(servers)) = tables.domains().get(domain).map(|row| &row.route)
+    let route = tables.domains().get(domain).map(|row| &row.route);
+    let mut all = guides(&hosts.addresses, domain, route == Some(&Route::Mx));
+    if let Some(Route::Servers(servers)) = route
         && likely_first(&mut all, servers.iter().map(|server| server.host.as_str()))
     {
         all.truncate(1);

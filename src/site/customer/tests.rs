@@ -10,7 +10,7 @@ use mxfleet_cluster::{
 };
 
 use super::super::board::{Board, Snapshot};
-use super::gather::{Domain, Gathered, Refusal, Refusals};
+use super::gather::{Checked, Domain, Gathered, Refusal, Refusals};
 use super::records::Changes;
 use super::*;
 use crate::customers::portal::{MailSummary, Suppressed};
@@ -109,7 +109,11 @@ fn gathered() -> Gathered {
         messages: 4,
         oldest_seconds: Some(7200),
         error: Some(HOSTILE.to_owned()),
-        records: Some(Ok(Changes { add: vec![HOSTILE.to_owned()], remove: Vec::new() })),
+        is_backup: false,
+        records: Some(Checked::Compared(Changes {
+            add: vec![HOSTILE.to_owned()],
+            remove: Vec::new(),
+        })),
     };
     let refusal = |address: &str, until_ms| Refusal {
         address: address.to_owned(),

@@ -23,6 +23,7 @@ mod customers {
 }
 
 mod delivery {
+    mod backup_mx;
     mod bounces;
     mod classification;
     mod delivery_log;
@@ -30,6 +31,7 @@ mod delivery {
     mod mx_routes;
     mod real_servers;
     mod return_paths;
+    mod shared_servers;
 }
 
 mod fleet {

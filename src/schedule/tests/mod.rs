@@ -15,6 +15,7 @@ mod operate;
 mod servers;
 mod stalled;
 mod suspended;
+mod suspension;
 mod sweep;
 
 const BOUNDS: Bounds = Bounds {

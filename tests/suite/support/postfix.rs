@@ -22,6 +22,11 @@ impl Postfix {
         Self::with(domain, users, "")
     }
 
+    /// The same, but other domains are rejected permanently. By default they are deferred.
+    pub fn that_rejects_other_domains(domain: &str, users: &[&str]) -> Self {
+        Self::with(domain, users, "smtpd_relay_restrictions = reject_unauth_destination\n")
+    }
+
     /// Accept mail for all users, and send bounces for unknown ones to this server later.
     pub fn that_takes_all(domain: &str, users: &[&str], reports_to: SocketAddr) -> Self {
         let (ip, port) = (reports_to.ip(), reports_to.port());

@@ -2,7 +2,7 @@
 
 use maud::{Markup, html};
 use mxfleet_cluster::{
-    CustomerStatus, MigrationStage, MigrationStep, NameStage, NameStatus, Notified,
+    CustomerStatus, MigrationStage, MigrationStep, NameStage, NameStatus, Notified, Route,
     State as Tables, Survey, settings,
 };
 
@@ -180,6 +180,13 @@ fn names(login: &Login, now_ms: u64) -> Markup {
         let is_gone = |row: &mxfleet_cluster::MxName| row.status() == NameStatus::Removed;
         !given.contains(name) && tables.names().get(name).is_some_and(|row| !is_gone(row))
     };
+    // The preferences of a backup MX depend on the other records of each domain.
+    let has_backup =
+        tables.domains().of_customer(&login.customer.id).any(|row| row.route == Route::Mx);
+    let place = |preference: u16| match has_backup {
+        true => "see each domain for the preference".to_owned(),
+        false => format!("preference {preference}"),
+    };
     html! {
         section aria-labelledby="names" {
             h2 #names { "Your MX names" }
@@ -188,7 +195,7 @@ fn names(login: &Login, now_ms: u64) -> Markup {
             } @else {
                 ul .findings {
                     @for (preference, name) in preferences().zip(given) {
-                        (name_row(login, name, &format!("preference {preference}"), now_ms))
+                        (name_row(login, name, &place(preference), now_ms))
                     }
                     @for name in before.iter().filter(is_left) {
                         (name_row(login, name, "no longer assigned to you", now_ms))

@@ -122,7 +122,12 @@ fn the_pages_keep_the_records_of_the_customer() {
     let (right, moved) =
         ("right.test. IN MX 5 mail.right.test.", "ahead.test. IN MX 30 mx-a.relay.test.");
     let pages = [
-        ("backup-customer", link.trim(), &["records are correct", moved, no_server][..], "IN MX 5"),
+        (
+            "backup-customer",
+            link.trim(),
+            &["records are correct", moved, no_server, "see each domain"][..],
+            "IN MX 5",
+        ),
         ("backup-right", "/help/mx?domain=right.test", &[right], "not one of your"),
         ("backup-ahead", "/help/mx?domain=ahead.test", &[moved, "needs a higher"], "Remove all"),
         ("backup-alone", "/help/mx?domain=alone.test", &[no_server], "IN MX"),

@@ -4,6 +4,7 @@
 //! This rarely takes a round trip: a new copy counts as active if its destination works, and the
 //! messages that are next in the queue are announced ahead.
 
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
@@ -85,6 +86,10 @@ fn clearance(inner: &Inner, id: EntryId, announcement: Announcement) -> Clearanc
         Announcement::Confirmed => false,
         Announcement::Unanswered => true,
     };
+    if inner.is_cut_off.load(Ordering::Relaxed) && inner.cluster.is_current() {
+        inner.review.notify_one();
+        return Clearance::Wait; // it is back, but has not asked the others yet
+    }
     // A holder that is down does not stop mail, unless this host may be lost.
     if inner.is_sole_owner() {
         return Clearance::Send;

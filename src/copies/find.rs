@@ -88,14 +88,23 @@ async fn ask_host(
 }
 
 /// What this host knows about messages of `owner`.
-pub(super) async fn answer(inner: &Arc<Inner>, owner: u16, ids: Vec<EntryId>) -> Reply {
-    let in_spool = |id: EntryId| match inner.spool.hold_of(id) {
-        Some(Hold::No | Hold::Operator) => Some((id, Found::Owner(inner.number))),
-        Some(Hold::Copy { owner: of, .. } | Hold::Outgoing { to: of, .. }) => {
-            let is_active = lock(&inner.activity).get(&id) == Some(&Activity::Active);
-            (is_active || of != owner).then_some((id, Found::Doubt))
+pub(super) async fn answer(
+    inner: &Arc<Inner>,
+    caller: u16,
+    owner: u16,
+    ids: Vec<EntryId>,
+) -> Reply {
+    let in_spool = |id: EntryId| match inner.spool.hold_of(id)? {
+        Hold::No | Hold::Operator => Some((id, Found::Owner(inner.number))),
+        Hold::Copy { owner: of, .. } if of == owner => {
+            let mut activity = lock(&inner.activity);
+            if caller != owner {
+                // The caller takes the message over, and announces nothing to this host.
+                activity.entry(id).or_insert(Activity::Unreported);
+            }
+            (activity.get(&id) == Some(&Activity::Active)).then_some((id, Found::Doubt))
         }
-        None => None,
+        Hold::Copy { .. } | Hold::Outgoing { .. } => Some((id, Found::Doubt)),
     };
     // In this order, because a message is in the record when it has left the spool.
     let mut found: Vec<(EntryId, Found)> = ids.iter().copied().filter_map(in_spool).collect();

@@ -131,7 +131,7 @@ impl Holder {
                 let work = async move { self.take_over_for((host, epoch), is_owner).await };
                 complete(async { work.await.map(|()| Reply::Done) }).await
             }
-            Call::Find { owner, ids } => Ok(find::answer(&inner, owner, ids).await),
+            Call::Find { owner: of, ids } => Ok(find::answer(&inner, owner, of, ids).await),
             Call::HasEnded { period_us } => {
                 let search = move || Reply::Answer { yes: inner.ended.has_any(owner, &period_us) };
                 tokio::task::spawn_blocking(search).await.map_err(|error| error.to_string())
@@ -226,6 +226,7 @@ impl Holder {
         is_possible: bool,
     ) -> Result<Reply, String> {
         let _turn = self.taking_over.lock().await;
+        self.check_not_lost(self.inner.number)?; // others would not find the messages here
         self.deliver(owner, ids.into_iter().map(|id| (id, is_possible)).collect()).await;
         Ok(Reply::Done)
     }

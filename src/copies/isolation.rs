@@ -197,7 +197,7 @@ async fn give_up_taken_over(
     for host in hosts.iter().filter(|host| findings.is_missing(**host)) {
         require(*host, Err(findings.failures.concat()))?;
     }
-    let verified = verify::apply(inner, queue, &ids, &findings, Doubt::Unanswered).await;
+    let verified = verify::apply(inner, queue, &ids, &findings, Some(Doubt::Unanswered)).await;
     if verified.busy > 0 && !is_late {
         return Err("it is delivering messages that another host has taken over".to_owned());
     }

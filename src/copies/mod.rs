@@ -129,6 +129,8 @@ struct Inner {
     listed: Mutex<HashMap<u64, Listing>>,
     /// The last review has compared the copies of all hosts that answered.
     is_reviewed: AtomicBool,
+    /// No host answered in the last review, and this one had no quorum.
+    is_cut_off: AtomicBool,
     /// Messages need a copy or a check.
     review: Notify,
     /// There is a new copy.
@@ -199,6 +201,7 @@ impl Copies {
             ledger: Mutex::default(),
             listed: Mutex::default(),
             is_reviewed: AtomicBool::new(false),
+            is_cut_off: AtomicBool::new(false),
             review: Notify::new(),
             copied: Notify::new(),
             started: Notify::new(),

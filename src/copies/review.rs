@@ -62,14 +62,17 @@ pub(super) struct Review<'a> {
     met: HashSet<u64>,
     /// The hosts that could store copies in the last review.
     hosts: HashSet<u64>,
-    /// No host answered in it.
-    is_cut_off: bool,
+    /// What holders know about the messages of the last process.
+    reports: Reports,
+    /// Those of these messages that were marked.
+    marked: HashSet<EntryId>,
 }
 
 impl<'a> Review<'a> {
     pub(super) fn new(inner: &'a Arc<Inner>, queue: &'a QueueManager) -> Self {
         let rules = Rules::of(&inner.cluster.view());
-        Self { inner, queue, rules, met: HashSet::new(), hosts: HashSet::new(), is_cut_off: false }
+        let (met, hosts, reports, marked) = Default::default();
+        Self { inner, queue, rules, met, hosts, reports, marked }
     }
 
     pub(super) async fn run(mut self) {
@@ -100,10 +103,10 @@ impl<'a> Review<'a> {
         let others: Vec<&Host> = state.hosts().iter().filter(|h| h.id != inner.node).collect();
         let answers = join_all(others.iter().map(|host| inner.status_of(host.id))).await;
         let is_cut_off = answers.iter().all(Option::is_none) && !inner.cluster.is_current();
-        if !std::mem::replace(&mut self.is_cut_off, is_cut_off) && is_cut_off {
+        if is_cut_off && !inner.is_cut_off.swap(true, Ordering::Relaxed) {
             inner.forget_activity();
         }
-        let (mut hosts, mut reports, mut is_new) = (HashSet::new(), Reports::new(), false);
+        let (mut hosts, mut is_new) = (HashSet::new(), false);
         let (mut is_complete, mut new_hosts) = (true, Vec::new());
         for (host, status) in others.into_iter().zip(answers) {
             let Some(status) = status else { continue };
@@ -115,7 +118,8 @@ impl<'a> Review<'a> {
                     lock(&inner.ledger).outdate_all(host.id); // it has forgotten their activity
                 }
                 let is_first = !self.met.contains(&host.id);
-                if let Err(why) = list(inner, host.id, is_first.then_some(&mut reports)).await {
+                if let Err(why) = list(inner, host.id, is_first.then_some(&mut self.reports)).await
+                {
                     tracing::debug!(host = host.name, "cannot compare its copies yet: {why}");
                     is_complete = false;
                     continue;
@@ -125,32 +129,36 @@ impl<'a> Review<'a> {
             }
             hosts.extend(host.is_in_service().then_some(host.id));
         }
-        self.check_start(&new_hosts, &reports).await;
+        self.check_start(&new_hosts).await;
+        inner.is_cut_off.store(is_cut_off, Ordering::Relaxed);
         inner.is_reviewed.store(is_complete, Ordering::Relaxed);
         is_new | (std::mem::replace(&mut self.hosts, hosts) != self.hosts)
     }
 
     /// Check the messages of the last process against hosts that have answered for the first time.
     /// They are not delivered before the first check.
-    async fn check_start(&self, new_hosts: &[u64], reports: &Reports) {
+    async fn check_start(&mut self, new_hosts: &[u64]) {
         let inner = self.inner;
+        if new_hosts.is_empty() && lock(&inner.ledger).is_checked {
+            return;
+        }
+        join_all(new_hosts.iter().map(|host| verify::check_gap(inner, *host))).await;
+        let mut ids = inner.own_messages();
+        ids.retain(|id| inner.restart.is_older(*id) && !self.reports.contains_key(id));
         if !new_hosts.is_empty() {
-            join_all(new_hosts.iter().map(|host| verify::check_gap(inner, *host))).await;
-            let mut ids = inner.own_messages();
-            ids.retain(|id| inner.restart.is_older(*id) && !reports.contains_key(id));
             verify::check(inner, self.queue, &ids).await;
         }
-        if !lock(&inner.ledger).is_checked {
-            verify::mark_survivors(inner, self.queue, reports).await;
-            lock(&inner.ledger).is_checked = true;
-            inner.announced.notify_waiters();
-        }
+        verify::mark_survivors(inner, self.queue, &self.reports, &mut self.marked).await;
+        lock(&inner.ledger).is_checked = true;
+        inner.announced.notify_waiters();
     }
 
     /// Compare all messages with their copies, and store those that are missing. Returns whether
     /// there is more to store.
     async fn compare(&mut self) -> bool {
         let (inner, state) = (self.inner, self.inner.cluster.view());
+        self.reports.retain(|id, _| inner.spool.owns(*id));
+        self.reports.shrink_to_fit();
         if std::mem::replace(&mut self.rules, Rules::of(&state)) != self.rules {
             lock(&inner.ledger).keep_exempt(|_| false);
         }

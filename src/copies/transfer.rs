@@ -17,6 +17,7 @@ use tokio::sync::Semaphore;
 use tokio::time::sleep;
 
 use super::batch::Source;
+use super::evidence::Activity;
 use super::holder::Holder;
 use super::messages::{Call, Reply, Waiting};
 use super::report::{first_part, read_states};
@@ -116,9 +117,12 @@ impl<'a> Transfer<'a> {
         }
     }
 
-    async fn call(&mut self, owner: u16, messages: Vec<Waiting>) -> Result<(), String> {
+    async fn call(&mut self, owner: u16, mut messages: Vec<Waiting>) -> Result<(), String> {
         let (inner, host) = (self.inner, u64::from(owner));
         let holds: Vec<(EntryId, bool)> = messages.iter().map(|one| (one.id, one.held)).collect();
+        // The receiver of an active one has it. If not, it has lost the result of a delivery.
+        messages.retain(|one| lock(&inner.activity).get(&one.id) != Some(&Activity::Active));
+        let is_complete = messages.len() == holds.len();
         let reply = inner.ask(host, Call::HandOver { messages }.encode()).await?;
         let Reply::Missing { missing, queued } = reply else { return Err(reply.unexpected()) };
         self.queued.insert(host, queued);
@@ -128,7 +132,7 @@ impl<'a> Transfer<'a> {
             lock(&inner.ledger).remove(host, [id].into_iter());
         }
         inner.spool.flush().await.map_err(|error| error.to_string())?;
-        if !missing.is_empty() {
+        if !is_complete || !missing.is_empty() {
             inner.note_new_owner(); // it finds out what has happened to them
         }
         Ok(())

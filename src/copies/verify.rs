@@ -1,7 +1,7 @@
 //! A host checks its own messages against what the others know: after its start, after its return,
 //! and when a holder lacks a copy. They may have ended or moved to another host.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use futures_util::{StreamExt as _, stream};
@@ -29,13 +29,13 @@ pub(super) struct Verified {
     pub(super) busy: usize,
 }
 
-/// Act on what was found about messages of this host.
+/// Act on what was found about messages of this host. `doubt`: why uncertain ones are marked.
 pub(super) async fn apply(
     inner: &Inner,
     queue: &QueueManager,
     ids: &[EntryId],
     findings: &Findings,
-    doubt: Doubt,
+    doubt: Option<Doubt>,
 ) -> Verified {
     let mut superseded = Vec::new();
     for id in ids.iter().copied() {
@@ -43,7 +43,7 @@ pub(super) async fn apply(
             Own::Delete => superseded.push((id, None)),
             Own::Yield(owner) => superseded.push((id, Some(owner))),
             Own::Deliver { is_possible } => {
-                if is_possible {
+                if let (true, Some(doubt)) = (is_possible, doubt) {
                     mark(queue, id, doubt).await;
                 }
                 lock(&inner.ledger).unverified.remove(&id);
@@ -97,7 +97,10 @@ pub(super) async fn check(inner: &Arc<Inner>, queue: &QueueManager, ids: &[Entry
     for why in &findings.failures {
         tracing::warn!("cannot find out whether messages were delivered already: {why}");
     }
-    let Verified { superseded, .. } = apply(inner, queue, ids, &findings, Doubt::Interrupted).await;
+    // Later, a message may be active because this process delivers it.
+    let was_interrupted = !inner.restart.was_clean() && !lock(&inner.ledger).is_checked;
+    let doubt = was_interrupted.then_some(Doubt::Interrupted);
+    let Verified { superseded, .. } = apply(inner, queue, ids, &findings, doubt).await;
     if superseded > 0 && inner.is_sole_owner() {
         let evidence = format!("{superseded} of its messages have ended or moved to another host");
         inner.restart.note_rollback(&evidence);
@@ -113,9 +116,15 @@ pub(super) async fn check_gap(inner: &Inner, host: u64) {
     }
 }
 
-/// Mark the messages that the last process may have delivered without a record.
-pub(super) async fn mark_survivors(inner: &Inner, queue: &QueueManager, reports: &Reports) {
-    let (restart, mut marked) = (&inner.restart, 0);
+/// Mark the messages that the last process may have delivered without a record, unless they are
+/// `marked`.
+pub(super) async fn mark_survivors(
+    inner: &Inner,
+    queue: &QueueManager,
+    reports: &Reports,
+    marked: &mut HashSet<EntryId>,
+) {
+    let (restart, before) = (&inner.restart, marked.len());
     for id in inner.own_messages().into_iter().filter(|id| restart.is_older(*id)) {
         let report = reports.get(&id);
         let mut survivor = Survivor {
@@ -134,12 +143,11 @@ pub(super) async fn mark_survivors(inner: &Inner, queue: &QueueManager, reports:
         let open = message.pending().destinations;
         survivor.is_journal_short &=
             !open.iter().all(|to| restart.was_unreachable(&to.destination));
-        if let Some(doubt) = evidence::doubt(survivor) {
+        if let Some(doubt) = evidence::doubt(survivor).filter(|_| marked.insert(id)) {
             queue.mark(&message, doubt);
-            marked += 1;
         }
     }
-    if marked > 0 {
+    if let marked @ 1.. = marked.len() - before {
         tracing::warn!("this host may have delivered {marked} messages before its start already");
     }
 }

@@ -3,7 +3,9 @@
 use super::super::evidence::Activity;
 use super::{Disk, HOSTS, Host, Link, World};
 
-/// Crashes and partitions in one run, apart from a destroyed host.
+/// Crashes, partitions, drains and failed disks in one run.
+const FAULTS_MAX: u8 = 3;
+/// The crashes and partitions among them.
 const OUTAGES_MAX: u8 = 2;
 
 /// The states after each fault, repair or drain.
@@ -16,13 +18,16 @@ pub(super) fn all(world: &World) -> Vec<World> {
             next.push(world.with(|w| (w.has_drained, w.at(id).is_leaving) = (true, true)));
         }
     }
+    next.retain(|w| {
+        w.outages + u8::from(w.has_drained) + u8::from(w.has_disk_failed) <= FAULTS_MAX
+    });
     next
 }
 
 /// The host after the end of its process.
 fn stopped(host: &Host, link: Link) -> Host {
-    let Host { disk, is_lost, is_leaving, is_journal_short, .. } = *host;
-    Host { disk, link, is_lost, is_leaving, is_journal_short, ..Host::default() }
+    let Host { disk, earlier, is_lost, is_leaving, is_journal_short, .. } = *host;
+    Host { disk, earlier, link, is_lost, is_leaving, is_journal_short, ..Host::default() }
 }
 
 /// The activity of a host's copy after it was out of touch.
@@ -45,7 +50,9 @@ fn outages(world: &World, id: u16, next: &mut Vec<World>) {
         }
         Link::Cut { .. } => {
             next.push(world.with(|w| w.at(id).link = Link::Cut { is_late: true }));
-            next.push(world.with(|w| w.at(id).link = Link::Up));
+            // A host that has started while it was cut off asks the others now.
+            let is_unchecked = host.is_unchecked || host.holders == [false; 3];
+            next.push(world.with(|w| *w.at(id) = Host { link: Link::Up, is_unchecked, ..*host }));
         }
         Link::Down => next.push(world.with(|w| {
             let host = w.at(id);
@@ -58,21 +65,19 @@ fn outages(world: &World, id: u16, next: &mut Vec<World>) {
 
 fn disks(world: &World, id: u16, next: &mut Vec<World>) {
     let host = world.host(id);
-    if world.has_disk_failed {
+    if world.has_disk_failed || !world.is_acknowledged {
         return;
     }
-    match world.snapshot {
-        None => {
-            next.push(world.with(|w| w.snapshot = Some((id, host.disk))));
-            next.push(world.with(|w| {
-                w.has_disk_failed = true;
-                *w.at(id) = Host { disk: Disk::default(), ..stopped(host, Link::Destroyed) };
-            }));
+    let mut fail = |host: Host| {
+        next.push(world.with(|w| {
+            (w.has_disk_failed, *w.at(id)) = (true, host);
+            w.is_marked |= w.unwitnessed == Some(id);
+        }));
+    };
+    fail(Host { disk: Disk::default(), ..stopped(host, Link::Destroyed) });
+    if host.link == Link::Down {
+        for entry in [None, host.earlier, host.disk.entry] {
+            fail(Host { disk: Disk { entry, ..Disk::default() }, is_journal_short: true, ..*host });
         }
-        Some((of, disk)) if of == id && host.link == Link::Down => next.push(world.with(|w| {
-            (w.has_disk_failed, w.snapshot) = (true, None);
-            (w.at(id).disk, w.at(id).is_journal_short) = (disk, true);
-        })),
-        Some(_) => {}
     }
 }

@@ -63,6 +63,8 @@ struct Disk {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 struct Host {
     disk: Disk,
+    /// Its entry before the last change, to which a snapshot can return.
+    earlier: Option<Hold>,
     link: Link,
     /// In the replicated state.
     is_lost: bool,
@@ -76,6 +78,8 @@ struct Host {
     /// Its machine has restarted.
     is_journal_short: bool,
     is_suspended: bool,
+    /// `spool.isolation_wait` is over, and it has not returned.
+    has_waited: bool,
     /// The customer's server has the message, and this host has not recorded it.
     is_sending: bool,
 }
@@ -94,11 +98,12 @@ struct World {
     /// Two stand for more.
     deliveries: u8,
     is_marked: bool,
+    /// The host that has sent it while it had no copy, until another one knows of the end. If that
+    /// disk fails, nobody can know of the delivery: the guide names this limit.
+    unwitnessed: Option<u16>,
     /// The crashes and partitions so far.
     outages: u8,
     has_drained: bool,
-    /// An image of a host's disk.
-    snapshot: Option<(u16, Disk)>,
     has_disk_failed: bool,
 }
 
@@ -115,6 +120,13 @@ impl World {
         let mut next = self.clone();
         change(&mut next);
         next.was_copied |= next.disks() > 1;
+        for (host, before) in next.hosts.iter_mut().zip(&self.hosts) {
+            if next.has_disk_failed {
+                host.earlier = None;
+            } else if host.disk.entry != before.disk.entry {
+                host.earlier = before.disk.entry;
+            }
+        }
         next
     }
 
@@ -159,6 +171,8 @@ fn explore(bug: Option<Bug>) -> (Option<(&'static str, Vec<World>)>, usize) {
             return (Some((violation, path)), seen.len());
         }
         next.extend(faults::all(world));
+        // After a marked delivery, nothing can be lost or be an unmarked duplicate.
+        next.retain(|next| next.deliveries == 0 || !next.is_marked);
         let new = next.into_iter().filter(|next| seen.insert(next.clone()));
         reached.extend(new.map(|next| (next, at)));
         at += 1;

@@ -98,6 +98,7 @@ impl Me<'_> {
                 _ if host.disk.has_ended => Found::End,
                 Some(_) if id == self.id => Found::Nothing,
                 Some(hold) if hold.is_ours() => Found::Owner(id),
+                Some(Hold::Outgoing { .. }) => Found::Doubt,
                 Some(hold) if hold.owner() != Some(owner) => Found::Doubt,
                 Some(_) if host.activity == Some(Activity::Active) => Found::Doubt,
                 Some(_) | None => Found::Nothing,
@@ -173,12 +174,13 @@ impl Me<'_> {
         if informed.iter().any(|holder| !self.has_my_copy(*holder)) {
             return Some(world.with(|w| w.at(id).is_unchecked = true));
         }
-        let is_late = host.link == Link::Cut { is_late: true };
+        let is_late = host.has_waited && !self.is_sole_owner();
         let must_copy = self.is_sole_owner() && self.reached().any(|to| self.copy(to).is_some());
         if !silent.is_empty() && (must_copy || !self.is_sole_owner() && !is_late) {
             return None;
         }
         Some(world.with(|w| {
+            w.unwitnessed = informed.is_empty().then_some(id);
             for holder in informed.into_iter().filter(|_| !world.has(Bug::NotAnnounced)) {
                 w.at(holder).activity = Some(Activity::Active);
             }
@@ -197,6 +199,7 @@ impl Me<'_> {
     /// A holder records the end, and deletes its copy of `owner`.
     fn release(self, holder: u16, owner: u16) -> World {
         self.world.with(|w| {
+            w.unwitnessed = None;
             let host = w.at(holder);
             host.disk.has_ended = true;
             if host.disk.entry.and_then(Hold::owner) == Some(owner) {
@@ -228,7 +231,8 @@ impl Me<'_> {
         let is_complete = HOSTS.into_iter().filter(|host| is_asked(*host)).all(has_answered);
         let found = if world.has(Bug::AbsenceIsEvidence) { Found::End } else { self.find(id) };
         let orphan = evidence::of_this_host(found, holder, self.entry(id), has_answered);
-        Some(self.decide(holder, id, orphan, !is_complete))
+        let is_refused = world.host(holder).is_lost && matches!(orphan, Orphan::Deliver { .. });
+        (!is_refused).then(|| self.decide(holder, id, orphan, !is_complete))
     }
 
     /// Act on the decision about a copy of `owner` at `holder`.
@@ -265,7 +269,14 @@ impl Me<'_> {
             || (world.has(Bug::SenderWaits) && matches!(entry, Hold::Outgoing { .. }));
         match protocol::fate(Presence::Member, is_lost.then_some(1)) {
             Fate::TakeOver(_) if !waits => {
-                Some(self.decide(self.id, owner, evidence::of_lost_owner(self.find(owner)), false))
+                let orphan = evidence::of_lost_owner(self.find(owner));
+                Some(self.decide(self.id, owner, orphan, false).with(|w| {
+                    let has_copy =
+                        |host: &u16| self.entry(*host).and_then(Hold::owner) == Some(owner);
+                    for asked in self.reached().filter(has_copy) {
+                        w.at(asked).activity.get_or_insert(Activity::Unreported);
+                    }
+                }))
             }
             Fate::TakeOver(_) | Fate::Keep => None,
         }
@@ -326,7 +337,9 @@ impl Me<'_> {
         let contact =
             Contact { is_current, loss, hosts, silent, waited, lost_after, isolation_wait };
         match protocol::duty(contact) {
-            Duty::Deliver => Some(world.with(|w| w.at(id).is_suspended = false)),
+            Duty::Deliver => Some(world.with(|w| {
+                (w.at(id).is_suspended, w.at(id).has_waited) = (false, !is_current);
+            })),
             Duty::Continue => None,
             Duty::Suspend => Some(world.with(|w| w.at(id).is_suspended = self.owns())),
             Duty::Ask(_) => self.rejoin(),
@@ -368,7 +381,7 @@ impl Me<'_> {
             return Vec::new();
         }
         let handed = world.with(|w| {
-            if self.has_my_copy(to) {
+            if self.has_my_copy(to) && host.activity != Some(Activity::Active) {
                 let receiver = w.at(to);
                 (receiver.disk.entry, receiver.activity) = (Some(Hold::No), None);
                 receiver.holders = HOSTS.map(|host| host == id);

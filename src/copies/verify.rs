@@ -29,6 +29,16 @@ pub(super) struct Verified {
     pub(super) busy: usize,
 }
 
+/// What has become of a message that others know better.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum GivenUp {
+    Done,
+    /// It is being delivered.
+    Busy,
+    /// This host has ended or transferred it itself, since it asked.
+    Gone,
+}
+
 /// Act on what was found about messages of this host. `doubt`: why uncertain ones are marked.
 pub(super) async fn apply(
     inner: &Inner,
@@ -51,10 +61,10 @@ pub(super) async fn apply(
         }
     }
     lock(&inner.ledger).unverified.extend(superseded.iter().map(|(id, _)| *id));
-    let count = superseded.len();
     let given_up = stream::iter(superseded).map(|(id, owner)| give_up(inner, queue, id, owner));
-    let given_up: Vec<bool> = given_up.buffer_unordered(AT_ONCE).collect().await;
-    let mut busy = given_up.into_iter().filter(|is_done| !is_done).count();
+    let given_up: Vec<GivenUp> = given_up.buffer_unordered(AT_ONCE).collect().await;
+    let count = given_up.iter().filter(|one| **one != GivenUp::Gone).count();
+    let mut busy = given_up.iter().filter(|one| **one == GivenUp::Busy).count();
     if count > 0 {
         if let Err(error) = inner.spool.flush().await {
             tracing::warn!(%error, "cannot record that other hosts have some messages yet");
@@ -65,26 +75,26 @@ pub(super) async fn apply(
     Verified { superseded: count, busy }
 }
 
-/// Delete a message, or keep it as a copy for its `owner`. Returns `false` if it is busy.
-async fn give_up(inner: &Inner, queue: &QueueManager, id: EntryId, owner: Option<u16>) -> bool {
+/// Delete a message, or keep it as a copy for its `owner`.
+async fn give_up(inner: &Inner, queue: &QueueManager, id: EntryId, owner: Option<u16>) -> GivenUp {
     let is_waiting = lock(&inner.waiting).remove(&id);
-    let is_own = || inner.spool.hold_of(id).filter(|hold| hold.is_ours());
-    if !is_waiting && is_own().is_some() && queue.take(id).await.is_err() {
-        return false;
+    let own = || inner.spool.hold_of(id).filter(|hold| hold.is_ours());
+    if !is_waiting && own().is_some() && queue.take(id).await.is_err() && own().is_some() {
+        return GivenUp::Busy;
     }
-    match (is_own(), owner) {
-        (Some(hold), Some(owner)) => {
+    lock(&inner.ledger).unverified.remove(&id);
+    let Some(hold) = own() else { return GivenUp::Gone };
+    match owner {
+        Some(owner) => {
             lock(&inner.activity).insert(id, Activity::Unreported);
             inner.spool.set_hold(id, Hold::Copy { owner, held: hold.is_held() });
         }
-        (Some(_), None) => {
+        None => {
             inner.ended.add(|| vec![id]);
             inner.spool.remove_copy(id);
         }
-        (None, _) => {}
     }
-    lock(&inner.ledger).unverified.remove(&id);
-    true
+    GivenUp::Done
 }
 
 /// Check messages whose copies are missing. If the fleet has not declared this host lost, only a

@@ -74,7 +74,7 @@ impl Inner {
         let others = state.hosts().iter().filter(|other| ![host.id, self.node].contains(&other.id));
         for other in others {
             let call = Call::Reach { host: host.id }.encode();
-            if let Ok(Reply::Reached { answers: true }) = self.ask(other.id, call).await {
+            if let Ok(Reply::Answer { yes: true }) = self.ask(other.id, call).await {
                 return true;
             }
         }

@@ -138,7 +138,7 @@ impl Holder {
             }
             Call::Status => Ok(Reply::Status(inner.status())),
             Call::Exposure => Ok(Reply::Count { messages: status::exposure(&inner).await }),
-            Call::Reach { host } => Ok(Reply::Reached { answers: inner.reaches(host).await }),
+            Call::Reach { host } => Ok(Reply::Answer { yes: inner.reaches(host).await }),
         }
     }
 

@@ -28,19 +28,11 @@ pub(super) enum Call {
     Active { ids: Vec<EntryId> },
     /// Delete the copies of `ids`, which the caller has, and of messages that have `ended`. Record
     /// these ends, also of messages without a copy.
-    Release {
-        ids: Vec<EntryId>,
-        #[serde(default)]
-        ended: Vec<EntryId>,
-    },
+    Release { ids: Vec<EntryId>, ended: Vec<EntryId> },
     /// An operator has changed these messages. Answer when that is on stable storage.
     Operated { held: Vec<EntryId>, released: Vec<EntryId>, ended: Vec<EntryId> },
     /// No host has these messages: deliver them. `is_possible`: they may have been delivered.
-    Deliver {
-        ids: Vec<EntryId>,
-        #[serde(default)]
-        is_possible: bool,
-    },
+    Deliver { ids: Vec<EntryId>, is_possible: bool },
     /// These messages belong to another host now: keep the copies for it.
     Assign { to: u16, ids: Vec<EntryId> },
     /// These messages are yours, and the caller has their copies. Which do you lack?
@@ -69,7 +61,6 @@ pub(super) struct Copied {
     /// The text came with `Call::Text`.
     pub(super) has_text: bool,
     /// Its delivery will be announced. Otherwise it may begin at once.
-    #[serde(default)]
     pub(super) is_at_rest: bool,
 }
 
@@ -99,7 +90,6 @@ pub(super) struct Status {
     /// A random number that changes with each start.
     pub(super) process: u64,
     /// Changes when it has copies of which their owner does not know.
-    #[serde(default)]
     pub(super) version: u64,
     /// Free space for mail.
     pub(super) room_bytes: u64,
@@ -135,10 +125,6 @@ pub(super) enum Reply {
     /// The answer to a question.
     Answer {
         yes: bool,
-    },
-    /// Whether the host answers.
-    Reached {
-        answers: bool,
     },
     /// A number of messages.
     Count {

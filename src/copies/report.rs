@@ -155,11 +155,8 @@ impl Reporter<'_> {
             return Ok(());
         };
         let start = Instant::now();
-        let reply = self.inner.ask(holder, Call::Active { ids: ids.clone() }.encode()).await;
-        let missing = match reply? {
-            Reply::Missing { missing, .. } => missing,
-            _ => Vec::new(),
-        };
+        let reply = self.inner.ask(holder, Call::Active { ids: ids.clone() }.encode()).await?;
+        let Reply::Missing { missing, .. } = reply else { return Err(reply.unexpected()) };
         let is_ours = |id: &EntryId| self.inner.spool.owns(*id);
         let missing: Vec<EntryId> = missing.into_iter().filter(is_ours).collect();
         let mut ledger = lock(&self.inner.ledger);

@@ -158,7 +158,6 @@ pub struct QueueChanged {
     pub busy: u64,
     /// Messages whose change is not on the disk of every host with a copy yet. If their host is
     /// lost before that, the change is lost.
-    #[serde(default)]
     pub unconfirmed: u64,
 }
 

@@ -7,9 +7,9 @@
 Starts real nodes on small disks, customers' servers that misbehave, and clients and operators that
 never pause. Meanwhile random faults are injected: kills, pauses, power loss, full disks, network
 partitions, wrong clocks, disks that go back in time or lose data, rolling restarts, drains, hosts
-that leave and join, backups. Every acknowledged message and change is
-recorded; at the end all faults are healed, and the fleet is compared with the record. The exit code
-is 0 if no guarantee was violated. A seed determines which faults there are, not their exact timing.
+that leave and join, backups. Every acknowledged message and change is recorded; at the end all
+faults are healed, and the fleet is compared with the record. The exit code is 0 if no guarantee was
+violated. A seed determines which faults there are, not their exact timing.
 
 Needs root, nft, mkfs.ext4 and libfaketime (`tests/run tools` installs them). Everything runs in
 namespaces of its own; only the logs in --dir remain. MXFLEET is the binary to test, by default the

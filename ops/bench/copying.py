@@ -8,6 +8,7 @@ import threading
 import time
 import urllib.request
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -74,15 +75,19 @@ def delivered(node):
 
 
 def bench_copies(_servers, rounds):
-    with tempfile.TemporaryDirectory(prefix="mxfleet-copies-") as folder:
-        fleet = DevFleet(Path(folder) / "dev")
-        try:
+    """With `MXFLEET_PREVIOUS`, a fleet of that program takes turns with this one."""
+    with tempfile.TemporaryDirectory(prefix="mxfleet-copies-") as folder, ExitStack() as stack:
+        fleets = {"": DevFleet(Path(folder) / "dev")}
+        if previous := os.environ.get("MXFLEET_PREVIOUS"):
+            fleets[", previous"] = DevFleet(Path(folder) / "previous", Path(previous).resolve())
+        for fleet in fleets.values():
+            stack.callback(fleet.stop)
             fleet.start()
             add_domain(fleet)
-            results = alternate(rounds, ("off", "prefer"), lambda rule: relay(fleet, rule))
-            seconds = takeover(fleet)
-        finally:
-            fleet.stop()
+        cases = {rule + name: (fleet, rule) for rule in ("off", "prefer")
+                 for name, fleet in fleets.items()}
+        results = alternate(rounds, cases, lambda case: relay(*cases[case]))
+        seconds = takeover(fleets[""])
     for rule, figures in results.items():
         for key, unit in {"cpu_ms": "CPU ms", "rate": "/s", "p50_ms": "p50 ms"}.items():
             row(f"4 KiB through a fleet, copies {rule}", unit, {"mxfleet": figures[key]})

@@ -92,12 +92,12 @@ session_commands_max = 1000000000
 class DevFleet:
     """Three nodes that `mxfleet dev` runs."""
 
-    def __init__(self, folder):
-        self.folder, self.restarted = folder, []
+    def __init__(self, folder, program=TARGET / "release/mxfleet"):
+        self.folder, self.program, self.restarted = folder, program, []
 
     def start(self):
         with open(self.folder.with_suffix(".log"), "wb") as log:
-            words = [TARGET / "release/mxfleet", "dev", "--dir", self.folder, "--nodes", "3"]
+            words = [self.program, "dev", "--dir", self.folder, "--nodes", "3"]
             self.process = subprocess.Popen([str(word) for word in words], stdout=log, stderr=log,
                                             stdin=subprocess.DEVNULL, start_new_session=True)
         state = self.folder / "fleet.json"
@@ -105,7 +105,7 @@ class DevFleet:
         self.nodes = json.loads(state.read_text())["nodes"]
 
     def admin(self, number, *words):
-        return output(TARGET / "release/mxfleet", "--admin", self.nodes[number]["admin"], *words)
+        return output(self.program, "--admin", self.nodes[number]["admin"], *words)
 
     def advertise(self, number, port):
         """Restart a node that other nodes reach at this port."""
@@ -116,7 +116,7 @@ class DevFleet:
         os.kill(node["pid"], signal.SIGTERM)
         wait_for("the node to stop", lambda: not Path(f"/proc/{node['pid']}").exists())
         with open(self.folder.with_suffix(".log"), "ab") as log:
-            words = [TARGET / "release/mxfleet", "run", "--config", config]
+            words = [self.program, "run", "--config", config]
             restarted = subprocess.Popen(words, stdout=log, stderr=log, stdin=subprocess.DEVNULL)
         node["pid"] = restarted.pid
         self.restarted.append(restarted)

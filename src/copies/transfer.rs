@@ -22,7 +22,7 @@ use super::holder::Holder;
 use super::messages::{Call, Reply, Waiting};
 use super::report::{first_part, read_states};
 use super::{Inner, lock};
-use crate::spool::{EntryId, Hold};
+use crate::spool::{EntryId, Hold, ReadError};
 use crate::system::clock::wall_ms;
 use crate::telemetry::metrics::METRICS;
 use crate::worker::QueueManager;
@@ -196,6 +196,14 @@ async fn prepare(
     Ok(true)
 }
 
+/// Read a message to its end, which verifies its checksums.
+async fn read_text(queue: &QueueManager, id: EntryId) -> Result<(), ReadError> {
+    let Some(message) = queue.read(id).await? else { return Ok(()) };
+    let mut text = message.text();
+    while text.next_chunk().await?.is_some() {}
+    Ok(())
+}
+
 impl Holder {
     /// Deliver the messages that `sender` hands over.
     pub(super) async fn accept(
@@ -203,6 +211,12 @@ impl Holder {
         sender: u16,
         messages: Vec<Waiting>,
     ) -> Result<Reply, String> {
+        // The sender may delete its copy soon. A damaged one here goes to the quarantine now.
+        for message in messages.iter().filter(|message| self.is_copy_of(sender, message.id)) {
+            if let Err(error @ ReadError::Io { .. }) = read_text(&self.queue, message.id).await {
+                return Err(error.to_string());
+            }
+        }
         let turn = self.taking_over.lock().await;
         self.check_not_lost(sender)?;
         self.check_not_lost(self.inner.number)?;

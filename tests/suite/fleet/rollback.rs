@@ -1,5 +1,6 @@
 //! Disks that come back older, shorter or empty lose no mail, and duplicates are marked.
 
+use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -93,6 +94,13 @@ pub(super) fn await_line(node: &Node, words: &str) {
     eventually(words, SOON, || std::fs::read_to_string(node.log()).unwrap().contains(words));
 }
 
+/// Drain a host until it is retired.
+fn drain(queue: &Queue, name: &str, through: usize) {
+    let node = &queue.fleet.nodes[through];
+    eventually("a leader", SOON, || node.try_admin(&["host", "drain", name]).status.success());
+    eventually("the drain", 2 * SOON, || node.json(&["host", "show", name])["state"] == "retired");
+}
+
 fn marks(node: &Node) -> usize {
     std::fs::read_to_string(node.delivery_log()).unwrap().matches(MARK).count()
 }
@@ -116,9 +124,7 @@ fn a_host_that_is_reverted_to_a_snapshot_loses_nothing_and_repeats_nothing() {
 fn mail_from_a_drained_host_survives_an_empty_spool_and_a_damaged_record() {
     let mut queue = Queue::start(4);
     queue.send(0, 1..=MESSAGES);
-    queue.fleet.nodes[1].admin(&["host", "drain", "mx1"]);
-    let is_retired = || queue.fleet.nodes[1].json(&["host", "show", "mx1"])["state"] == "retired";
-    eventually("the drain", 2 * SOON, is_retired);
+    drain(&queue, "mx1", 1);
     let host = (1..4).max_by_key(|host| queue.fleet.nodes[*host].queued()).unwrap();
     let node = &mut queue.fleet.nodes[host];
     node.kill();
@@ -128,6 +134,23 @@ fn mail_from_a_drained_host_survives_an_empty_spool_and_a_damaged_record() {
     queue.begin(host);
     queue.deliver_once(&[1, 2, 3], MESSAGES);
     assert_eq!(queue.fleet.nodes[host].metric("mxfleet_ended_records_damaged_total"), 10.0);
+}
+
+#[test]
+fn a_drain_does_not_rely_on_a_damaged_copy() {
+    let mut queue = Queue::start(2);
+    queue.send(0, 1..=10); // the last one is large, so its text is not read with its envelope
+    queue.fleet.nodes[1].terminate();
+    for file in std::fs::read_dir(data(&queue.fleet.nodes[1]).join("spool")).unwrap() {
+        let path = file.unwrap().path();
+        if path.extension().is_some_and(|extension| extension == "seg") {
+            let file = std::fs::File::options().write(true).open(path).unwrap();
+            file.write_all_at(b"damaged", 100_000).unwrap();
+        }
+    }
+    queue.begin(1);
+    drain(&queue, "mx1", 1);
+    queue.deliver_once(&[1], 10);
 }
 
 #[test]

@@ -11,8 +11,8 @@ use tokio::io::AsyncReadExt as _;
 use tokio::net::TcpStream;
 use tokio::time::{interval, timeout};
 
-use super::Inner;
 use super::messages::{Call, Reply};
+use super::{Inner, has_left};
 use crate::system::clock::wall_ms;
 use crate::telemetry::metrics::METRICS;
 
@@ -56,6 +56,22 @@ impl Inner {
                     self.declare_lost(&host.name).await;
                 }
             }
+        }
+    }
+
+    /// Declare a retired host lost if this one has copies of it, and it does not answer. It left
+    /// without mail, so a disk has gone back in time or missed their release.
+    pub(super) async fn watch_retired(&self, owner: u16, silent_since: &mut HashMap<u16, Instant>) {
+        let (state, id) = (self.cluster.view(), u64::from(owner));
+        let is_watched = |host: &&Host| has_left(host) && state.losses().epoch(id).is_none();
+        match state.hosts().get(id).filter(is_watched) {
+            Some(host) if self.status_of(id).await.is_none() => {
+                let since = *silent_since.entry(owner).or_insert_with(Instant::now);
+                if since.elapsed() >= state.settings().get(settings::host::LOST_AFTER) {
+                    self.declare_lost(&host.name).await;
+                }
+            }
+            Some(_) | None => drop(silent_since.remove(&owner)),
         }
     }
 

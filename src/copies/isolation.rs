@@ -16,7 +16,7 @@ use tokio::time::sleep;
 use super::announce::PATIENCE;
 use super::messages::Call;
 use super::protocol::{self, Contact, Duty, Loss};
-use super::{Inner, find, lock, verify};
+use super::{Inner, find, has_left, lock, verify};
 use crate::spool::EntryId;
 use crate::system::clock::wall_ms;
 use crate::worker::{Doubt, QueueManager};
@@ -178,7 +178,9 @@ async fn give_up_taken_over(
     let state = inner.cluster.view();
     // A host that was lost before this one has taken over nothing since.
     let may_have_taken_over = |host: &&Host| {
-        host.id != inner.node && state.losses().epoch(host.id).is_none_or(|since| since > epoch)
+        host.id != inner.node
+            && !has_left(host)
+            && state.losses().epoch(host.id).is_none_or(|since| since > epoch)
     };
     let hosts: Vec<u64> = state.hosts().iter().filter(may_have_taken_over).map(|h| h.id).collect();
     let mut is_complete = true;

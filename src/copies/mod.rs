@@ -53,7 +53,7 @@ use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use mxfleet_cluster::settings::{self, CopyRule};
-use mxfleet_cluster::{Cluster, PeerError, Presence, Topic};
+use mxfleet_cluster::{Cluster, Host, HostState, PeerError, Presence, Topic};
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -360,10 +360,10 @@ impl Inner {
         lock(&self.listed).entry(holder).and_modify(|listing| listing.version = None);
     }
 
-    /// The other hosts, except lost ones.
+    /// The other hosts, except those that are lost or may be switched off.
     fn others(&self) -> Vec<u64> {
         let state = self.cluster.view();
-        let ids = state.hosts().iter().map(|host| host.id);
+        let ids = state.hosts().iter().filter(|host| !has_left(host)).map(|host| host.id);
         ids.filter(|id| *id != self.node && state.losses().epoch(*id).is_none()).collect()
     }
 
@@ -377,6 +377,11 @@ impl Inner {
         let call = self.cluster.ask_peer(holder, Topic::COPIES, call, None);
         read(timeout(TIMEOUT, call).await.map_err(|_| "timeout".to_owned())?)
     }
+}
+
+/// Whether a host was retired without mail. Other hosts have recorded the ends of its messages.
+fn has_left(host: &Host) -> bool {
+    matches!(host.state, HostState::Retired { empty: true, .. })
 }
 
 /// The answer to a call. A refusal is an error.

@@ -5,7 +5,7 @@
 //! **Invariant:** a holder takes over a message only after all hosts with lower IDs that answer
 //! have taken over theirs, and if no host has the message or knows of its end.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -39,6 +39,7 @@ const SHOWN_MAX: usize = 20;
 impl Holder {
     /// Deliver the messages of lost hosts.
     pub(super) async fn watch_owners(self: &Arc<Self>) {
+        let mut silent_since = HashMap::new();
         loop {
             sleep(CHECK_EVERY).await;
             self.drop_texts();
@@ -57,7 +58,9 @@ impl Holder {
             let copies = self.spool().with_hold(Hold::is_copy);
             let owners: BTreeSet<u16> =
                 copies.iter().filter_map(|(_, hold)| hold.owner()).collect();
+            silent_since.retain(|owner, _| owners.contains(owner));
             for owner in owners {
+                self.inner.watch_retired(owner, &mut silent_since).await;
                 self.watch(owner).await;
             }
         }

@@ -137,6 +137,23 @@ fn mail_from_a_drained_host_survives_an_empty_spool_and_a_damaged_record() {
 }
 
 #[test]
+fn mail_from_a_host_that_is_switched_off_survives_the_rollback_of_its_receiver() {
+    let mut queue = Queue::start(4);
+    queue.fleet.nodes[0].admin(&["settings", "set", "host.lost_after", "10s"]);
+    queue.send(0, 1..=MESSAGES);
+    queue.await_copies(&[1, 2, 3], MESSAGES);
+    let copies = |host: &usize| queue.fleet.nodes[*host].metric("mxfleet_message_copies");
+    let holder = (1..4).max_by(|one, other| copies(one).total_cmp(&copies(other))).unwrap();
+    let image = snapshot(&mut queue.fleet.nodes[holder]);
+    drain(&queue, "mx1", 1);
+    queue.fleet.nodes[0].terminate();
+    revert(&mut queue.fleet.nodes[holder], &image);
+    queue.begin(holder);
+    eventually("the takeover", 2 * SOON, || queued(&queue.nodes(&[1, 2, 3])) == MESSAGES);
+    queue.deliver_once(&[1, 2, 3], MESSAGES);
+}
+
+#[test]
 fn a_drain_does_not_rely_on_a_damaged_copy() {
     let mut queue = Queue::start(2);
     queue.send(0, 1..=10); // the last one is large, so its text is not read with its envelope

@@ -91,6 +91,8 @@ pub(super) struct Status {
     pub(super) process: u64,
     /// Changes when it has copies of which their owner does not know.
     pub(super) version: u64,
+    /// The hosts whose copies it has compared with its queue, with their `process` at that time.
+    pub(super) listed: Vec<(u64, u64)>,
     /// Free space for mail.
     pub(super) room_bytes: u64,
     /// The number of its messages that lack a copy.

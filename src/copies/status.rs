@@ -66,16 +66,23 @@ impl Copies {
 
 /// The number of messages that only this host has.
 pub(super) async fn exposure(inner: &Inner) -> u64 {
-    let answer = async |host| Some((host, inner.status_of(host).await?.process));
+    let answer = async |host| Some((host, inner.status_of(host).await?));
     let answers = join_all(inner.others().into_iter().map(answer)).await;
-    let up: Vec<(u64, u64)> = answers.into_iter().flatten().collect();
+    let up: Vec<(u64, Status)> = answers.into_iter().flatten().collect();
     // A host that has restarted since it was listed may have lost its copies.
     let is_listed = |host: u64, process: u64| {
         lock(&inner.listed).get(&host).is_some_and(|l| l.process == process)
     };
-    let holders: HashSet<u64> =
-        up.iter().filter(|(host, process)| is_listed(*host, *process)).map(|up| up.0).collect();
-    let is_up = |owner: u16| up.iter().any(|(host, _)| *host == u64::from(owner));
+    let holders: HashSet<u64> = up
+        .iter()
+        .filter(|(host, status)| is_listed(*host, status.process))
+        .map(|up| up.0)
+        .collect();
+    // An owner that has not compared them yet may have lost its messages.
+    let this = (inner.node, inner.process.load(Ordering::Relaxed));
+    let is_up = |owner: u16| {
+        up.iter().any(|(host, status)| *host == u64::from(owner) && status.listed.contains(&this))
+    };
     let copies =
         inner.spool.with_hold(|hold: Hold| hold.owner().is_some_and(|owner| !is_up(owner)));
     let mut own = inner.own_messages();
@@ -96,7 +103,8 @@ impl Inner {
         takeovers.retain(|takeover| wall_ms().saturating_sub(takeover.at_ms) < SHOWN_MS);
         let (process, room_bytes) = (self.process.load(Ordering::Relaxed), self.spool.room_bytes());
         let version = self.version.load(Ordering::Relaxed);
-        Status { process, version, room_bytes, without_copy, takeovers }
+        let listed = lock(&self.listed).iter().map(|(host, at)| (*host, at.process)).collect();
+        Status { process, version, listed, room_bytes, without_copy, takeovers }
     }
 
     /// The status of a host; `None` if it does not answer. This also measures its fitness as a

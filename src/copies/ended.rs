@@ -143,9 +143,9 @@ impl Ended {
     /// Read all files, and report what is invalid.
     fn check(&self) -> Files {
         let names = std::fs::read_dir(&self.dir).into_iter().flatten().flatten();
-        let numbers = names.filter_map(|file| file.file_name().to_str()?.parse::<u64>().ok());
+        let numbers = names.filter_map(|file| file.file_name().to_str()?.parse::<u32>().ok());
         let mut files = Files::default();
-        for number in numbers {
+        for number in numbers.map(u64::from) {
             let path = self.path(number);
             let bytes = read(&path).unwrap_or_default();
             let (mut newest_us, mut invalid) = (0, 0);

@@ -190,11 +190,11 @@ async fn a_segment_is_removed_only_after_its_replacement_is_durable() {
         spool.record(queued.id, vec![delivered(0)]);
     }
     spool.flush().await.unwrap();
-    let messages = spool.stats().messages;
+    let entries = spool.ids().len();
     // In the third is their end, and no sync has followed yet.
     spool.record(two.id, vec![delivered(1)]);
     spool.remove_copy(handed.id);
-    while spool.stats().messages > messages - 2 {
+    while spool.ids().len() > entries - 2 {
         tokio::task::yield_now().await;
     }
     upkeep(&spool);

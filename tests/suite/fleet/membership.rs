@@ -77,7 +77,7 @@ fn the_certificate_of_a_node_removed_while_it_was_down_no_longer_works() {
     fleet.nodes[absent].kill();
     assert_fails(&fleet.nodes[leader].try_admin(&["cluster", "remove", &name]), "is not retired");
     let done = fleet.nodes[leader].try_admin(&["cluster", "remove", &name, "--force"]);
-    assert!(stderr(&done).contains("only on its disk"), "{}", stderr(&done));
+    assert!(stderr(&done).contains("that they have copies of"), "{}", stderr(&done));
     assert_succeeds("remove", &done);
     eventually("a fleet without it", SOON, || role(&fleet, leader, &name).is_none());
     let term = fleet.status(leader)["term"].as_u64().unwrap();

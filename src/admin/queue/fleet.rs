@@ -28,7 +28,7 @@ const LIST_BYTES_MAX: usize = 1 << 20;
 pub struct QueueHandler {
     /// The queue.
     pub queue: QueueManager,
-    /// Tells the holders of copies about changes.
+    /// Notifies the holders of copies of changes.
     pub copies: Copies,
 }
 

@@ -74,7 +74,9 @@ fn attempts(history: &Value, status: &str) -> u64 {
     let hosts = history["histories"].as_array().unwrap().iter();
     let attempts = hosts
         .flat_map(|host| host["history"]["recipients"][0]["attempts"].as_array().unwrap().iter());
-    let wanted = attempts.filter(|attempt| attempt["status"] == status);
+    // The mark of a possible duplicate is no attempt.
+    let is_mark = |attempt: &Value| attempt["reply"].to_string().contains("may have delivered");
+    let wanted = attempts.filter(|attempt| attempt["status"] == status && !is_mark(attempt));
     wanted.map(|attempt| attempt["count"].as_u64().unwrap()).sum()
 }
 

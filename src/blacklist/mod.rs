@@ -16,7 +16,8 @@
 //!    the same bytes, also after crashes, until its outcome is known. The fleet accepts each (node,
 //!    incarnation, sequence) once, in order.
 //! 3. An incarnation is one run of the process. Its number is synced before it is used, and is at
-//!    least the wall clock, so that it increases even if the file is lost.
+//!    least the wall clock, so that it increases even if the file is lost. It is raised if the
+//!    fleet knows a later one.
 //! 4. A file of the outbox is deleted when the fleet has counted all its events and the spool has
 //!    synced the outcomes that it recorded after them. Events that may still be needed are copied
 //!    to the next file.

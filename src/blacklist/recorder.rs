@@ -47,7 +47,7 @@ struct Shared {
     /// Time to wait for more events before a batch is proposed.
     linger: Duration,
     node: u64,
-    incarnation: u64,
+    incarnation: AtomicU64,
     /// The newest batch of this incarnation.
     sequence: AtomicU64,
     /// The batch that was proposed when the process ended.
@@ -83,7 +83,7 @@ impl EventRecorder {
             backlog: Arc::new(SharedBacklog::new(pending, limits.blacklist_backlog_max)),
             linger: limits.blacklist_batch_delay,
             node,
-            incarnation,
+            incarnation: AtomicU64::new(incarnation),
             sequence: AtomicU64::new(0),
             unfinished: Mutex::new(found.batch.clone()),
         };
@@ -182,7 +182,7 @@ impl EventRecorder {
         loop {
             let batch = match unfinished.take() {
                 Some(batch) => batch,
-                None => self.next_batch().await,
+                None => self.next_batch(cluster).await,
             };
             let events = self.shared.backlog.lock().batch(Some(batch.last));
             self.propose(cluster, &batch, &events).await;
@@ -202,7 +202,7 @@ impl EventRecorder {
     }
 
     /// Wait for events, and record a batch of them on disk.
-    async fn next_batch(&self) -> Batch {
+    async fn next_batch(&self, cluster: &Cluster) -> Batch {
         self.shared.backlog.wait().await;
         tokio::time::sleep(self.shared.linger).await;
         loop {
@@ -210,7 +210,8 @@ impl EventRecorder {
             let events = self.shared.backlog.lock().batch(None);
             let numbers = events.first().zip(events.last()).map(|(a, b)| (a.0, b.0));
             let (first, last) = numbers.unwrap_or_default();
-            let (incarnation, request) = (self.shared.incarnation, format!("{:032x}", random_id()));
+            let incarnation = self.incarnation(cluster, sequence);
+            let request = format!("{:032x}", random_id());
             let batch = Batch { incarnation, sequence, request, first, last };
             let (reply, written) = oneshot::channel();
             self.write(Write::Batch(batch.clone(), reply));
@@ -219,6 +220,16 @@ impl EventRecorder {
             }
             tokio::time::sleep(RETRY_PAUSE).await;
         }
+    }
+
+    /// The incarnation for a new batch. The fleet may know a later one, if the disk has gone back in
+    /// time and the clock was ahead before.
+    fn incarnation(&self, cluster: &Cluster, sequence: u64) -> u64 {
+        let own = self.shared.incarnation.load(Ordering::Relaxed);
+        let last = cluster.view().blacklist().last_report(self.shared.node);
+        let later = last.filter(|last| *last >= (own, sequence)).map(|(last, _)| last + 1);
+        self.shared.incarnation.store(later.unwrap_or(own), Ordering::Relaxed);
+        later.unwrap_or(own)
     }
 
     /// Propose a batch until its outcome is known.

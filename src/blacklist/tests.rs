@@ -97,6 +97,20 @@ async fn events_on_disk_are_counted_after_a_restart() {
 }
 
 #[tokio::test]
+async fn rejections_count_after_a_rollback_although_the_clock_was_ahead() {
+    let mut world = World::new();
+    std::fs::create_dir(&world.outbox).unwrap();
+    std::fs::write(world.outbox.join("incarnation"), (2 * wall_ms()).to_string()).unwrap();
+    for number in 1..=2 {
+        let recorder = world.open(&[]);
+        recorder.record(vec![rejection(number, "a@acme.test")]).await;
+        world.send(&recorder).await;
+        world.outbox = world.dir.path().join("older");
+    }
+    assert_eq!(world.counted("a@acme.test"), 2);
+}
+
+#[tokio::test]
 async fn a_rejection_repeated_after_a_crash_counts_once() {
     let world = World::new();
     let first = world.open(&[]);

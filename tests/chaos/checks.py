@@ -138,7 +138,8 @@ class Checks:
 
     def blacklist(self):
         """Each rejected message counts once, and the tenth rejection lists the recipient. What a
-        node learns while its disk is full, or before that loses data, it may forget."""
+        node learns while its disk is full, or before that loses data, it may forget, or
+        after a rollback report twice."""
         certain, doubtful = collections.defaultdict(set), collections.defaultdict(set)
         for event in self.servers.read():
             if event["e"] == "unknown":
@@ -153,7 +154,7 @@ class Checks:
                 row = node.call({"call": "blacklist_show", "address": recipient})[1]
                 found, is_listed = len(row["rejections"]), row["listed"]
                 least = len(certain[recipient])
-                most = len(certain[recipient] | doubtful[recipient])
+                most = len(certain[recipient]) + 2 * len(doubtful[recipient])
                 if not (most >= 10 if is_listed else least < 10 and least <= found <= most):
                     self.record.violation(
                         "rejections are counted wrongly", f"{node.name}: {recipient} {found}, not "

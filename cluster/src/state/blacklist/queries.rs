@@ -19,6 +19,12 @@ pub struct BlacklistView<'a> {
 }
 
 impl<'a> BlacklistView<'a> {
+    /// The incarnation and the sequence number of a node's last report. Reports with lower ones are
+    /// ignored.
+    pub fn last_report(&self, node: u64) -> Option<(u64, u64)> {
+        self.table.rules.last_report(node)
+    }
+
     /// Whether an address is listed at `now_ms`.
     pub fn is_listed(self, address: &str, now_ms: u64) -> bool {
         self.table.is_listed(self.policies, address, now_ms)

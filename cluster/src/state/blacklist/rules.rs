@@ -61,6 +61,10 @@ impl Rules {
         is_new
     }
 
+    pub(super) fn last_report(&self, node: u64) -> Option<(u64, u64)> {
+        self.reports.get(&node).map(|last| (last.incarnation, last.sequence))
+    }
+
     pub(super) fn exemption(&self, address: &str, now_ms: u64) -> Option<&Exemption> {
         self.exemptions.get(address).filter(|exemption| exemption.holds(now_ms))
     }

@@ -33,6 +33,11 @@ impl Findings {
         self.missing.contains(&host)
     }
 
+    /// Whether all hosts have answered.
+    pub(super) fn is_complete(&self) -> bool {
+        self.missing.is_empty()
+    }
+
     fn add(&mut self, found: Vec<(EntryId, Found)>) {
         for (id, found) in found {
             self.found.insert(id, self.of(id).max(found));

@@ -24,7 +24,7 @@ pub(super) async fn resolve(
     }
     let has_answered =
         |host: u16| others.contains(&u64::from(host)) && !findings.is_missing(u64::from(host));
-    let is_complete = !others.iter().any(|host| findings.is_missing(*host));
+    let is_complete = findings.is_complete();
     let (mut assigned, mut lost) = (BTreeMap::<u16, Vec<EntryId>>::new(), [Vec::new(), Vec::new()]);
     for id in ids.iter().copied().filter(|id| !inner.spool.owns(*id)) {
         match evidence::of_this_host(findings.of(id), number, inner.spool.hold_of(id), has_answered)

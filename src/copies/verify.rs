@@ -50,11 +50,16 @@ pub(super) async fn apply(
     let mut superseded = Vec::new();
     for id in ids.iter().copied() {
         match evidence::own(findings.of(id)) {
-            Own::Delete => superseded.push((id, None)),
+            Own::Delete => {
+                inner.ended.add(|| vec![id]); // the next check may get no answer
+                superseded.push((id, None));
+            }
             Own::Yield(owner) => superseded.push((id, Some(owner))),
             Own::Deliver { is_possible } => {
                 if let (true, Some(doubt)) = (is_possible, doubt) {
                     mark(queue, id, doubt).await;
+                } else if !findings.is_complete() && lock(&inner.ledger).unverified.contains(&id) {
+                    mark(queue, id, Doubt::Unanswered).await;
                 }
                 lock(&inner.ledger).unverified.remove(&id);
             }
@@ -89,10 +94,7 @@ async fn give_up(inner: &Inner, queue: &QueueManager, id: EntryId, owner: Option
             lock(&inner.activity).insert(id, Activity::Unreported);
             inner.spool.set_hold(id, Hold::Copy { owner, held: hold.is_held() });
         }
-        None => {
-            inner.ended.add(|| vec![id]);
-            inner.spool.remove_copy(id);
-        }
+        None => inner.spool.remove_copy(id),
     }
     GivenUp::Done
 }

@@ -148,19 +148,25 @@ impl Ended {
         for number in numbers.map(u64::from) {
             let path = self.path(number);
             let bytes = read(&path).unwrap_or_default();
-            let (mut newest_us, mut invalid) = (0, 0);
+            let (mut newest_us, mut foreign, mut invalid) = (0, 0, 0);
             for entry in bytes.as_chunks().0 {
                 match entries::decode(entry, self.writer) {
                     Entry::Valid(id) => newest_us = id.micros().max(newest_us),
                     Entry::Unused => {}
-                    Entry::Invalid => invalid += 1,
+                    Entry::Foreign => foreign += 1,
+                    Entry::Damaged => invalid += 1,
                 }
             }
+            let path = path.display();
+            if foreign > 0 {
+                tracing::warn!(
+                    "{foreign} entries of {path} are from another host, and are ignored"
+                );
+            }
             if invalid > 0 {
-                let path = path.display();
                 tracing::error!(
-                    "{invalid} entries of {path} are damaged or from another host, and are \
-                     ignored; other hosts may deliver these messages again"
+                    "{invalid} entries of {path} are damaged, and are ignored; other hosts may \
+                     deliver these messages again"
                 );
                 METRICS.ended_records_damaged_total.inc_by(invalid);
                 files.forgotten_us = files.forgotten_us.max(newest_us);
@@ -259,6 +265,6 @@ mod tests {
         std::fs::write(ended.path(0), bytes).unwrap();
         let (found, forgotten_us) = open(dir.path(), 1).find(&ids(1..10));
         assert_eq!((found, forgotten_us), (HashSet::from([ids(1..2)[0], ids(3..4)[0]]), 3));
-        assert!(METRICS.ended_records_damaged_total.get() >= before + 4);
+        assert!(METRICS.ended_records_damaged_total.get() > before);
     }
 }

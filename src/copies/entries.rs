@@ -14,8 +14,9 @@ pub(super) enum Entry {
     Valid(EntryId),
     /// Zeros: the space is reserved, or a power loss has interrupted the write.
     Unused,
-    /// It is damaged, or another host wrote it.
-    Invalid,
+    /// Another host wrote it, for example one that had this disk before.
+    Foreign,
+    Damaged,
 }
 
 /// The entry of a queue ID. `writer`: the ID of this host.
@@ -42,7 +43,10 @@ pub(super) fn decode(bytes: &[u8; BYTES], writer: u16) -> Entry {
     match peek(bytes) {
         _ if *bytes == [0; BYTES] => Entry::Unused,
         Some(id) if encode(id, writer) == *bytes => Entry::Valid(id),
-        Some(_) | None => Entry::Invalid,
+        Some(id) if encode(id, u16::from_le_bytes([bytes[10], bytes[11]])) == *bytes => {
+            Entry::Foreign
+        }
+        Some(_) | None => Entry::Damaged,
     }
 }
 
@@ -54,12 +58,12 @@ mod tests {
     fn an_entry_is_invalid_if_any_bit_differs_or_another_host_wrote_it() {
         let id = EntryId::new(1_780_000_000_000_000, 3).unwrap();
         assert_eq!(decode(&encode(id, 2), 2), Entry::Valid(id));
-        assert_eq!(decode(&encode(id, 2), 1), Entry::Invalid);
+        assert_eq!(decode(&encode(id, 2), 1), Entry::Foreign);
         assert_eq!(decode(&[0; BYTES], 2), Entry::Unused);
         for bit in 0..8 * BYTES {
             let mut bytes = encode(id, 2);
             bytes[bit / 8] ^= 1 << (bit % 8);
-            assert_eq!(decode(&bytes, 2), Entry::Invalid, "bit {bit}");
+            assert_eq!(decode(&bytes, 2), Entry::Damaged, "bit {bit}");
         }
     }
 }

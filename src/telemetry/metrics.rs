@@ -243,7 +243,7 @@ declare! {
     disk_rollbacks_total: counter(),
         "Times that other hosts knew of messages or results that this host's disk has lost";
     ended_records_damaged_total: counter(),
-        "Entries in the record of ended messages that are damaged or from another host";
+        "Entries in the record of ended messages that are damaged";
     dns_out_of_sync: gauge(),
         "1 if this node is the leader and DNS differs from the desired records";
     dns_updates_total: counter(), "DNS updates sent";

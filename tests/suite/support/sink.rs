@@ -291,8 +291,8 @@ impl<'a> Dialog<'a> {
                     self.push_reply("221 2.0.0 bye");
                     return self.flush();
                 }
-                // A reply could arrive before EHLO is sent or after it, with different results.
-                "PROXY" => return Ok(()),
+                // The start of a PROXY header. Replies to its binary rest would vary.
+                "" => return Ok(()),
                 _ => self.push_reply("502 5.5.1 what"),
             }
         }

@@ -181,17 +181,20 @@ class FaultInjector(Worker):
     def damage(self, node, cause, action):
         """Change the disk of a host whose mail is all on others, too: a second fault may lose it.
         Other faults go on, but the next disk is damaged only after new copies were made."""
-        with self.fleet.requiring_copies(node) as is_required:
-            if not is_required or not wait_for(lambda: self.fleet.is_redundant(node), 30):
-                return SKIPPED
-            with node.busy:
+        with contextlib.ExitStack() as stack:
+            with self.fleet.requiring_copies(node) as is_required:
+                if not is_required or not wait_for(lambda: self.fleet.is_redundant(node), 30):
+                    return SKIPPED
+                stack.enter_context(node.busy)
                 if node.is_full or not node.is_running():
                     return SKIPPED
                 self.record.log(f"{cause} {node.name}")
                 node.kill(cause, None)
-                action()
-                self.record.damaged_disks.append((node.name, time.time()))
-                node.start()
+            # The setting was restored without this host, so the others have all changes that it
+            # confirmed. No Raft keeps one that a majority has forgotten or missed.
+            action()
+            self.record.damaged_disks.append((node.name, time.time()))
+            node.start()
         wait_for(lambda: all(map(self.fleet.is_redundant, self.fleet.nodes)), 30)
 
     def upgrade(self, random_):

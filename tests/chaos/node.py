@@ -242,6 +242,7 @@ class Node:
         for block in FILLER_BLOCKS:
             with contextlib.suppress(FileNotFoundError):  # not synced, and lost with the power
                 os.remove(self.filler(block))
+        subprocess.run(["sync", "--file-system", self.disk], check=True)  # or a power loss undoes it
         self.freed = time.time()
         self.is_full = False
 

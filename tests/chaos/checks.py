@@ -129,6 +129,8 @@ class Checks:
                            for other, begun, end in self.record.pauses if other == node)
                 if died - at - idle < UNSYNCED_S:
                     return f"the node died a moment later ({cause})"
+                if died < second["t"] and second["by"] != node:
+                    return f"the node died before its holder learned of the delivery ({cause})"
         if any(lost - 60 < at < found + 60 and lost < second["t"]
                for _, lost, found in self.record.lost_hosts):
             return "a host was given up for lost, and found"

@@ -46,10 +46,20 @@ fn a_host_with_changes_that_the_majority_has_lost_is_named_and_gets_the_state_of
     fleet.nodes[1..].iter_mut().for_each(take_snapshot);
     // Its log stays longer than that of the others.
     (0..20).for_each(|number| add_customer(&fleet.nodes[0], &format!("lost-{number}")));
+    let term = |fleet: &Fleet, index| fleet.status(index)["term"].as_u64().unwrap();
+    let last_term = term(&fleet, 0);
     fleet.nodes[0].process().signal("STOP");
     fleet.nodes[1..].iter_mut().for_each(revert);
-    fleet.nodes[1..].iter_mut().for_each(Node::begin);
-    fleet.nodes[1..].iter_mut().for_each(Node::await_ready);
+    // After elections since the snapshot, mx1 would win the next one with its higher term.
+    for start in 0.. {
+        fleet.nodes[1..].iter_mut().for_each(Node::begin);
+        fleet.nodes[1..].iter_mut().for_each(Node::await_ready);
+        add_customer(&fleet.nodes[1], &format!("start-{start}"));
+        if term(&fleet, 1) > last_term {
+            break;
+        }
+        fleet.nodes[1..].iter_mut().for_each(Node::kill);
+    }
     add_customer(&fleet.nodes[1], "later");
     fleet.nodes[1].serve("bravo.test", &server.route());
     fleet.nodes[0].process().signal("CONT");

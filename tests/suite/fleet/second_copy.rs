@@ -66,17 +66,22 @@ fn a_host_that_was_frozen_asks_the_fleet_before_it_delivers() {
     for (name, value) in [("host.lost_after", "10s"), ("spool.isolation_wait", "15s")] {
         queue.fleet.nodes[0].admin(&["settings", "set", name, value]);
     }
-    queue.fleet.nodes[0].admin(&["settings", "set", "queue.retry_min", "10s"]);
-    queue.send(0, 1..=MESSAGES);
+    queue.fleet.nodes[0].admin(&["settings", "set", "queue.retry_min", "30s"]);
+    queue.send(0, 1..=10);
+    // A transaction that is frozen halfway would be completed, as a marked duplicate.
+    eventually("the first attempts", SOON, || {
+        let list = queue.fleet.nodes[0].json(&["queue", "list"]);
+        list.as_array().unwrap().iter().all(|entry| entry["recipients"][0]["attempts"] == 1)
+    });
     queue.fleet.nodes[0].process().signal("STOP");
     let others = queue.nodes(&[1, 2]);
     let taken_over = || sum(&others, |node| count(node, "taken_over"));
-    eventually("the takeover", 2 * SOON, || taken_over() >= MESSAGES as f64);
-    std::thread::sleep(Duration::from_secs(5)); // the wait would be over
+    eventually("the takeover", 2 * SOON, || taken_over() >= 10.0);
+    std::thread::sleep(Duration::from_secs(25)); // the wait would be over, and the mail is due
     queue.open();
     queue.fleet.nodes[0].process().signal("CONT");
     await_line(&queue.fleet.nodes[0], "this host has returned");
-    queue.deliver_once(&[0, 1, 2], MESSAGES);
+    queue.deliver_once(&[0, 1, 2], 10);
 }
 
 #[test]

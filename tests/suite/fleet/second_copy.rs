@@ -68,11 +68,14 @@ fn a_host_that_was_frozen_asks_the_fleet_before_it_delivers() {
     }
     queue.fleet.nodes[0].admin(&["settings", "set", "queue.retry_min", "30s"]);
     queue.send(0, 1..=10);
-    // A transaction that is frozen halfway would be completed, as a marked duplicate.
+    // A message that is announced at the freeze would be sent, as a marked duplicate.
     eventually("the first attempts", SOON, || {
         let list = queue.fleet.nodes[0].json(&["queue", "list"]);
         list.as_array().unwrap().iter().all(|entry| entry["recipients"][0]["attempts"] == 1)
     });
+    std::thread::sleep(Duration::from_secs(3)); // they count as announced for another second
+    let updated = || sum(&queue.nodes(&[1, 2]), |node| count(node, "updated"));
+    eventually("their states", SOON, || updated() >= 10.0);
     queue.fleet.nodes[0].process().signal("STOP");
     let others = queue.nodes(&[1, 2]);
     let taken_over = || sum(&others, |node| count(node, "taken_over"));

@@ -222,8 +222,8 @@ impl EventRecorder {
         }
     }
 
-    /// The incarnation for a new batch. The fleet may know a later one, if the disk has gone back in
-    /// time and the clock was ahead before.
+    /// The incarnation for a new batch. The fleet may know a later one, if the disk has gone back
+    /// in time and the clock was ahead before.
     fn incarnation(&self, cluster: &Cluster, sequence: u64) -> u64 {
         let own = self.shared.incarnation.load(Ordering::Relaxed);
         let last = cluster.view().blacklist().last_report(self.shared.node);

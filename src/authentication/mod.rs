@@ -138,7 +138,8 @@ impl Authenticator {
         count("spf", spf);
         dkim.iter().for_each(|signature| count("dkim", signature.result));
         let dmarc = self.dmarc(author, sender.domain(), spf, &dkim).await;
-        Authentication { by: self.hostname.to_string(), spf, dkim, dmarc }
+        let by = self.cluster.view().authserv_id().unwrap_or(&self.hostname).to_owned();
+        Authentication { by, spf, dkim, dmarc }
     }
 
     /// Whether SPF confirms that `client` may send for `sender`, before there is a text.

@@ -11,7 +11,7 @@ pub const RESULTS_FIELD: &str = "Authentication-Results";
 /// The results of a message.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Authentication {
-    /// The host that verified the message: the authserv-id of RFC 8601 section 2.2.
+    /// The name of the fleet: the authserv-id of RFC 8601 section 2.2.
     pub by: String,
     /// SPF for the sender's domain and the client's address (RFC 7208).
     pub spf: Finding,

@@ -7,6 +7,7 @@
 //! through the state, such as `state.domains().get(name)`.
 
 mod audit;
+mod authserv;
 mod blacklist;
 mod certificates;
 mod collections;
@@ -107,6 +108,7 @@ pub struct State {
     connections: connections::Connections,
     settings: Settings,
     hosts: Hosts,
+    authserv_ids: authserv::AuthservIds,
     names: names::Names,
     assignments: names::Assignments,
     traffic: names::Traffic,
@@ -175,6 +177,7 @@ impl State {
                 let published_tlsa = self.certificates().publishes_tlsa();
                 let changed = command.apply(self, at)?;
                 self.read_settings();
+                self.remember_authserv_ids();
                 certificates::tlsa_setting_changed(self, published_tlsa);
                 Ok(changed)
             }

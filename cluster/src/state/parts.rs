@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use super::authserv::AuthservIds;
 use super::blacklist::{NotesChunk, RulesPart};
 use super::certificates::FormerKey;
 use super::collections::{Staged, in_pieces};
@@ -64,6 +65,7 @@ pub(crate) enum Part {
     LeftDomains(Vec<(String, Vec<(u64, String)>)>),
     Losses(Vec<(u64, u64)>),
     Successors(Vec<(u64, u64)>),
+    AuthservIds(AuthservIds),
 }
 
 impl State {
@@ -97,6 +99,7 @@ impl State {
             .chain(in_pieces(self.domains.left(), ROWS).map(Part::LeftDomains))
             .chain(in_pieces(self.losses.iter(), ROWS).map(Part::Losses))
             .chain(in_pieces(self.losses.successors(), ROWS).map(Part::Successors))
+            .chain([Part::AuthservIds(self.authserv_ids.clone())])
     }
 
     /// Add a part to a state that is being restored.
@@ -108,6 +111,7 @@ impl State {
                 self.settings = settings;
                 self.read_settings();
                 self.hosts = hosts;
+                self.remember_authserv_ids(); // older snapshots lack that part
             }
             Part::Customers(rows) => self.customers.absorb(rows),
             Part::Domains(rows) => self.domains.absorb(rows),
@@ -144,6 +148,7 @@ impl State {
             Part::LeftDomains(rows) => self.domains.absorb_left(rows),
             Part::Losses(rows) => self.losses.absorb(rows),
             Part::Successors(rows) => self.losses.absorb_successors(rows),
+            Part::AuthservIds(ids) => self.authserv_ids = ids,
         }
     }
 }

@@ -124,6 +124,7 @@ impl State {
         };
         let before = addresses(&self.hosts);
         let outcome = change(self)?;
+        self.remember_authserv_ids();
         let after = addresses(&self.hosts);
         if before != after {
             self.hosts.publish(&after, self.clock_ms);

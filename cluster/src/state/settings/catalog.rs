@@ -176,6 +176,12 @@ settings! {
             caution: "`all`: each message needs several DNS lookups, so run a caching name server \
                       on each host; `needed`: customers' servers cannot check SPF themselves",
         }
+        AUTHSERV_ID: Option<&'static str> {
+            name: "filter.authserv_id", default: "", kind: SettingKind::DomainName,
+            about: "name of the fleet in Authentication-Results fields; when empty, the hostname \
+                    that its first host had",
+            caution: "customers' servers trust our results by this name, so set it early",
+        }
         DNS_LISTS: Vec<DnsList> {
             name: "filter.dns_lists", default: "",
             kind: SettingKind::DnsLists { max: 20 },

@@ -1,6 +1,7 @@
 //! Which filters are configured.
 
-use super::{AuthenticatedMail, Settings, filter};
+use super::{AuthenticatedMail, FilterMode, Settings, filter};
+use crate::state::State;
 
 /// The filters that are configured, found out once instead of for each message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -26,5 +27,15 @@ impl ConfiguredFilters {
             dns_lists: !settings.get(filter::DNS_LISTS).is_empty(),
             authentication: settings.get(filter::AUTHENTICATION) == AuthenticatedMail::All,
         }
+    }
+}
+
+impl State {
+    /// Whether filters or DNS lists check the mail of this domain.
+    pub fn is_filtered(&self, domain: &str) -> bool {
+        let ConfiguredFilters { text, dns_lists, .. } = self.filters();
+        let fleet_mode = || self.settings().get(filter::MODE);
+        let mode = || Some(self.domains().get(domain)?.filter.mode.unwrap_or_else(fleet_mode));
+        (text || dns_lists) && mode().is_some_and(|mode| mode != FilterMode::Off)
     }
 }

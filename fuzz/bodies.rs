@@ -11,7 +11,7 @@ use mail_auth::spf::{Macro, Mechanism, Spf, Variables};
 use mxfleet::authentication::Evidence;
 use mxfleet::bounce::verp::VerpToken;
 use mxfleet::config::Limits;
-use mxfleet::session::{ForgedResults, Framed, LineReader};
+use mxfleet::session::{Framed, LineReader, Normalizer, OwnFields};
 use mxfleet::smtp::command;
 use mxfleet::smtp::dots::DataScanner;
 use mxfleet::smtp::envelope::Origin;
@@ -182,20 +182,22 @@ pub(crate) fn record(data: &[u8]) {
 pub(crate) fn header(data: &[u8]) {
     let Some((whole, cut)) = pieces(data) else { return };
     let found = passed(std::iter::once(whole));
-    assert!(found.0.len() <= whole.len());
+    assert!(found.0.len() <= whole.len() + "X-Mailbox-Line: \r\n".len());
     assert_eq!(found, passed(cut), "cutting changes it");
 }
 
 /// The filtered text and its signatures.
 fn passed<'a>(input: impl Iterator<Item = &'a [u8]>) -> (Vec<u8>, String) {
-    let mut forged = ForgedResults::new(&["mx1.test".to_owned()]);
+    let own = OwnFields::new(Default::default(), "mx1.test", true);
+    let mut header = Normalizer::new(own, &Limits::default());
     let (mut evidence, mut kept) = (Evidence::new("a.test", 512, 3), Vec::new());
     for piece in input {
-        evidence.see(piece);
-        let rest = forged.pass(piece, &mut kept);
+        let seen = kept.len();
+        let rest = header.pass(piece, &mut kept);
         kept.extend_from_slice(rest);
+        evidence.see(&kept[seen..]);
     }
-    kept.extend_from_slice(forged.finish());
+    header.finish(&mut kept);
     let sealed = evidence.seal();
     let message = sealed.as_ref().and_then(|sealed| sealed.message());
     let seen = message.map(|message| format!("{:?} {:?}", message.headers, message.body_hashes));

@@ -77,6 +77,12 @@ limits! {
     crowded_timeout: Duration = 10 * SECOND, MILLISECOND..;
     /// Size of one message, announced with SIZE.
     message_bytes_max: u64 = 50 * MIB, MIB / 16..;
+    /// Size of the header of a message, as in Exchange. DKIM and filters need it in memory, and
+    /// what they cannot see must not be delivered.
+    header_bytes_max: usize = 256 * KIB, 4 * KIB..=256 * KIB;
+    /// Fields in the header of a message. Each is a request to each milter. Genuine mail has at
+    /// most a few hundred.
+    header_fields_max: usize = 2000, 100..=10_000;
     /// Longer messages are answered 552 up to this many bytes too many, and 421 beyond that.
     discard_bytes_max: u64 = GIB, 0..;
     /// Received fields in a message before it is rejected as a loop (RFC 5321 section 6.3).

@@ -10,7 +10,7 @@ use super::intake::{Draft, Intake};
 use crate::authentication::{Authenticator, Client, Evidence};
 use crate::filter::{Arrived, Edits, Filters, Marks, Pieces, Refusal, Source};
 use crate::policy::IncomingMessage;
-use crate::session::{Beginning, ForgedResults, Incoming, Text};
+use crate::session::{Incoming, OwnFields, Text};
 use crate::smtp::canned::{self, Canned};
 use crate::smtp::dots::Unstuffer;
 use crate::smtp::{Address, Authentication, Envelope, Recipient, ReversePath};
@@ -26,8 +26,6 @@ pub(super) struct Message<D> {
     draft: Option<D>,
     /// Counts the text for the customers' shares of the spool.
     share: Option<IncomingMessage>,
-    beginning: Beginning,
-    forged: ForgedResults,
     /// Input for SPF and DKIM, collected only if the result matters.
     evidence: Option<Evidence>,
     /// The size of the stored text, for filters.
@@ -94,12 +92,10 @@ impl<D: Draft> Message<D> {
         let (name, id) = (client_name.as_deref(), draft.id());
         let trace = incoming.trace(server.hostname(), name, &id, clock::wall_us());
         let mut message = Self {
-            text: Text::new(server),
+            text: Text::new(server, own_fields(inbound, incoming.recipients())),
             due,
             draft: Some(draft),
             share: inbound.shares.as_ref().map(|shares| shares.incoming(incoming.recipients())),
-            beginning: Beginning::default(),
-            forged: ForgedResults::new(inbound.policy.own_names()),
             evidence,
             size: inbound.filters.as_ref().filter(|f| f.checks_text()).map(|_| Size::default()),
             incoming,
@@ -110,6 +106,8 @@ impl<D: Draft> Message<D> {
 
     /// Store a piece of text, unless the message is going to be rejected.
     pub(super) async fn keep(&mut self, piece: &[u8]) {
+        // Also after a fault, so that the reply does not depend on how the text arrives.
+        let (header, body) = self.text.normalize(piece);
         if self.text.fault().is_some() {
             (self.draft, self.share) = (None, None);
             return;
@@ -119,19 +117,15 @@ impl<D: Draft> Message<D> {
             (self.draft, self.share) = (None, None);
             return;
         }
-        if let Some(evidence) = &mut self.evidence {
-            evidence.see(piece);
-        }
-        let text = self.beginning.pass(piece);
-        self.filter(&text).await;
+        self.check_and_push(&header).await;
+        self.check_and_push(body).await;
     }
 
-    /// Store text without forged results.
-    async fn filter(&mut self, text: &[u8]) {
-        let mut header = Vec::new();
-        let body = self.forged.pass(text, &mut header);
-        self.push(&header).await;
-        self.push(body).await;
+    async fn check_and_push(&mut self, text: &[u8]) {
+        if let Some(evidence) = &mut self.evidence {
+            evidence.see(text);
+        }
+        self.push(text).await;
     }
 
     async fn push(&mut self, text: &[u8]) {
@@ -156,10 +150,8 @@ impl<D: Draft> Message<D> {
         authenticator: Option<&Authenticator>,
         filters: Option<&Filters>,
     ) -> Result<Stored<D::Queued>, NotAccepted> {
-        let first = self.beginning.finish();
-        self.filter(&first).await;
-        let rest = self.forged.finish().to_vec();
-        self.push(&rest).await;
+        let rest = self.text.finish();
+        self.check_and_push(&rest).await;
         if let Some(fault) = self.text.fault() {
             return Err(fault.into());
         }
@@ -199,6 +191,13 @@ impl<D: Draft> Message<D> {
         // In a box, because few sessions need this large future at the same time.
         Some(Box::pin(authenticator?.check(evidence, client, &sender)).await)
     }
+}
+
+/// The fields that the sender of a message to these recipients may not write.
+fn own_fields<I: Intake>(inbound: &Inbound<I>, recipients: &[Recipient]) -> OwnFields {
+    let view = inbound.policy.view();
+    let is_filtered = recipients.iter().any(|to| view.is_filtered(to.address.domain()));
+    OwnFields::new(view.authserv_ids(), inbound.server.hostname(), is_filtered)
 }
 
 /// What filters learn about a message.

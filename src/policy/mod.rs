@@ -244,11 +244,6 @@ impl Policy {
     pub fn view(&self) -> std::sync::Arc<State> {
         self.cluster.view()
     }
-
-    /// All names of this host, in lower case.
-    pub fn own_names(&self) -> &[String] {
-        &self.hostnames
-    }
 }
 
 fn role_at(role: Role, domain: &str) -> Option<Address> {

@@ -4,8 +4,8 @@
 //! The connection splits its input with [`LineReader`] and executes each [`Step`]. The text of a
 //! message goes through [`Text`], not through the session.
 
-mod beginning;
 mod forged;
+mod header;
 mod identity;
 mod lines;
 mod outbox;
@@ -17,8 +17,8 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
-pub use beginning::Beginning;
-pub use forged::ForgedResults;
+pub use forged::OwnFields;
+pub use header::Normalizer;
 pub use identity::ServerIdentity;
 pub use lines::{Framed, LineReader};
 pub use outbox::Outbox;

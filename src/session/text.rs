@@ -1,5 +1,7 @@
 //! Checks the text of a message as a stream: its end, size, hops and syntax.
 
+use super::forged::OwnFields;
+use super::header::Normalizer;
 use super::identity::ServerIdentity;
 use super::trace::HeaderReader;
 use crate::smtp::HeaderFields;
@@ -11,6 +13,7 @@ use crate::smtp::dots::{DataScanner, Flaws, Scan, Stuffer};
 pub struct Text {
     scanner: DataScanner,
     stuffer: Stuffer,
+    normalizer: Normalizer,
     header: HeaderReader,
     bytes: u64,
     bytes_max: u64,
@@ -21,11 +24,12 @@ pub struct Text {
 
 impl Text {
     /// A text of which nothing has arrived.
-    pub fn new(server: &ServerIdentity) -> Self {
+    pub fn new(server: &ServerIdentity, own: OwnFields) -> Self {
         let limits = server.limits();
         Self {
             scanner: DataScanner::default(),
             stuffer: Stuffer::default(),
+            normalizer: Normalizer::new(own, limits),
             header: HeaderReader::new(server.hostname()),
             bytes: 0,
             bytes_max: limits.message_bytes_max,
@@ -38,7 +42,6 @@ impl Text {
     /// Scan input after DATA for the text and its end.
     pub fn scan(&mut self, input: &[u8]) -> Scan {
         let scan = self.scanner.scan(input);
-        self.header.feed(&input[..scan.text]);
         self.bytes += scan.text as u64;
         scan
     }
@@ -47,7 +50,6 @@ impl Text {
     pub fn stuff<'a>(&mut self, input: &mut &'a [u8]) -> Option<&'a [u8]> {
         let before = input.len();
         let piece = self.stuffer.next(input)?;
-        self.header.feed(piece);
         self.bytes += (before - input.len()) as u64;
         Some(piece)
     }
@@ -55,6 +57,22 @@ impl Text {
     /// The last chunk has ended. Returns what must be added to the text.
     pub fn finish_chunks(&mut self) -> &'static [u8] {
         self.stuffer.finish()
+    }
+
+    /// Normalize a piece that [`Text::scan`] or [`Text::stuff`] has found. Returns what to store:
+    /// a part of the header, and what follows it.
+    pub fn normalize<'a>(&mut self, piece: &'a [u8]) -> (Vec<u8>, &'a [u8]) {
+        let mut header = Vec::new();
+        let body = self.normalizer.pass(piece, &mut header);
+        self.header.feed(&header);
+        (header, body)
+    }
+
+    /// The text has ended. Returns what remains to be stored.
+    pub fn finish(&mut self) -> Vec<u8> {
+        let mut header = Vec::new();
+        self.normalizer.finish(&mut header);
+        header
     }
 
     /// The text could not be stored.
@@ -76,6 +94,8 @@ impl Text {
             flaw
         } else if self.bytes() > self.bytes_max {
             Some(canned::TOO_BIG)
+        } else if self.normalizer.is_too_large() {
+            Some(canned::HEADER_TOO_BIG)
         } else if self.header.hops() > self.hops_max {
             Some(canned::TOO_MANY_HOPS)
         } else if self.header.own_hops() > self.own_hops_max {

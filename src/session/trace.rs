@@ -149,9 +149,8 @@ impl HeaderReader {
     }
 
     fn line(&mut self, line: &[u8]) {
-        let line = line.trim_ascii_end();
         match line.first() {
-            None => self.in_header = false,
+            None | Some(b'\r') => self.in_header = false,
             Some(b' ' | b'\t') => self.words(line),
             Some(_) => {
                 let name_end = memchr::memchr(b':', line).unwrap_or(0);

@@ -59,6 +59,7 @@ pub fn kind(reply: Canned) -> RejectionKind {
         canned::ONLY_BOUNCES => rejected("return_path", "DATA"),
         canned::TOO_MANY_HOPS | canned::OWN_LOOP => rejected("loop", "DATA"),
         canned::TOO_BIG
+        | canned::HEADER_TOO_BIG
         | canned::TOO_MUCH
         | canned::TOO_MANY_COMMANDS
         | canned::TOO_MANY_MESSAGES

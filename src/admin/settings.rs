@@ -1,7 +1,7 @@
 //! Calls about settings, which the whole fleet shares.
 
 use clap::Subcommand;
-use mxfleet_cluster::settings::{SETTINGS, Setting, find};
+use mxfleet_cluster::settings::{SETTINGS, Setting, find, without_secrets};
 use mxfleet_cluster::{SettingCommand, State};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -25,7 +25,7 @@ pub enum SettingsCall {
     Set {
         /// Name of the setting
         name: String,
-        /// New value; without it the default is restored
+        /// New value, or `-` to read it from standard input; without it the default is restored
         value: Option<String>,
     },
 }
@@ -35,7 +35,7 @@ pub enum SettingsCall {
 pub struct SettingRow {
     /// Its name.
     pub name: String,
-    /// The value in force.
+    /// The value in force, with `***` for the keys of DNS lists.
     pub value: String,
     /// The default value.
     pub default: String,
@@ -72,7 +72,7 @@ pub(super) async fn answer(admin: &Admin, call: SettingsCall, options: &CallOpti
 fn row(state: &State, setting: &Setting) -> SettingRow {
     SettingRow {
         name: setting.name.to_owned(),
-        value: state.settings().text(setting).to_owned(),
+        value: without_secrets(setting.name, state.settings().text(setting)).into_owned(),
         default: setting.default.to_owned(),
         about: setting.about.to_owned(),
         caution: setting.caution.to_owned(),

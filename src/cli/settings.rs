@@ -1,5 +1,6 @@
 //! `mxfleet settings`.
 
+use anyhow::Context as _;
 use mxfleet_cluster::{parse_duration_ms, settings};
 
 use super::Output;
@@ -10,7 +11,18 @@ use crate::admin::client::AdminClient;
 use crate::admin::protocol::Changed;
 use crate::admin::settings::{SettingRow, SettingsCall};
 
-pub(super) fn run(call: SettingsCall, client: &AdminClient, output: Output) -> anyhow::Result<()> {
+pub(super) fn run(
+    mut call: SettingsCall,
+    client: &AdminClient,
+    output: Output,
+) -> anyhow::Result<()> {
+    // Other users of the machine can see command lines.
+    if let SettingsCall::Set { value: Some(value), .. } = &mut call
+        && value == "-"
+    {
+        let text = std::io::read_to_string(std::io::stdin()).context("cannot read the value")?;
+        text.trim().clone_into(value);
+    }
     let message = match &call {
         SettingsCall::List => return list(&client.call(&Call::Settings(call))?, output),
         SettingsCall::Get { .. } => {
@@ -28,7 +40,7 @@ pub(super) fn run(call: SettingsCall, client: &AdminClient, output: Output) -> a
             }
             match value.as_str() {
                 "" => format!("{name} is now empty"),
-                value => format!("{name} is now {value}"),
+                value => format!("{name} is now {}", settings::without_secrets(name, value)),
             }
         }
         SettingsCall::Set { name, value: None } => format!("{name} is reset to its default"),

@@ -1,20 +1,24 @@
 //! DNS blocklists and allowlists of clients (RFC 5782).
 //!
-//! A list that fails, or that contains every address, is ignored: an abandoned zone would otherwise
-//! reject all mail. Two test addresses show whether a list works.
+//! An answer that a list gives for everybody is no entry: lists that are abandoned, or whose quota
+//! is used up, begin to do that at any moment. So an answer counts only after addresses that no
+//! list contains were found not to get it. A list that fails its test is ignored, so that nobody
+//! waits for it. Only a test decides that, never the lookup of a client.
 
 use std::collections::HashMap;
 use std::fmt::Write as _;
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures_util::future::join_all;
-use mxfleet_cluster::settings::DnsList;
-use tokio::time::{Instant as Deadline, timeout_at};
+use mxfleet_cluster::settings::{DnsList, Zone};
+use quick_cache::sync::Cache;
+use tokio::time::{Instant, timeout_at};
 
-use crate::resolver::{Dns, LookupError};
+use crate::resolver::Dns;
 use crate::system::lock;
+use crate::system::random::random_u64;
 use crate::telemetry::metrics::METRICS;
 
 /// How long a client waits for all lists together. Those that do not answer in time are ignored.
@@ -23,6 +27,12 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 const WORKS_FOR: Duration = Duration::from_mins(10);
 /// How long a list that fails is ignored before it is tested again.
 const IGNORED_FOR: Duration = Duration::from_mins(1);
+/// How long an answer for everybody does not count. Caches keep it after the list has recovered.
+const FOR_EVERYBODY_FOR: Duration = Duration::from_mins(15);
+/// Entries that are not compared again for `WORKS_FOR`; about 100 bytes each.
+const CONFIRMED_MAX: usize = 10_000;
+/// Answers that are used of one lookup. Spamhaus has about ten different ones.
+const ANSWERS_MAX: usize = 32;
 /// RFC 5782 section 5: each list contains the first address and not the second.
 const LISTED: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 0, 2));
 const NOT_LISTED: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
@@ -34,13 +44,31 @@ const REASON_BYTES_MAX: usize = 200;
 #[derive(Clone)]
 pub(super) struct DnsLists {
     dns: Dns,
-    /// Whether each zone works, and when that was tested.
-    tested: Arc<Mutex<HashMap<String, (bool, Instant)>>>,
+    known: Arc<Mutex<HashMap<Zone, Known>>>,
+    /// When an answer for a client was last found not to be one for everybody.
+    confirmed: Arc<Cache<(Zone, IpAddr, Ipv4Addr), Instant>>,
+}
+
+/// What is known about a zone.
+#[derive(Default)]
+struct Known {
+    /// Whether it passed its last test, and when it is tested again.
+    tested: Option<(bool, Instant)>,
+    is_being_tested: bool,
+    /// Its answers for everybody, with the time until which they do not count.
+    for_everybody: Vec<(Ipv4Addr, Instant)>,
+}
+
+/// A zone with the name that logs and metrics have for it.
+#[derive(Clone)]
+struct Site {
+    zone: Zone,
+    label: String,
 }
 
 impl DnsLists {
     pub(super) fn new(dns: Dns) -> Self {
-        Self { dns, tested: Arc::default() }
+        Self { dns, known: Arc::default(), confirmed: Arc::new(Cache::new(CONFIRMED_MAX)) }
     }
 
     /// Why a client is regarded as a source of spam: the sum of the lists that contain it reaches
@@ -51,107 +79,178 @@ impl DnsLists {
         lists: &[DnsList],
         threshold: u64,
     ) -> Option<String> {
-        let until = Deadline::now() + TIMEOUT;
-        let found = lists.iter().map(|list| self.contains(client, &list.zone, until));
-        let found = join_all(found).await;
-        // A list that does not answer does not count.
-        let found = lists.iter().zip(found).filter(|(_, is_listed)| *is_listed == Some(true));
-        let found: Vec<&DnsList> = found.map(|(list, _)| list).collect();
+        let (until, sites) = (Instant::now() + TIMEOUT, sites(lists));
+        let entries = join_all(sites.iter().map(|site| self.entries(client, site, until))).await;
+        let contains = |list: &&DnsList| {
+            let of_zone = sites.iter().zip(&entries).filter(|(site, _)| site.zone == list.zone);
+            of_zone.flat_map(|(_, entries)| entries).any(|entry| list.counts(*entry))
+        };
+        let found: Vec<&DnsList> = lists.iter().filter(contains).collect();
         let sum: i64 = found.iter().map(|list| i64::from(list.weight)).sum();
-        if found.is_empty() || sum < i64::try_from(threshold).unwrap_or(i64::MAX) {
+        if sum < i64::try_from(threshold).unwrap_or(i64::MAX) {
             return None;
         }
-        let first = found.iter().find(|list| list.weight > 0)?;
-        let texts = timeout_at(until, self.dns.texts(&name(client, &first.zone))).await;
+        let zone = &found.iter().find(|list| list.weight > 0)?.zone;
+        let texts = timeout_at(until, self.dns.texts(&name(client, zone.expose()))).await;
         let reason = texts.ok().and_then(Result::ok).and_then(|texts| texts.into_iter().next());
-        let mut why = format!("your address {client} is listed at {}", first.zone);
+        let mut why = format!("your address {client} is listed at {}", zone.provider());
         if let Some(reason) = reason {
+            let reason = zone.hidden_in(&reason);
             let reason = &reason[..reason.floor_char_boundary(REASON_BYTES_MAX)];
             let _ = write!(why, ": {reason}"); // cannot fail
         }
         Some(why)
     }
 
-    /// `None` if the list does not work.
-    async fn contains(&self, client: IpAddr, zone: &str, until: Deadline) -> Option<bool> {
-        let is_tested = lock(&self.tested).contains_key(zone);
-        if !self.works(zone, until).await {
-            return None;
+    /// Test these lists now. Returns the names of those that do not work, and why.
+    pub(super) async fn problems(&self, lists: &[DnsList]) -> Vec<(String, &'static str)> {
+        let tests = sites(lists).into_iter().map(async |site| {
+            let problem = self.test(&site, Instant::now() + TIMEOUT).await?;
+            Some((site.label, problem))
+        });
+        join_all(tests).await.into_iter().flatten().collect()
+    }
+
+    /// The entries of a client in a zone; none if that does not work.
+    async fn entries(&self, client: IpAddr, site: &Site, until: Instant) -> Vec<Ipv4Addr> {
+        if !self.works(site, until).await {
+            return Vec::new();
         }
-        let Ok(is_listed) = self.look_up(client, zone, until).await else {
-            // After a test there was less time for the answer.
-            if is_tested {
-                self.record(zone, Some(SILENT)); // the next recipients do not wait for it
-            }
-            return None;
+        let Some(entries) = self.confirmed_answers(client, site, until).await else {
+            self.test_in_background(site);
+            return Vec::new();
         };
-        let result = if is_listed { "listed" } else { "not_listed" };
-        METRICS.dns_list_lookups_total.with_label_values(&[zone, result]).inc();
-        Some(is_listed)
+        let result = if entries.is_empty() { "not_listed" } else { "listed" };
+        METRICS.dns_list_lookups_total.with_label_values(&[&site.label, result]).inc();
+        entries
     }
 
-    /// Whether a list answers the test addresses as it should.
-    async fn works(&self, zone: &str, until: Deadline) -> bool {
-        let known = lock(&self.tested).get(zone).copied();
-        let valid_for = |works| if works { WORKS_FOR } else { IGNORED_FOR };
-        match known {
-            Some((works, at)) if at.elapsed() < valid_for(works) => works,
-            // The others do not wait for the new result.
-            Some((works, _)) => {
-                lock(&self.tested).insert(zone.to_owned(), (works, Instant::now()));
-                let (lists, zone) = (self.clone(), zone.to_owned());
-                tokio::spawn(async move { lists.test(&zone).await });
-                works
-            }
-            None => self.test_until(zone, until).await.is_none(),
+    /// The answers for a client that are not those for everybody; `None` if that is unknown.
+    async fn confirmed_answers(
+        &self,
+        client: IpAddr,
+        site: &Site,
+        until: Instant,
+    ) -> Option<Vec<Ipv4Addr>> {
+        let zone = &site.zone;
+        let mut answers = look_up(&self.dns, client, zone, until).await?;
+        self.drop_those_for_everybody(zone, &mut answers);
+        let key = |answer: &Ipv4Addr| (zone.clone(), client, *answer);
+        let is_recent = |at: Instant| at.elapsed() < WORKS_FOR;
+        if answers.iter().all(|answer| self.confirmed.get(&key(answer)).is_some_and(is_recent)) {
+            return Some(answers);
+        }
+        self.learn_answers_for_everybody(zone, until).await?;
+        if self.drop_those_for_everybody(zone, &mut answers) {
+            self.test_in_background(site); // so that operators learn of it
+        }
+        answers.iter().for_each(|answer| self.confirmed.insert(key(answer), Instant::now()));
+        Some(answers)
+    }
+
+    /// Look up addresses that no list contains. The random one is in no name server's cache.
+    async fn learn_answers_for_everybody(&self, zone: &Zone, until: Instant) -> Option<()> {
+        let [second, third, fourth, ..] = random_u64().to_le_bytes();
+        let random = IpAddr::from([127, second.clamp(1, 254), third, fourth]);
+        let dns = self.dns.uncached();
+        let (fixed, random) = tokio::join!(
+            look_up(&dns, NOT_LISTED, zone, until),
+            look_up(&dns, random, zone, until)
+        );
+        let found: Vec<Ipv4Addr> = fixed.iter().chain(&random).flatten().copied().collect();
+        let (now, mut known) = (Instant::now(), lock(&self.known));
+        let answers = &mut known.entry(zone.clone()).or_default().for_everybody;
+        answers.retain(|(answer, until)| *until > now && !found.contains(answer));
+        answers.splice(..0, found.iter().map(|answer| (*answer, now + FOR_EVERYBODY_FOR)));
+        answers.truncate(4 * ANSWERS_MAX);
+        fixed.and(random).map(drop)
+    }
+
+    /// Returns whether there were any.
+    fn drop_those_for_everybody(&self, zone: &Zone, answers: &mut Vec<Ipv4Addr>) -> bool {
+        let before = answers.len();
+        if before > 0 {
+            let (now, known) = (Instant::now(), lock(&self.known));
+            let all = known.get(zone).map_or(&[][..], |known| &known.for_everybody);
+            answers.retain(|one| !all.iter().any(|(answer, until)| answer == one && *until > now));
+        }
+        answers.len() < before
+    }
+
+    /// Whether a list has passed its last test. Only the first one is waited for.
+    async fn works(&self, site: &Site, until: Instant) -> bool {
+        let tested = lock(&self.known).get(&site.zone).and_then(|known| known.tested);
+        let Some((works, due)) = tested else { return self.test(site, until).await.is_none() };
+        if due <= Instant::now() {
+            self.test_in_background(site);
+        }
+        works
+    }
+
+    fn test_in_background(&self, site: &Site) {
+        let mut known = lock(&self.known);
+        let is_running = &mut known.entry(site.zone.clone()).or_default().is_being_tested;
+        if !std::mem::replace(is_running, true) {
+            let (lists, site) = (self.clone(), site.clone());
+            tokio::spawn(async move { lists.test(&site, Instant::now() + TIMEOUT).await });
         }
     }
 
-    /// Why a list does not work.
-    pub(super) async fn test(&self, zone: &str) -> Option<&'static str> {
-        self.test_until(zone, Deadline::now() + TIMEOUT).await
-    }
-
-    async fn test_until(&self, zone: &str, until: Deadline) -> Option<&'static str> {
-        let (listed, other) =
-            tokio::join!(self.look_up(LISTED, zone, until), self.look_up(NOT_LISTED, zone, until));
-        let problem = match (listed, other) {
-            (Ok(true), Ok(false)) => None,
-            (_, Ok(true)) => Some("it contains every address"),
-            (Ok(false), _) => Some("it lacks the test address 127.0.0.2"),
-            (Err(()), _) | (_, Err(())) => Some(SILENT),
+    /// Find out and record why a list does not work.
+    async fn test(&self, site: &Site, until: Instant) -> Option<&'static str> {
+        let (zone, dns) = (&site.zone, self.dns.uncached());
+        let (listed, others) = tokio::join!(
+            look_up(&dns, LISTED, zone, until),
+            self.learn_answers_for_everybody(zone, until)
+        );
+        let problem = match others.and(listed) {
+            None => Some(SILENT),
+            Some(answers) if answers.is_empty() => Some("it lacks the test address 127.0.0.2"),
+            Some(mut answers) => {
+                self.drop_those_for_everybody(zone, &mut answers);
+                answers.is_empty().then_some("it contains every address")
+            }
         };
-        self.record(zone, problem);
+        METRICS.dns_list_failing.with_label_values(&[&site.label]).set(problem.is_some().into());
+        let due = Instant::now() + if problem.is_none() { WORKS_FOR } else { IGNORED_FOR };
+        let mut known = lock(&self.known);
+        let known = known.entry(zone.clone()).or_default();
+        known.is_being_tested = false;
+        let worked = known.tested.replace((problem.is_none(), due)).is_none_or(|(works, _)| works);
+        if let Some(problem) = problem.filter(|_| worked) {
+            tracing::warn!("the DNS list {} is ignored: {problem}", site.label);
+        }
         problem
     }
+}
 
-    /// Record whether a list works.
-    fn record(&self, zone: &str, problem: Option<&str>) {
-        METRICS.dns_list_failing.with_label_values(&[zone]).set(i64::from(problem.is_some()));
-        let before = lock(&self.tested)
-            .insert(zone.to_owned(), (problem.is_none(), Instant::now()))
-            .is_none_or(|(worked, _)| worked);
-        if let Some(problem) = problem.filter(|_| before) {
-            tracing::warn!("the DNS list {zone} is ignored: {problem}");
+/// Each zone once. It is named after its provider, and numbered from that provider's second zone.
+fn sites(lists: &[DnsList]) -> Vec<Site> {
+    let mut sites: Vec<Site> = Vec::new();
+    for DnsList { zone, .. } in lists {
+        if sites.iter().all(|site| site.zone != *zone) {
+            let provider = zone.provider();
+            let label = match sites.iter().filter(|site| site.zone.provider() == provider).count() {
+                0 => provider.to_owned(),
+                before => format!("{provider} #{}", before + 1),
+            };
+            sites.push(Site { zone: zone.clone(), label });
         }
     }
+    sites
+}
 
-    async fn look_up(&self, client: IpAddr, zone: &str, until: Deadline) -> Result<bool, ()> {
-        let found: Result<Result<Vec<IpAddr>, LookupError>, _> =
-            timeout_at(until, self.dns.addresses_of_family(&name(client, zone), true)).await;
-        match found {
-            Ok(Ok(answers)) if answers.is_empty() => Ok(false),
-            // Other answers come from parked domains, and 127.255.255.0/24 means an error.
-            Ok(Ok(answers)) => {
-                let is_entry = |answer: &IpAddr| match answer {
-                    IpAddr::V4(ip) => ip.octets()[0] == 127 && ip.octets()[..3] != [127, 255, 255],
-                    IpAddr::V6(_) => false,
-                };
-                if answers.iter().any(is_entry) { Ok(true) } else { Err(()) }
-            }
-            Ok(Err(_)) | Err(_) => Err(()),
-        }
-    }
+/// The answers of a zone for an address; `None` after an error. That has the zone in its text.
+async fn look_up(dns: &Dns, client: IpAddr, zone: &Zone, until: Instant) -> Option<Vec<Ipv4Addr>> {
+    let name = name(client, zone.expose());
+    let answers = timeout_at(until, dns.addresses_of_family(&name, true)).await.ok()?.ok()?;
+    // Other answers come from parked domains, and 127.255.255.0/24 means an error.
+    let entries = answers.iter().filter_map(|answer| match answer {
+        IpAddr::V4(ip) if ip.is_loopback() && ip.octets()[..3] != [127, 255, 255] => Some(*ip),
+        IpAddr::V4(_) | IpAddr::V6(_) => None,
+    });
+    let entries: Vec<Ipv4Addr> = entries.take(ANSWERS_MAX).collect();
+    (answers.is_empty() || !entries.is_empty()).then_some(entries)
 }
 
 /// The name of an address in a list (RFC 5782 sections 2.1 and 2.4).
@@ -177,6 +276,7 @@ mod tests {
     use super::*;
     use crate::config::Limits;
     use crate::resolver::testing::{Respond, serve_by};
+    use mxfleet_cluster::settings::Value as _;
     use std::sync::atomic::Ordering;
 
     /// The time only advances while everything waits.
@@ -186,12 +286,11 @@ mod tests {
         for answer in answers {
             let (server, asked) = serve_by(HashMap::new(), answer).await;
             let lists = DnsLists::new(Dns::new(&[server], &Limits::default()));
-            let two = ["a.test", "b.test"];
-            let two = two.map(|zone| DnsList { zone: zone.to_owned(), weight: 1 });
-            let start = Deadline::now();
+            let two = <Vec<DnsList>>::read("a.test,b.test").unwrap();
+            let start = Instant::now();
             assert_eq!(lists.check("192.0.2.9".parse().unwrap(), &two, 1).await, None);
             assert!(start.elapsed() <= TIMEOUT, "{:?}", start.elapsed());
-            let (start, first) = (Deadline::now(), asked.load(Ordering::Relaxed));
+            let (start, first) = (Instant::now(), asked.load(Ordering::Relaxed));
             assert!(first > 0);
             for host in 1..=200 {
                 let client = IpAddr::from([192, 0, 2, host]);

@@ -3,6 +3,7 @@
 
 use futures_util::future::join_all;
 use mxfleet_cluster::settings::filter::{DNS_LISTS, MILTERS, RSPAMD};
+use mxfleet_cluster::settings::{DnsList, Value as _};
 
 use super::breaker::{TEST_WAIT, answer};
 use super::{Filters, milter};
@@ -10,14 +11,19 @@ use super::{Filters, milter};
 impl Filters {
     /// Why filters in the new value of a setting do not work on this host.
     pub async fn problem(&self, setting: &str, value: &str) -> Option<String> {
-        // A DNS list may have a weight.
-        let filters = value.split(',').map(|filter| filter.split('=').next().unwrap_or_default());
-        let filters = filters.map(str::trim).filter(|filter| !filter.is_empty());
-        let problems = join_all(filters.map(async |filter| {
-            let why = self.test(setting, filter).await?;
-            Some(format!("{filter} does not work on this host: {why}"))
-        }));
-        let problems: Vec<String> = problems.await.into_iter().flatten().collect();
+        let describe =
+            |filter: &str, why: &str| format!("{filter} does not work on this host: {why}");
+        let problems: Vec<String> = if setting == DNS_LISTS.setting.name {
+            let problems = self.dns_lists.problems(&<Vec<DnsList>>::read(value)?).await;
+            problems.iter().map(|(list, why)| describe(list, why)).collect()
+        } else {
+            let filters = value.split(',').map(str::trim).filter(|filter| !filter.is_empty());
+            let problems =
+                join_all(filters.map(async |filter| {
+                    Some(describe(filter, &self.test(setting, filter).await?))
+                }));
+            problems.await.into_iter().flatten().collect()
+        };
         (!problems.is_empty()).then(|| problems.join("; "))
     }
 
@@ -28,9 +34,6 @@ impl Filters {
             }
             name if name == MILTERS.setting.name => {
                 answer(TEST_WAIT, milter::test(filter)).await.err()
-            }
-            name if name == DNS_LISTS.setting.name => {
-                self.dns_lists.test(filter).await.map(str::to_owned)
             }
             _ => None,
         }

@@ -5,9 +5,10 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use super::dns_lists::DnsList;
 use super::value::{
-    AuthenticatedMail, CopyRule, DAY_MS, DnsList, FilterFailure, FilterMode, NonCustomers, Rate,
-    SECOND_MS, SettingKind, Tlsa,
+    AuthenticatedMail, CopyRule, DAY_MS, FilterFailure, FilterMode, NonCustomers, Rate, SECOND_MS,
+    SettingKind, Tlsa,
 };
 use super::{Key, Setting};
 
@@ -184,10 +185,9 @@ settings! {
         }
         DNS_LISTS: Vec<DnsList> {
             name: "filter.dns_lists", default: "",
-            kind: SettingKind::DnsLists { max: 20 },
-            about: "DNS blocklists and allowlists of clients, such as \
-                    zen.spamhaus.org,list.dnswl.org=-2: each zone with the weight of an entry, 1 \
-                    if missing",
+            kind: SettingKind::DnsLists { max: 40 },
+            about: "DNS blocklists and allowlists of clients, each as zone=answer*weight as in \
+                    Postfix; without `=answer` every answer counts, without `*weight` it counts 1",
             caution: "blocklists also contain servers of legitimate senders; most refuse queries \
                       through public name servers, so use your own (`[dns] servers`)",
         }

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::operators::check_service;
-use super::{find, mx};
+use super::{find, mx, without_secrets};
 use crate::state::{CommandError, Outcome, State};
 
 /// A change of a fleet-wide setting.
@@ -22,7 +22,9 @@ pub enum SettingCommand {
 impl SettingCommand {
     pub(in crate::state) fn summary(&self) -> String {
         match self {
-            Self::Set { name, value: Some(value) } => format!("settings set {name} {value}"),
+            Self::Set { name, value: Some(value) } => {
+                format!("settings set {name} {}", without_secrets(name, value))
+            }
             Self::Set { name, value: None } => format!("settings set {name} to its default"),
         }
     }

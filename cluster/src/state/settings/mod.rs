@@ -2,10 +2,12 @@
 
 mod catalog;
 mod commands;
+mod dns_lists;
 mod filters;
 mod operators;
 mod value;
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::marker::PhantomData;
 use std::sync::Arc;
@@ -18,10 +20,11 @@ pub use catalog::{
     incident, mx, queue, return_path, service, site, spool, trace,
 };
 pub use commands::SettingCommand;
+pub use dns_lists::{DnsList, Zone};
 pub use filters::ConfiguredFilters;
 pub use value::{
-    AuthenticatedMail, CopyRule, DnsList, FilterFailure, FilterMode, NonCustomers, Rate,
-    SettingKind, Tlsa, Value, parse_duration_ms, render_duration,
+    AuthenticatedMail, CopyRule, FilterFailure, FilterMode, NonCustomers, Rate, SettingKind, Tlsa,
+    Value, parse_duration_ms, render_duration,
 };
 
 use super::{CommandError, Outcome};
@@ -167,6 +170,16 @@ fn check_order(settings: &Settings, changed: &str) -> Result<(), CommandError> {
         )));
     }
     Ok(())
+}
+
+/// A value of the setting `name` as people may see it: without the keys of DNS lists.
+pub fn without_secrets<'a>(name: &str, value: &'a str) -> Cow<'a, str> {
+    match find(name).map(|setting| setting.kind) {
+        Some(SettingKind::DnsLists { .. }) => dns_lists::without_keys(value).into(),
+        Some(_) => value.into(),
+        // The name of a setting with secrets may have been mistyped.
+        None => dns_lists::HIDDEN.into(),
+    }
 }
 
 /// The setting with this name.

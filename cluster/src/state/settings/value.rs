@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::dns_lists::{DnsList, parse_dns_lists};
 use crate::state::text::is_host_name;
 
 pub(super) const SECOND_MS: u64 = 1000;
@@ -149,8 +150,8 @@ impl fmt::Display for SettingKind {
             ),
             Self::DnsLists { max } => write!(
                 f,
-                "at most {max} zones with an optional weight, such as \
-                 zen.example,good.example=-2, separated by commas"
+                "at most {max} lists of the form zone=answer*weight, such as \
+                 zen.example=127.0.0.[2..11],good.example*-2, separated by commas"
             ),
         }
     }
@@ -301,29 +302,11 @@ fn is_socket(text: &str) -> bool {
     text.strip_prefix("unix:").map_or_else(|| text.parse::<SocketAddr>().is_ok(), is_path)
 }
 
-/// A list of clients in DNS (RFC 5782).
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub struct DnsList {
-    /// The zone in which addresses are looked up.
-    pub zone: String,
-    /// What an entry adds to the sum of all lists. Lists of good clients have a negative weight.
-    pub weight: i32,
-}
-
 impl Value for Vec<DnsList> {
     type Out<'a> = Self;
     fn read(text: &str) -> Option<Self> {
         parse_dns_lists(text)
     }
-}
-
-fn parse_dns_lists(text: &str) -> Option<Vec<DnsList>> {
-    let list = |entry: &str| {
-        let (zone, weight) = entry.split_once('=').unwrap_or((entry, "1"));
-        let weight = weight.parse().ok().filter(|weight| (-100..=100).contains(weight))?;
-        is_host_name(zone).then(|| DnsList { zone: zone.to_ascii_lowercase(), weight })
-    };
-    text.split(',').filter(|entry| !entry.is_empty()).map(list).collect()
 }
 
 /// Which mail is checked with SPF, DKIM and DMARC before it is accepted.

@@ -1,0 +1,178 @@
+//! The value of `filter.dns_lists`, in the syntax of Postfix's `postscreen_dnsbl_sites`.
+
+use std::fmt;
+use std::net::Ipv4Addr;
+use std::ops::RangeInclusive;
+
+use crate::state::text::is_host_name;
+
+/// What stands in the place of a key.
+pub(super) const HIDDEN: &str = "***";
+/// Labels of this length count as keys. The longest usual words, such as `combined`, `hostkarma`
+/// and `blackholes`, are shorter.
+const KEY_BYTES_MIN: usize = 11;
+/// The same for labels with digits, such as `dnsbl-1`.
+const KEY_WITH_DIGITS_BYTES_MIN: usize = 8;
+/// Labels below which countries register domains, as in `example.co.uk`.
+const REGISTRIES: [&str; 5] = ["ac", "co", "com", "net", "org"];
+
+/// A list of clients in DNS (RFC 5782), and which of its answers count.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DnsList {
+    /// The zone in which addresses are looked up.
+    pub zone: Zone,
+    /// The allowed values of each byte of an answer; `None` allows all.
+    answers: Option<Vec<Vec<RangeInclusive<u8>>>>,
+    /// What an entry adds to the sum of all lists. Lists of good clients have a negative weight.
+    pub weight: i32,
+}
+
+/// The zone of a list. Paid lists have the subscriber's key in it, so it cannot be displayed.
+#[derive(Clone, PartialEq, Eq, Hash)]
+pub struct Zone(String);
+
+impl DnsList {
+    /// Whether this answer of the zone counts.
+    pub fn counts(&self, answer: Ipv4Addr) -> bool {
+        let mut bytes = self.answers.iter().flatten().zip(answer.octets());
+        bytes.all(|(allowed, byte)| allowed.iter().any(|range| range.contains(&byte)))
+    }
+}
+
+impl Zone {
+    /// The whole name, for queries only.
+    pub fn expose(&self) -> &str {
+        &self.0
+    }
+
+    /// The domain of the list's provider, such as `spamhaus.net`. It never has a key.
+    pub fn provider(&self) -> &str {
+        provider(&self.0)
+    }
+
+    /// A text of the list without the zone and its keys, which some lists repeat.
+    pub fn hidden_in(&self, text: &str) -> String {
+        let mut text = text.to_owned();
+        let secrets = keys(&self.0).map(|key| (key, HIDDEN));
+        for (secret, instead) in [(self.expose(), self.provider())].into_iter().chain(secrets) {
+            let places = text.to_ascii_lowercase();
+            for (at, _) in places.rmatch_indices(secret) {
+                text.replace_range(at..at + secret.len(), instead);
+            }
+        }
+        text
+    }
+}
+
+impl fmt::Debug for Zone {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.provider())
+    }
+}
+
+pub(super) fn parse_dns_lists(text: &str) -> Option<Vec<DnsList>> {
+    text.split([',', ' ']).filter(|entry| !entry.is_empty()).map(parse_list).collect()
+}
+
+fn parse_list(entry: &str) -> Option<DnsList> {
+    // `zone=-2` can only mean a weight.
+    let short = entry.split_once('=').filter(|(_, weight)| !weight.contains('.'));
+    let (site, weight) = entry.split_once('*').or(short).unwrap_or((entry, "1"));
+    let weight = weight.parse().ok().filter(|weight| (-100..=100).contains(weight))?;
+    let (zone, answers) = match site.split_once('=') {
+        Some((zone, pattern)) => (zone, Some(parse_answers(pattern)?)),
+        None => (site, None),
+    };
+    is_host_name(zone).then(|| DnsList { zone: Zone(zone.to_ascii_lowercase()), answers, weight })
+}
+
+/// Reads `127.0.[0..255].[2;4..7]`. Only answers in 127.0.0.0/8 are entries (RFC 5782 section 2.1).
+fn parse_answers(pattern: &str) -> Option<Vec<Vec<RangeInclusive<u8>>>> {
+    let range = |text: &str| {
+        let (low, high) = text.split_once('~').unwrap_or((text, text));
+        Some(low.parse().ok()?..=high.parse().ok()?).filter(|range| !range.is_empty())
+    };
+    let byte = |text: &str| match text.strip_prefix('[').and_then(|text| text.strip_suffix(']')) {
+        Some(ranges) => ranges.split(';').map(range).collect(),
+        None => text.parse().ok().map(|byte| vec![byte..=byte]),
+    };
+    let bytes: Vec<Vec<_>> =
+        pattern.replace("..", "~").split('.').map(byte).collect::<Option<_>>()?;
+    (bytes.len() == 4 && bytes[0].iter().any(|range| range.contains(&127))).then_some(bytes)
+}
+
+fn provider(zone: &str) -> &str {
+    let mut labels = zone.rsplit('.');
+    let is_country = labels.next().is_some_and(|top| top.len() == 2);
+    let is_registry = is_country && labels.next().is_some_and(|label| REGISTRIES.contains(&label));
+    let dot = zone.rmatch_indices('.').nth(if is_registry { 2 } else { 1 });
+    dot.map_or(zone, |(at, _)| &zone[at + 1..])
+}
+
+/// The labels of a zone that look like keys.
+fn keys(zone: &str) -> impl Iterator<Item = &str> {
+    zone[..zone.len() - provider(zone).len()].split('.').filter(|label| {
+        let has_digits = label.bytes().any(|byte| byte.is_ascii_digit());
+        label.len() >= if has_digits { KEY_WITH_DIGITS_BYTES_MIN } else { KEY_BYTES_MIN }
+    })
+}
+
+/// The text of the setting for operators. It may be invalid.
+pub(super) fn without_keys(text: &str) -> String {
+    let entries = text.split_inclusive([',', ' ']).map(|entry| {
+        let zone = entry.split(['=', '*', ',', ' ']).next().unwrap_or_default();
+        keys(zone.trim_end_matches('.'))
+            .fold(entry.to_owned(), |entry, key| entry.replace(key, HIDDEN))
+    });
+    entries.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_list_has_the_syntax_of_postfix() {
+        let lists = "a.test, B.test=127.0.0.2 c.test=127.0.[0..255].[1;3..5]*-2,d.test*3,e.test=-4";
+        let lists = parse_dns_lists(lists).unwrap();
+        assert!(lists.iter().map(|list| list.weight).eq([1, 1, -2, 3, -4]));
+        assert_eq!(lists[1].zone.expose(), "b.test");
+        let counting = |list: &DnsList| -> Vec<u8> {
+            (1..=6).filter(|last| list.counts(Ipv4Addr::new(127, 0, 0, *last))).collect()
+        };
+        assert_eq!(counting(&lists[0]), [1, 2, 3, 4, 5, 6]);
+        assert_eq!(counting(&lists[1]), [2]);
+        assert_eq!(counting(&lists[2]), [1, 3, 4, 5]);
+        for invalid in [
+            "a.test=",
+            "a.test*",
+            "a.test*101",
+            "a.test=127.0.0",
+            "a.test=127.0.0.256",
+            "a.test=127.0.0.[5..2]",
+            "a.test=127.0.0.2..5",
+            "a.test=10.0.0.1",
+            "***.a.test",
+        ] {
+            assert_eq!(parse_dns_lists(invalid), None, "{invalid}");
+        }
+    }
+
+    #[test]
+    fn keys_are_hidden() {
+        let text = "k7q2m9x4c1.zen.dq.spamhaus.net=127.0.0.[2..11]*2, b.barracudacentral.org,\
+                    bl.ABCDEFGHIJKL.example.co.uk";
+        assert_eq!(
+            without_keys(text),
+            "***.zen.dq.spamhaus.net=127.0.0.[2..11]*2, b.barracudacentral.org,bl.***.example.co.uk"
+        );
+        let lists = parse_dns_lists(text).unwrap();
+        let providers = lists.iter().map(|list| list.zone.provider());
+        assert!(providers.eq(["spamhaus.net", "barracudacentral.org", "example.co.uk"]));
+        assert_eq!(
+            lists[0].zone.hidden_in("Listed in K7Q2M9X4C1.zen.dq.spamhaus.net, see /?k7q2m9x4c1"),
+            "Listed in spamhaus.net, see /?***"
+        );
+        assert!(!format!("{lists:?}").contains("k7q2"));
+    }
+}

@@ -37,17 +37,23 @@ pub(super) fn run(
             output.message(&added, &message)?;
             warn_of_unknown_names(&pair.names, client)
         }
-        CertificateCall::Remove { name, published } => {
+        CertificateCall::Remove { name, rsa, published } => {
             let message = format!("the certificate for {name} is removed");
-            let remove = CertificateCall::Remove { name, published };
+            let remove = CertificateCall::Remove { name, rsa, published };
             let changed: Changed = client.call(&Call::Name(NameCall::Cert(remove)))?;
             output.message(&changed, &message)
         }
         CertificateCall::List => {
             let rows: Vec<CertificateRow> = client.call(&Call::Name(NameCall::Cert(call)))?;
-            output.print(&rows, &["EXPIRES", "NAMES", "WAITS FOR"], |rows| {
+            output.print(&rows, &["EXPIRES", "RSA", "NAMES", "WAITS FOR"], |rows| {
                 let row = |row: &CertificateRow| {
-                    vec![row.ends.clone(), row.names.join(" "), or_dash(row.waits_for.as_ref())]
+                    let rsa = if row.rsa { "yes" } else { "no" }.to_owned();
+                    vec![
+                        row.ends.clone(),
+                        rsa,
+                        row.names.join(" "),
+                        or_dash(row.waits_for.as_ref()),
+                    ]
                 };
                 rows.iter().map(row).collect()
             })

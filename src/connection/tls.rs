@@ -87,10 +87,10 @@ struct Store {
 /// Valid certificates.
 #[derive(Debug, Default)]
 pub struct Certificates {
-    /// For clients without a server name, as most are, or with an unknown one.
-    default: Option<Arc<CertifiedKey>>,
+    /// In order of preference for clients without a server name, or with an unknown one.
+    all: Vec<Arc<CertifiedKey>>,
     /// By name in lower case, including wildcards such as `*.example`.
-    by_name: HashMap<String, Arc<CertifiedKey>>,
+    by_name: HashMap<String, Vec<Arc<CertifiedKey>>>,
     /// When the first of them expires: seconds since 1970, UTC.
     first_end: Option<i64>,
 }
@@ -189,12 +189,12 @@ impl TlsIdentity {
 
     /// Whether there is a certificate.
     pub fn is_ready(&self) -> bool {
-        self.store.files.load().default.is_some() || self.store.fleet.load().default.is_some()
+        self.store.has_certs()
     }
 
     /// Whether there is a certificate for `name`, in lower case.
     pub fn has_name(&self, name: &str) -> bool {
-        self.store.find(name).is_some()
+        [&self.store.files, &self.store.fleet].iter().any(|one| one.load().named(name).count() > 0)
     }
 
     /// When the first certificate expires: seconds since 1970, UTC.
@@ -233,48 +233,57 @@ impl Certificates {
         for CertificatePair { key, names, ends, .. } in pairs {
             certificates.first_end = certificates.first_end.into_iter().chain(ends).min();
             for name in names {
-                certificates.by_name.entry(name).or_insert_with(|| Arc::clone(&key));
+                certificates.by_name.entry(name).or_default().push(Arc::clone(&key));
             }
-            certificates.default.get_or_insert(key);
+            certificates.all.push(key);
         }
         certificates
     }
 
-    fn find(&self, name: &str) -> Option<&Arc<CertifiedKey>> {
-        self.by_name.get(name).or_else(|| {
-            let (_, parent) = name.split_once('.')?;
-            self.by_name.get(&format!("*.{parent}"))
-        })
+    /// Those of this name, then those with a wildcard for it.
+    fn named(&self, name: &str) -> impl Iterator<Item = &Arc<CertifiedKey>> {
+        let wildcard =
+            name.split_once('.').and_then(|(_, up)| self.by_name.get(&format!("*.{up}")));
+        self.by_name.get(name).into_iter().chain(wildcard).flatten()
     }
 }
 
 impl Store {
-    fn find(&self, name: &str) -> Option<Arc<CertifiedKey>> {
+    /// The first certificate that a peer can use: of this name, or else of any. Most senders do not
+    /// check the name, and after a failed handshake they would send plaintext.
+    fn select(
+        &self,
+        name: Option<&str>,
+        is_usable: impl Fn(&CertifiedKey) -> bool,
+    ) -> Option<Arc<CertifiedKey>> {
         let (files, fleet) = (self.files.load(), self.fleet.load());
-        files.find(name).or_else(|| fleet.find(name)).cloned()
-    }
-
-    fn first(&self) -> Option<Arc<CertifiedKey>> {
-        let own = self.files.load().default.clone();
-        own.or_else(|| self.fleet.load().default.clone())
+        let named = name.into_iter().flat_map(|name| files.named(name).chain(fleet.named(name)));
+        named.chain(&files.all).chain(&fleet.all).find(|key| is_usable(key)).cloned()
     }
 }
 
 impl ResolvesServerCert for Store {
+    /// rustls has removed the schemes for which the client has no cipher suite.
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        let named = hello.server_name().and_then(|name| self.find(name));
-        named.or_else(|| self.first())
+        let schemes = hello.signature_schemes();
+        let usable = self.select(hello.server_name(), |key| can_sign(key, schemes));
+        // With any certificate, the client gets the alert that names the cause.
+        usable.or_else(|| self.select(None, |_| true))
     }
 }
 
 impl ResolvesClientCert for Store {
-    fn resolve(&self, _: &[&[u8]], _: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
-        self.first()
+    fn resolve(&self, _: &[&[u8]], schemes: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
+        self.select(None, |key| can_sign(key, schemes))
     }
 
     fn has_certs(&self) -> bool {
-        self.first().is_some()
+        !self.files.load().all.is_empty() || !self.fleet.load().all.is_empty()
     }
+}
+
+fn can_sign(key: &CertifiedKey, schemes: &[SignatureScheme]) -> bool {
+    key.key.choose_scheme(schemes).is_some()
 }
 
 /// When the first certificate of a chain expires.

@@ -102,8 +102,8 @@ impl CertificateLoader {
 }
 
 /// The certificates to present, each with its names: first those of names that point to this host,
-/// and of these the one that expires last. An expired certificate is used only for names that no
-/// other one covers, so that it does not hide a wildcard certificate.
+/// and of these the one that expires last, with RSA last because it is slow. An expired certificate
+/// is used only for names that no other one covers, so that it does not hide a wildcard.
 fn select<'a>(
     rows: impl Iterator<Item = &'a Certificate>,
     here: &[String],
@@ -111,7 +111,9 @@ fn select<'a>(
 ) -> Vec<(&'a Certificate, Vec<String>)> {
     let mut rows: Vec<&Certificate> = rows.collect();
     let is_here = |row: &Certificate| here.iter().any(|name| row.covers(name));
-    rows.sort_by_key(|row| (!is_here(row), row.ends_ms <= now_ms, Reverse(row.ends_ms)));
+    rows.sort_by_cached_key(|row| {
+        (!is_here(row), row.ends_ms <= now_ms, row.is_rsa(), Reverse(row.ends_ms))
+    });
     let is_valid = |row: &Certificate| row.ends_ms > now_ms;
     let is_needed = |name: &str| !rows.iter().any(|other| is_valid(other) && other.covers(name));
     let names_of = |row: &Certificate| -> Vec<String> {

@@ -19,7 +19,7 @@ use crate::system::clock::wall_ms;
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema, Subcommand)]
 #[serde(rename_all = "snake_case")]
 pub enum CertificateCall {
-    /// Add a certificate, or replace the one with the same first name
+    /// Add a certificate, or replace the one with the same first name and type of key (RSA or not)
     #[command(after_help = "While TLSA records of its names are cached (see mx.tlsa), a \
         certificate with a new key is served only after the records for both keys are published. \
         `mxfleet name cert list` shows what it waits for.\n\n\
@@ -50,6 +50,10 @@ pub enum CertificateCall {
     Remove {
         /// First name of the certificate
         name: String,
+        /// Remove the RSA certificate, if the name has two
+        #[arg(long)]
+        #[serde(default)]
+        rsa: bool,
         /// The TLSA records of its names are already deleted on every authoritative server
         #[arg(long)]
         #[serde(default)]
@@ -73,6 +77,8 @@ impl std::fmt::Debug for KeyPem {
 pub struct CertificateRow {
     /// The names that it is valid for; the first one identifies it.
     pub names: Vec<String>,
+    /// Whether its key is RSA. A name can have such a certificate beside another one.
+    pub rsa: bool,
     /// When it expires.
     pub ends: String,
     /// Why it is not served yet.
@@ -94,8 +100,8 @@ pub(super) async fn answer(admin: &Admin, call: CertificateCall, options: &CallO
         CertificateCall::Add { chain_pem, key_pem, published, .. } => {
             add(admin, &chain_pem, &key_pem, published, options).await
         }
-        CertificateCall::Remove { name, published } => {
-            remove(admin, canonical(&name)?, published, options).await
+        CertificateCall::Remove { name, rsa, published } => {
+            remove(admin, id(&admin.view(), &canonical(&name)?, rsa), published, options).await
         }
     }
 }
@@ -104,6 +110,7 @@ fn list(state: &State) -> Answer {
     let now_ms = wall_ms();
     let row = |certificate: &Certificate, waits_for| CertificateRow {
         names: certificate.names.clone(),
+        rsa: certificate.is_rsa(),
         ends: render(certificate.ends_ms),
         waits_for,
     };
@@ -127,11 +134,11 @@ async fn add(
         CertificateError::Vault(error) => ApiError::unavailable(error.to_string()),
         CertificateError::Tls(error) => ApiError::invalid(error.to_string()),
     })?;
-    let (name, key_hash) = (row.names.first().cloned().unwrap_or_default(), row.key_hash);
+    let (name, key_hash) = (row.id(), row.key_hash);
     let put = CertificateCommand::Put(row);
     let changed = admin.propose(put, options).await?;
     let is_added = |next: &&NextCertificate| {
-        next.certificate.names.first() == Some(&name) && next.certificate.key_hash == key_hash
+        next.certificate.id() == name && next.certificate.key_hash == key_hash
     };
     if published && admin.view().certificates().waiting().any(|next| is_added(&next)) {
         let seen = CertificateCommand::KeyInDns { name: name.clone(), key_hash, is_in_dns: true };
@@ -143,10 +150,19 @@ async fn add(
     json(&CertificateAdded { changed, waits_for })
 }
 
+/// The ID of the certificate that an operator means.
+fn id(state: &State, name: &str, is_rsa: bool) -> String {
+    let waiting = state.certificates().waiting().map(|next| &next.certificate);
+    let all = state.certificates().iter().chain(waiting);
+    let named = all.filter(|row| row.names.first().is_some_and(|first| first == name));
+    let has_only_rsa = named.map(Certificate::is_rsa).reduce(|all, one| all && one);
+    Certificate::id_of(name, is_rsa || has_only_rsa == Some(true))
+}
+
 async fn remove(admin: &Admin, name: String, published: bool, options: &CallOptions) -> Answer {
     if published {
         let state = admin.view();
-        let row = state.certificates().iter().find(|row| row.names.first() == Some(&name));
+        let row = state.certificates().iter().find(|row| row.id() == name);
         let left = state.certificates().names_with_old_tlsa().map(|left| left.name.clone());
         let names = left.filter(|left| row.is_some_and(|row| row.covers(left))).collect();
         let deleted = CertificateCommand::KeysOutOfDns { names };

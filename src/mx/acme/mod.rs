@@ -222,7 +222,7 @@ impl CertificateIssuer {
 
     /// The current key of the names, or a new one.
     fn key(&self, state: &State, new: &NewCertificate) -> Result<KeyPair, IssueError> {
-        let is_current = |row: &&Certificate| row.names.first() == new.key_of.as_ref();
+        let is_current = |row: &&Certificate| Some(row.id()) == new.key_of;
         let Some(row) = state.certificates().iter().find(is_current) else {
             return Ok(KeyPair::generate()?);
         };

@@ -38,7 +38,7 @@ impl NewCertificate {
             let known = state.certificates().iter().filter(|row| row.covers(name));
             known.max_by_key(|row| row.ends_ms)
         };
-        let key_of = known.or_else(wildcard).and_then(|row| row.names.first().cloned());
+        let key_of = known.or_else(wildcard).map(Certificate::id);
         let is_removed = |row: &MxName| matches!(row.stage, NameStage::Removed { .. });
         let stays = |known: &&String| !state.names().get(known).is_some_and(is_removed);
         let names: Vec<String> = known

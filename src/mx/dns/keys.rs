@@ -29,7 +29,6 @@ pub(super) fn changes(state: &State, observed: &[Sets], now_ms: u64) -> Vec<Cert
     let mut changes = Vec::new();
     for next in state.certificates().waiting() {
         let certificate = &next.certificate;
-        let Some(name) = certificate.names.first() else { continue };
         let key = Data::key(certificate.key_hash);
         let has_key = |set: &Set| set.data.is_empty() || set.data.contains(&key);
         let mut names = state
@@ -41,7 +40,7 @@ pub(super) fn changes(state: &State, observed: &[Sets], now_ms: u64) -> Vec<Cert
             Some(_) => !names.any(|row| one_has(&row.name, &|set| !has_key(set))),
         };
         if is_in_dns != next.from_ms.is_some() {
-            let (name, key_hash) = (name.clone(), certificate.key_hash);
+            let (name, key_hash) = (certificate.id(), certificate.key_hash);
             changes.push(CertificateCommand::KeyInDns { name, key_hash, is_in_dns });
         }
     }

@@ -12,11 +12,11 @@ const TTLS_BEFORE_USE: u64 = 2;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum CertificateCommand {
-    /// Add a certificate, or replace the one of the same name.
+    /// Add a certificate, or replace the one with the same ID.
     Put(Certificate),
     /// Remove a certificate.
     Remove {
-        /// Its first name.
+        /// Its [`Certificate::id`].
         name: String,
     },
     /// Why the ACME server issued no certificate for an MX name.
@@ -28,7 +28,7 @@ pub enum CertificateCommand {
     },
     /// Whether the key of a waiting certificate is in all TLSA records of its names.
     KeyInDns {
-        /// The certificate's first name.
+        /// The certificate's ID.
         name: String,
         /// Its key.
         key_hash: [u8; 32],
@@ -42,7 +42,7 @@ pub enum CertificateCommand {
     },
     /// Use a certificate that was waiting.
     Activate {
-        /// Its first name.
+        /// Its [`Certificate::id`].
         name: String,
         /// Its key.
         key_hash: [u8; 32],
@@ -75,8 +75,8 @@ impl CertificateCommand {
 
 fn put(state: &mut State, at: u64, new: &Certificate) -> Outcome {
     let now_ms = state.clock_ms;
-    let name = check(new, now_ms)?;
-    state.certificates().check_replacement(name, Some(new), now_ms)?;
+    check(new, now_ms)?;
+    state.certificates().check_replacement(&new.id(), Some(new), now_ms)?;
     if state.certificates().must_wait(new, now_ms) {
         state.certificates.wait(new)?;
     } else {
@@ -171,8 +171,7 @@ pub(in crate::state) fn due(
 ) -> impl Iterator<Item = CertificateCommand> {
     let view = state.certificates();
     let is_due = move |next: &&NextCertificate| view.why_waiting(next, now_ms).is_none();
-    view.waiting().filter(is_due).filter_map(|next| {
-        let (name, key_hash) = (next.certificate.names.first()?.clone(), next.certificate.key_hash);
-        Some(CertificateCommand::Activate { name, key_hash })
+    view.waiting().filter(is_due).map(|NextCertificate { certificate, .. }| {
+        CertificateCommand::Activate { name: certificate.id(), key_hash: certificate.key_hash }
     })
 }

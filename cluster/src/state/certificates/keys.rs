@@ -42,7 +42,7 @@ impl<'a> CertificatesView<'a> {
 
     /// Why a waiting certificate cannot be used at `now_ms`; `None` if it can.
     pub fn why_waiting(self, next: &NextCertificate, now_ms: u64) -> Option<CommandError> {
-        let name = next.certificate.names.first().map_or("", String::as_str);
+        let name = &next.certificate.id();
         let is_published = next.from_ms.is_some_and(|from_ms| from_ms <= now_ms);
         if !is_published && self.must_wait(&next.certificate, now_ms) {
             return Some(CommandError::conflict(format!(
@@ -68,7 +68,7 @@ impl<'a> CertificatesView<'a> {
         now_ms: u64,
     ) -> Result<(), CommandError> {
         let Some(old) = self.state.certificates.get(name) else { return Ok(()) };
-        let others = || self.iter().filter(|row| row.names.first() != old.names.first());
+        let others = || self.iter().filter(|row| !std::ptr::eq(*row, old));
         let is_left_out = |row: &&MxName| {
             old.covers(&row.name) && !others().chain(new).any(|other| other.covers(&row.name))
         };

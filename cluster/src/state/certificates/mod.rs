@@ -7,6 +7,8 @@ mod keys;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject as _;
 use serde::{Deserialize, Serialize};
 
 pub use commands::CertificateCommand;
@@ -21,12 +23,13 @@ const CERTIFICATES_MAX: usize = 1000;
 const NAMES_MAX: usize = 100;
 const CHAIN_BYTES_MAX: usize = 64 << 10;
 const KEY_BYTES_MAX: usize = 16 << 10;
+/// The object identifier `rsaEncryption` in DER (RFC 8017 appendix A.1).
+const RSA: &[u8] = b"\x06\x09\x2a\x86\x48\x86\xf7\x0d\x01\x01\x01";
 
 /// A certificate with its key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Certificate {
-    /// The lowercase host names that it is valid for, with `*.` for a wildcard. The first one
-    /// identifies it.
+    /// The lowercase host names that it is valid for, with `*.` for a wildcard.
     pub names: Vec<String>,
     /// The chain as PEM, leaf first.
     pub chain_pem: String,
@@ -39,6 +42,28 @@ pub struct Certificate {
 }
 
 impl Certificate {
+    /// What identifies it: its first name, and whether its key is RSA. A name can have an RSA
+    /// certificate for old senders beside a faster one.
+    pub fn id(&self) -> String {
+        Self::id_of(self.names.first().map_or("", String::as_str), self.is_rsa())
+    }
+
+    /// The ID of the certificate with this first name.
+    pub fn id_of(name: &str, is_rsa: bool) -> String {
+        if is_rsa { format!("{name} (RSA)") } else { name.to_owned() }
+    }
+
+    /// Whether its key is RSA.
+    pub fn is_rsa(&self) -> bool {
+        let Ok(der) = CertificateDer::from_pem_slice(self.chain_pem.as_bytes()) else {
+            return false;
+        };
+        webpki::EndEntityCert::try_from(&der).is_ok_and(|leaf| {
+            // The algorithm follows the headers of two sequences.
+            leaf.subject_public_key_info().windows(RSA.len()).take(8).any(|bytes| bytes == RSA)
+        })
+    }
+
     /// The context that its key is sealed for.
     pub fn about(&self) -> &[u8] {
         self.names.first().map_or(&[], |name| name.as_bytes())
@@ -80,13 +105,13 @@ pub(crate) struct FormerKey {
 /// The certificates in use, those that wait, and former keys.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Certificates {
-    /// By the first name.
+    /// By [`Certificate::id`].
     rows: Arc<BTreeMap<String, Arc<Certificate>>>,
     /// The log index of the last change.
     version: u64,
     /// By MX name: why the ACME server issued no certificate.
     faults: Arc<BTreeMap<String, Fault>>,
-    /// By the first name.
+    /// By [`Certificate::id`].
     waiting: Arc<BTreeMap<String, Arc<NextCertificate>>>,
     former_keys: Arc<Vec<FormerKey>>,
 }
@@ -159,9 +184,9 @@ impl Certificates {
         Ok(())
     }
 
-    /// Returns the name that identifies the certificate.
+    /// Returns the ID of the certificate.
     fn check_room(&self, new: &Certificate) -> Result<String, CommandError> {
-        let name = new.names.first().cloned().unwrap_or_default();
+        let name = new.id();
         let is_replaced = self.rows.contains_key(&name) || self.waiting.contains_key(&name);
         if !is_replaced && self.rows.len() + self.waiting.len() >= CERTIFICATES_MAX {
             return Err(CommandError::conflict("the fleet has 1000 certificates"));
@@ -247,18 +272,14 @@ impl Certificates {
         self.version = version;
         let table = Arc::make_mut(&mut self.rows);
         for certificate in rows {
-            if let Some(name) = certificate.names.first() {
-                table.insert(name.clone(), Arc::new(certificate));
-            }
+            table.insert(certificate.id(), Arc::new(certificate));
         }
     }
 
     pub(super) fn absorb_waiting(&mut self, rows: Vec<NextCertificate>) {
         let table = Arc::make_mut(&mut self.waiting);
         for next in rows {
-            if let Some(name) = next.certificate.names.first() {
-                table.insert(name.clone(), Arc::new(next));
-            }
+            table.insert(next.certificate.id(), Arc::new(next));
         }
     }
 
@@ -271,7 +292,7 @@ impl Certificates {
     }
 }
 
-/// Check a certificate. Returns the name that identifies it.
+/// Check a certificate. Returns its first name.
 fn check(certificate: &Certificate, now_ms: u64) -> Result<&str, CommandError> {
     let names = &certificate.names;
     let is_valid = |name: &String| {

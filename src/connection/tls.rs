@@ -93,6 +93,8 @@ pub struct Certificates {
     by_name: HashMap<String, Vec<Arc<CertifiedKey>>>,
     /// When the first of them expires: seconds since 1970, UTC.
     first_end: Option<i64>,
+    /// The files that they were read from.
+    sources: Vec<(CertificateFiles, CertificatePair)>,
 }
 
 /// A certificate with its key.
@@ -160,19 +162,22 @@ impl TlsIdentity {
 
     /// Read certificates for [`TlsIdentity::replace`].
     pub fn read(files: &[CertificateFiles]) -> Result<Certificates, TlsError> {
-        Ok(Certificates::of(files.iter().map(read).collect::<Result<Vec<_>, _>>()?))
+        let pairs = files.iter().map(|files| Ok((files.clone(), read(files)?)));
+        pairs.collect::<Result<_, _>>().map(Certificates::of_files)
     }
 
-    /// Use those of these certificates that are valid. Returns the errors of the others.
-    pub fn replace_with_valid(&self, files: &[CertificateFiles]) -> Vec<TlsError> {
-        let (mut pairs, mut errors) = (Vec::new(), Vec::new());
-        for pair in files {
-            match read(pair) {
-                Ok(pair) => pairs.push(pair),
-                Err(error) => errors.push(error),
+    /// Use those of these certificates that are valid. In place of the others, what was last read
+    /// from their files stays in use. Returns their errors.
+    pub fn renew(&self, files: &[CertificateFiles]) -> Vec<TlsError> {
+        let (old, mut errors) = (self.store.files.load(), Vec::new());
+        let pairs = files.iter().filter_map(|files| match read(files) {
+            Ok(pair) => Some((files.clone(), pair)),
+            Err(error) => {
+                errors.push(error);
+                old.sources.iter().find(|(known, _)| known == files).cloned()
             }
-        }
-        self.replace(Certificates::of(pairs));
+        });
+        self.replace(Certificates::of_files(pairs.collect()));
         errors
     }
 
@@ -228,6 +233,11 @@ impl fmt::Debug for TlsIdentity {
 }
 
 impl Certificates {
+    fn of_files(sources: Vec<(CertificateFiles, CertificatePair)>) -> Self {
+        let certificates = Self::of(sources.iter().map(|(_, pair)| pair.clone()).collect());
+        Self { sources, ..certificates }
+    }
+
     fn of(pairs: Vec<CertificatePair>) -> Self {
         let mut certificates = Self::default();
         for CertificatePair { key, names, ends, .. } in pairs {

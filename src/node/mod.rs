@@ -5,6 +5,7 @@ pub(crate) mod delivery;
 pub mod files;
 mod listen;
 mod reload;
+mod renewal;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -30,7 +31,8 @@ use crate::system::{pid_file, private};
 use crate::{admin, connection, fleet};
 use build::Node;
 use listen::{Listeners, listen};
-use reload::ConfigFile;
+use reload::{ConfigFile, certificate_files};
+use renewal::Renewal;
 
 /// Interval of the keep-alive without a supervisor, which nobody receives.
 const NO_KEEP_ALIVE: Duration = Duration::from_hours(1);
@@ -70,6 +72,8 @@ pub async fn run(config: Config, file: &Path, inherited: Inherited) -> anyhow::R
         outbound.run(token).await;
         Ok(())
     });
+    let renewal = Renewal::new(certificate_files(&config), Arc::clone(&node.tls));
+    tasks.spawn(renewal.clone().run(stop.clone()));
     tracing::info!(
         smtp = ?config.smtp.listen,
         admin = %config.admin_socket.display(),
@@ -78,7 +82,7 @@ pub async fn run(config: Config, file: &Path, inherited: Inherited) -> anyhow::R
     warn_of_gaps(&config, &node.cluster);
     supervisor.ready("accepting mail");
     let mut outcome =
-        wait_for_signal(&node, &mut signals, &mut tasks, &supervisor, &mut file).await;
+        wait_for_signal(&node, &mut signals, &mut tasks, &supervisor, &mut file, &renewal).await;
     supervisor.stopping();
     tracing::info!("shutting down: no new mail is accepted, running transactions finish");
     stop.cancel();
@@ -243,6 +247,7 @@ async fn wait_for_signal(
     tasks: &mut Tasks,
     supervisor: &Supervisor,
     file: &mut ConfigFile,
+    renewal: &Renewal,
 ) -> anyhow::Result<()> {
     let mut keep_alive = interval(supervisor.pulse().unwrap_or(NO_KEEP_ALIVE));
     loop {
@@ -251,7 +256,7 @@ async fn wait_for_signal(
             _ = signals.interrupt.recv() => return Ok(()),
             _ = signals.hang_up.recv() => {
                 supervisor.reloading();
-                file.reload(&node.tls, &node.dns, &node.log);
+                file.reload(renewal, &node.dns, &node.log);
                 supervisor.ready("accepting mail");
             }
             _ = keep_alive.tick(), if supervisor.pulse().is_some() => supervisor.alive(),

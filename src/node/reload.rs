@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use super::renewal::Renewal;
 use crate::config::reload::changes;
 use crate::config::{self, Config};
 use crate::connection::{CertificateFiles, TlsIdentity};
@@ -26,7 +27,7 @@ impl ConfigFile {
 
     /// Read and check the file, and apply what needs no restart. If anything is invalid, nothing
     /// changes.
-    pub(super) fn reload(&mut self, tls: &TlsIdentity, dns: &Dns, log: &DeliveryLog) {
+    pub(super) fn reload(&mut self, tls: &Renewal, dns: &Dns, log: &DeliveryLog) {
         let applied = self.apply(tls, dns, log);
         record(applied.is_ok());
         if let Err(problems) = applied {
@@ -45,18 +46,11 @@ impl ConfigFile {
         old.into_iter().for_each(|path| log.replace(Target::File(path)));
     }
 
-    fn apply(
-        &mut self,
-        tls: &TlsIdentity,
-        dns: &Dns,
-        log: &DeliveryLog,
-    ) -> Result<(), Vec<String>> {
+    fn apply(&mut self, tls: &Renewal, dns: &Dns, log: &DeliveryLog) -> Result<(), Vec<String>> {
         let text = text_file::read(&self.path).map_err(|error| vec![error.to_string()])?;
         let config = config::check(&text)
             .map_err(|problems| problems.iter().map(ToString::to_string).collect::<Vec<_>>())?;
-        let certificates = TlsIdentity::read(&certificate_files(&config));
-        let certificates = certificates.map_err(|error| vec![error.to_string()])?;
-        tls.replace(certificates);
+        tls.replace(certificate_files(&config)).map_err(|error| vec![error.to_string()])?;
         tracing::info!("certificates reloaded");
         dns.configure(&config.dns_servers);
         // A problem with the log must not keep an expired certificate in use.
@@ -81,7 +75,7 @@ impl ConfigFile {
 /// Load the certificates at startup. Without an unusable one, the node can still accept mail; the
 /// alert for failed reloads reports it.
 pub(super) fn load_certificates(config: &Config, tls: &TlsIdentity) {
-    for error in tls.replace_with_valid(&certificate_files(config)) {
+    for error in tls.renew(&certificate_files(config)) {
         record(false);
         tracing::error!("smtp.certificates: {error}; continuing without this certificate");
     }

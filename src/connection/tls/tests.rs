@@ -59,9 +59,14 @@ fn an_unusable_certificate_does_not_disable_the_others() {
     let good = write(dir.path(), "b", &["b.test"]);
     std::fs::write(&bad.chain, "").unwrap();
     let identity = TlsIdentity::load(&[]).unwrap();
-    let errors = identity.replace_with_valid(&[bad, good]);
+    let errors = identity.renew(&[bad, good.clone()]);
     assert!(errors.len() == 1 && errors[0].to_string().contains("a.pem"), "{errors:?}");
     assert!(identity.has_name("b.test") && identity.is_ready());
+
+    std::fs::write(&good.key, "").unwrap();
+    let renewed = write(dir.path(), "a", &["a.test"]);
+    assert_eq!(identity.renew(&[renewed, good]).len(), 1);
+    assert!(identity.has_name("a.test") && identity.has_name("b.test"));
 }
 
 #[test]

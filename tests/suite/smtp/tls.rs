@@ -1,13 +1,14 @@
 //! Certificates by name, reloads, and plaintext injected around STARTTLS.
 
 use std::io::{BufRead as _, BufReader, Write as _};
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use crate::support::ca::Ca;
 use crate::support::node::{Node, Setup};
-use crate::support::process::attempt;
+use crate::support::process::{attempt, output};
 use crate::support::sink::{Action, Sink, SinkOptions, Step};
 use crate::support::smtp::Smtp;
 use crate::support::{SOON, eventually, scratch};
@@ -182,6 +183,60 @@ fn certificates_are_reloaded_on_sighup_and_sessions_continue() {
     assert!(is_verified(&ca, &node, &["-servername", NAMES[1]], NAMES[1]));
     assert_eq!(session.deliver("s@client.test", &[USER], TEXT).code, 250);
     sink.await_count(1, SOON);
+}
+
+#[test]
+fn renewed_certificate_files_are_used_without_a_signal() {
+    let (folder, ca, node, _sink) = relay();
+    std::fs::write(folder.path().join(format!("{}.pem", NAMES[0])), "not a certificate").unwrap();
+    let words = ["-servername", NAMES[1]];
+    for name in ["once.relay.example", "twice.relay.example"] {
+        ca.issue(&[NAMES[1], name]);
+        eventually("the new certificate", SOON, || is_verified(&ca, &node, &words, name));
+    }
+    assert!(is_verified(&ca, &node, &["-noservername"], NAMES[0]), "in place of the broken file");
+}
+
+/// A certificate and key that OpenSSL has made. `kind`: the arguments of `-newkey`.
+fn self_signed(folder: &Path, name: &str, kind: &str) -> (PathBuf, PathBuf) {
+    let [cert, key] = ["pem", "key"].map(|end| folder.join(format!("{name}.{}.{end}", &kind[..2])));
+    let command = format!(
+        "req -x509 -nodes -newkey {kind} -subj /CN={name} -addext subjectAltName=DNS:{name} \
+         -addext basicConstraints=CA:FALSE -out {} -keyout {}",
+        cert.display(),
+        key.display()
+    );
+    output("openssl", &command.split_whitespace().collect::<Vec<_>>());
+    (cert, key)
+}
+
+#[test]
+fn a_name_can_have_an_ecdsa_and_an_rsa_certificate() {
+    let folder = scratch();
+    let kinds = ["rsa:2048", "ec -pkeyopt ec_paramgen_curve:P-256"];
+    let [own, shared] = NAMES.map(|name| kinds.map(|kind| self_signed(folder.path(), name, kind)));
+    let node = Node::with(&Setup { certificates: own.to_vec(), ..Setup::default() });
+    for (cert, key) in &shared {
+        let (cert, key) = (cert.to_str().unwrap(), key.to_str().unwrap());
+        node.admin(&["name", "cert", "add", "--cert", cert, "--key", key]);
+    }
+    for name in NAMES {
+        for (client, expected) in [
+            (["-tls1_2", "-cipher", "ECDHE-RSA-AES256-GCM-SHA384"], "type: RSA"),
+            (["-tls1_2", "-cipher", "ECDHE-ECDSA-AES256-GCM-SHA384"], "type: ECDSA"),
+            (["-tls1_3", "-sigalgs", "rsa_pss_rsae_sha256"], "type: RSA"),
+            (["-tls1_3", "-sigalgs", "ecdsa_secp256r1_sha256"], "type: ECDSA"),
+        ] {
+            eventually(&format!("{name} for {client:?}"), SOON, || {
+                let printed = s_client(&node, &[&client[..], &["-servername", name]].concat());
+                printed.contains(expected) && printed.contains(&format!("subject=CN = {name}"))
+            });
+        }
+    }
+    node.admin(&["name", "cert", "remove", NAMES[1]]);
+    assert_eq!(node.json(&["name", "cert", "list"])[0]["rsa"], true);
+    node.admin(&["name", "cert", "remove", NAMES[1]]);
+    assert_eq!(node.json(&["name", "cert", "list"]), serde_json::json!([]));
 }
 
 #[test]

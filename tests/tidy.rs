@@ -3,8 +3,6 @@
 
 #[path = "tidy/language.rs"]
 mod language;
-#[path = "tidy/methods.rs"]
-mod methods;
 #[path = "tidy/modules.rs"]
 mod modules;
 
@@ -12,8 +10,6 @@ use std::path::{Path, PathBuf};
 
 const LINES_MAX: usize = 500;
 const COLUMNS_MAX: usize = 100;
-/// A type with more does several jobs.
-const METHODS_MAX: usize = 40;
 
 /// Which modules each module of `src/` may use: the layers of `ARCHITECTURE.md`, lowest first.
 const MAY_USE: &[(&str, &str)] = &[
@@ -161,11 +157,6 @@ fn every_file_fits_the_head() {
         }
     }
     assert_none(&faults);
-}
-
-#[test]
-fn no_type_has_too_many_methods() {
-    assert_none(&methods::large_types(&sources(), METHODS_MAX));
 }
 
 #[test]

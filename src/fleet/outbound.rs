@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 use std::time::Duration;
 
 use mxfleet_cluster::{Cluster, Command, HostCommand};
-use tokio::time::interval;
+use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use crate::config::Config;
@@ -14,6 +14,8 @@ use crate::system::public_address::is_public;
 
 /// How often this host checks its addresses.
 const CHECK_EVERY: Duration = Duration::from_mins(1);
+/// Other hosts remove forged fields in the name of this one only when they know it.
+const RETRY_AFTER: Duration = Duration::from_secs(2);
 /// Distant addresses (of a root name server). The kernel chooses the source address of a connection
 /// to them; nothing is sent.
 const DISTANT: [(&str, &str); 2] =
@@ -38,16 +40,19 @@ impl OutboundReporter {
 
     /// Report each change until `stop`.
     pub async fn run(self, stop: CancellationToken) {
-        let mut check = interval(CHECK_EVERY);
-        while stop.run_until_cancelled(check.tick()).await.is_some() {
-            stop.run_until_cancelled(self.report()).await;
-        }
+        stop.run_until_cancelled(async {
+            loop {
+                sleep(if self.report().await { CHECK_EVERY } else { RETRY_AFTER }).await;
+            }
+        })
+        .await;
     }
 
-    async fn report(&self) {
+    /// Returns false if the fleet could not be reached.
+    async fn report(&self) -> bool {
         let state = self.cluster.view();
         let Some(host) = self.cluster.node_id().and_then(|id| state.hosts().get(id)) else {
-            return;
+            return false;
         };
         let mut addresses = source_addresses();
         if addresses.is_empty() && self.allow_loopback {
@@ -55,18 +60,20 @@ impl OutboundReporter {
         }
         // Without a network the addresses of before are still the best guess.
         if addresses.is_empty() && !host.outbound.hostname.is_empty() {
-            return;
+            return true;
         }
         if host.outbound.is_reported(&self.hostname, &addresses) {
-            return;
+            return true;
         }
         let (id, hostname) = (host.id, self.hostname.clone());
         let command = Command::Host(HostCommand::ReportOutbound { id, hostname, addresses });
-        match self.cluster.change(ACTOR, wall_ms(), command).await {
+        let answer = self.cluster.change(ACTOR, wall_ms(), command).await;
+        match &answer {
             Ok(Ok(_)) => {}
             Ok(Err(error)) => tracing::debug!(%error, "the fleet refused the outgoing addresses"),
             Err(error) => tracing::debug!(%error, "cannot report the outgoing addresses yet"),
         }
+        answer.is_ok()
     }
 }
 

@@ -85,9 +85,11 @@ mod smtp {
     mod authentication;
     mod callout;
     mod dialogs;
+    mod dns_lists;
     mod filters;
     mod hostile;
     mod recipient_list;
+    mod results;
     mod tls;
 }
 

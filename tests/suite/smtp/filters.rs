@@ -19,7 +19,7 @@ const EICAR: &str = "WDVPIVAlQEFQWzRcUFpYNTQoUF4pN0NDKTd9JEVJQ0FSLVNUQU5EQVJELUF
                      URVNULUZJTEUhJEgrSCo=";
 
 /// A client with this address of the loopback network.
-fn client_from(node: &Node, address: &str) -> Smtp {
+pub fn client_from(node: &Node, address: &str) -> Smtp {
     let socket = socket(AddressFamily::INET, SocketType::STREAM, None).unwrap();
     bind(&socket, &format!("{address}:0").parse::<SocketAddr>().unwrap()).unwrap();
     connect(&socket, &node.smtp()).unwrap();

@@ -133,6 +133,22 @@ impl NameServer {
         self.address
     }
 
+    /// An address for `resolv.conf`, which has no ports. Questions to it reach this server.
+    pub fn on_port_53(&self) -> std::net::IpAddr {
+        let [high, low] = self.address.port().to_be_bytes();
+        let front = UdpSocket::bind((std::net::Ipv4Addr::new(127, 53, high, low), 53)).unwrap();
+        let (address, server) = (front.local_addr().unwrap().ip(), self.address);
+        std::thread::spawn(move || {
+            let (back, mut packet) = (UdpSocket::bind("127.0.0.1:0").unwrap(), [0; 4096]);
+            while let Ok((size, client)) = front.recv_from(&mut packet) {
+                back.send_to(&packet[..size], server).unwrap();
+                let size = back.recv(&mut packet).unwrap();
+                front.send_to(&packet[..size], client).unwrap();
+            }
+        });
+        address
+    }
+
     fn await_answers(&mut self) {
         let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
         socket.set_read_timeout(Some(std::time::Duration::from_millis(50))).unwrap();

@@ -57,7 +57,8 @@ impl Postfix {
         Self::run(folder, address, domain, users, (&more, &services), Some(filters))
     }
 
-    fn with(domain: &str, users: &[&str], more: &str) -> Self {
+    /// The same, with more lines of `main.cf`.
+    pub fn with(domain: &str, users: &[&str], more: &str) -> Self {
         let address = free_address();
         Self::run(scratch(), address, domain, users, (more, &master_cf(address)), None)
     }

@@ -160,6 +160,7 @@ const UPGRADE: &str = "Upgrade";
 const BACKUP: &str = "Back up and restore";
 const NAMES: &str = "Set up MX names in DNS";
 const FILTERS: &str = "Filter spam and malware";
+const RESULTS: &str = "Let customers rely on our results";
 const CERTIFICATES: &str = "Install certificates";
 const MOVE: &str = "Move an MX name";
 const DRAIN: &str = "Drain a host";
@@ -232,7 +233,7 @@ fn every_command_of_the_guide_works() {
     site.follow(LOST_QUORUM, 0..1);
     site.hosts.run("mx1", "mxfleet customer add third --contact a@b.test");
     site.mail_passes("192.0.2.1");
-    assert_eq!(site.blocks.len(), 39, "every block of the guide was run");
+    assert_eq!(site.blocks.len(), 40, "every block of the guide was run");
 }
 
 /// Name servers with the zone, and a key that can change only MX names.
@@ -270,6 +271,7 @@ fn follow_filters(site: &Site) {
                  systemctl start rspamd";
     site.hosts.run("mx1", start);
     site.follow(FILTERS, 0..1);
+    site.follow(RESULTS, 0..1);
     let mut words = site.hosts.outside();
     let swaks = ["swaks", "--server", "192.0.2.1", "--from", "me@sender.test", "--to"];
     words.extend(swaks.map(str::to_owned));

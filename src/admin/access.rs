@@ -2,6 +2,7 @@
 //!
 //! The admin socket of a node has no such limits: only the node's user and root can open it.
 
+use mxfleet_cluster::settings::{self, SettingKind};
 use mxfleet_cluster::{CustomerStatus, Operator, OperatorRole, domain_of};
 
 use super::blacklist::BlacklistCall;
@@ -88,7 +89,7 @@ pub fn needed(call: &Call) -> Permission {
         },
         Call::Settings(call) => match call {
             SettingsCall::List | SettingsCall::Get { .. } => Read,
-            SettingsCall::Set { .. } => Admin,
+            SettingsCall::Set { name, .. } => setting(name),
         },
         Call::Forget(_) => Admin,
         Call::Operator(call) => match call {
@@ -104,6 +105,28 @@ pub fn needed(call: &Call) -> Permission {
             | ClusterCall::RotateCa
             | ClusterCall::Backup { .. } => Socket,
         },
+    }
+}
+
+/// A server that a setting names gets mail, login links or control of DNS. So the kind of the value
+/// decides, and a new setting cannot be forgotten. This includes the return to the default.
+fn setting(name: &str) -> Permission {
+    // The call reports an unknown name.
+    let Some(setting) = settings::find(name) else { return Permission::Admin };
+    match setting.kind {
+        SettingKind::Servers { .. }
+        | SettingKind::Url
+        | SettingKind::WebSite
+        | SettingKind::LocalServer
+        | SettingKind::Sockets { .. }
+        | SettingKind::DnsLists { .. } => Permission::Socket,
+        SettingKind::Duration { .. }
+        | SettingKind::Count { .. }
+        | SettingKind::Choice(_)
+        | SettingKind::Rate { .. }
+        | SettingKind::DomainName
+        | SettingKind::MailAddresses { .. }
+        | SettingKind::Line { .. } => Permission::Admin,
     }
 }
 

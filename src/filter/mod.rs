@@ -270,7 +270,7 @@ impl Filters {
         let domain = arrived.sender.as_ref().map_or("", Address::domain);
         let results = arrived.authentication.map(|found| found.field(domain)).unwrap_or_default();
         let milters = view.settings().get(settings::filter::MILTERS).unwrap_or_default();
-        for address in milters.split(',').filter(|address| !address.is_empty()) {
+        for address in milters.split(',').map(str::trim).filter(|address| !address.is_empty()) {
             let added = results.clone() + fields.text();
             let ask = async {
                 let decision = milter::check(address, names, arrived, &added, &mut text).await?;

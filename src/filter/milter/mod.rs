@@ -82,7 +82,8 @@ impl Dialog {
         let mut stream: Box<dyn Stream> = match address.strip_prefix("unix:") {
             Some(path) => Box::new(UnixStream::connect(path).await?),
             None => {
-                let stream = TcpStream::connect(address).await?;
+                let server = address.strip_prefix("inet:").unwrap_or(address);
+                let stream = TcpStream::connect(server).await?;
                 // Each step is a few small packets. With Nagle's algorithm it would take 40 ms.
                 stream.set_nodelay(true)?;
                 Box::new(stream)

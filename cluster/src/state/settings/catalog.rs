@@ -202,7 +202,7 @@ settings! {
         MILTERS: Option<&'static str> {
             name: "filter.milters", default: "",
             kind: SettingKind::Sockets { max: 10 },
-            about: "milters that each host asks, such as 127.0.0.1:8891 or \
+            about: "milters that each host asks, such as 127.0.0.1:8891, inet:rspamd:11332 or \
                     unix:/run/clamav/clamav-milter.ctl, in this order",
             caution: "a milter can reject and change mail; it cannot add recipients outside of \
                       customers' domains",
@@ -218,8 +218,8 @@ settings! {
         ON_FAILURE: FilterFailure {
             name: "filter.on_failure", default: "accept",
             kind: SettingKind::Choice(FilterFailure::WORDS),
-            about: "what happens to mail while a filter does not work: `accept` marks it, `defer` \
-                    lets the sender try again",
+            about: "what happens to mail while a filter fails its health test: `accept` marks it, \
+                    `defer` lets the sender try again",
             caution: "`accept`: spam and malware pass during a failure; `defer`: no mail is \
                       accepted during a failure",
         }
@@ -233,7 +233,7 @@ settings! {
             name: "filter.timeout", default: "10s",
             kind: SettingKind::Duration { min_ms: SECOND_MS, max_ms: 120 * SECOND_MS },
             about: "how long a message waits for a filter",
-            caution: "too low: long messages are not filtered; too high: clients may give up while \
+            caution: "too low: long messages are deferred; too high: clients may give up while \
                       a filter does not answer",
         }
     }

@@ -63,7 +63,7 @@ pub enum SettingKind {
     WebSite,
     /// `http://host`, optionally with a port, or empty.
     LocalServer,
-    /// `address:port` or `unix:/path`, separated by commas, or empty.
+    /// `host:port`, `inet:host:port` or `unix:/path`, separated by commas, or empty.
     Sockets {
         /// Maximum number.
         max: usize,
@@ -102,7 +102,7 @@ impl SettingKind {
             Self::WebSite => is_web_site(text),
             Self::LocalServer => text.starts_with("http://") && is_web_site(text),
             Self::Sockets { max } => {
-                text.split(',').count() <= max && text.split(',').all(is_socket)
+                text.split(',').count() <= max && text.split(',').map(str::trim).all(is_socket)
             }
             Self::DnsLists { max } => parse_dns_lists(text).is_some_and(|l| l.len() <= max),
         }
@@ -145,8 +145,8 @@ impl fmt::Display for SettingKind {
             }
             Self::Sockets { max } => write!(
                 f,
-                "at most {max} sockets, such as 127.0.0.1:8891 or unix:/run/filter.sock, separated \
-                 by commas"
+                "at most {max} sockets, such as 127.0.0.1:8891, inet:filter.example:8891 or \
+                 unix:/run/filter.sock, separated by commas"
             ),
             Self::DnsLists { max } => write!(
                 f,
@@ -299,7 +299,14 @@ impl Value for CopyRule {
 
 fn is_socket(text: &str) -> bool {
     let is_path = |path: &str| path.starts_with('/') && path.bytes().all(|b| b.is_ascii_graphic());
-    text.strip_prefix("unix:").map_or_else(|| text.parse::<SocketAddr>().is_ok(), is_path)
+    let is_named = |(name, port): (&str, &str)| {
+        is_host_name(name) && port.parse::<u16>().is_ok_and(|port| port != 0)
+    };
+    if let Some(path) = text.strip_prefix("unix:") {
+        return is_path(path);
+    }
+    let server = text.strip_prefix("inet:").unwrap_or(text);
+    server.parse::<SocketAddr>().is_ok() || server.split_once(':').is_some_and(is_named)
 }
 
 impl Value for Vec<DnsList> {

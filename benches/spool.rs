@@ -99,6 +99,7 @@ fn envelope(number: u64) -> Envelope {
         generated: None,
         is_letter: false,
         filter_fields: String::new(),
+        insertions: Vec::new(),
         origin: Origin {
             ip: Some("192.0.2.1".parse().unwrap()),
             helo: "client.elsewhere.test".into(),

@@ -258,6 +258,7 @@ fn envelope() -> Envelope {
         generated: None,
         is_letter: false,
         filter_fields: String::new(),
+        insertions: Vec::new(),
         origin: Origin {
             ip: None,
             helo: "client.test".into(),

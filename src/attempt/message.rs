@@ -7,7 +7,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 
 use crate::client::{Text, TextError, TextSource, broke_over_tls};
-use crate::smtp::Envelope;
+use crate::smtp::{Envelope, Inserter};
 use crate::spool::{Message, ReadError, RecipientState, TextReader};
 
 /// The part of a text that is searched for the end of its header.
@@ -19,10 +19,10 @@ pub struct LoadedMessage {
     pub envelope: Arc<Envelope>,
     /// The state of each recipient when the message was read.
     pub states: Vec<RecipientState>,
-    /// Size in bytes as it is sent, with the fields added in front.
+    /// Size in bytes as it is sent, with the added fields.
     pub bytes: u64,
-    /// Fields added in front of the text.
-    added: Bytes,
+    /// Fields that are added to the stored text.
+    added: Inserter,
     body: Body,
 }
 
@@ -39,18 +39,18 @@ impl LoadedMessage {
         bytes: u64,
         text: Bytes,
     ) -> Self {
-        let added = Bytes::from(envelope.added_fields());
-        let bytes = bytes + added.len() as u64;
+        let added = envelope.inserter();
+        let bytes = bytes + size(&added);
         Self { envelope, states, bytes, added, body: Body::Memory(text) }
     }
 
     /// A message whose text is read from the spool when it is needed.
     pub fn from_spool(message: Message) -> Self {
-        let added = Bytes::from(message.envelope.added_fields());
+        let added = message.envelope.inserter();
         Self {
             envelope: Arc::clone(&message.envelope),
             states: message.states.clone(),
-            bytes: message.bytes + added.len() as u64,
+            bytes: message.bytes + size(&added),
             added,
             body: Body::Spool(Box::new(message)),
         }
@@ -87,7 +87,7 @@ impl LoadedMessage {
 
     /// Size of the stored text in bytes.
     pub fn stored_bytes(&self) -> u64 {
-        self.bytes - self.added.len() as u64
+        self.bytes - size(&self.added)
     }
 
     /// The state of a recipient when the message was read.
@@ -118,7 +118,8 @@ impl LoadedMessage {
     pub async fn envelope_for<'a>(&self, envelope: &'a Envelope) -> Cow<'a, Envelope> {
         let is_needed = || {
             let sender = envelope.mail_from.as_ref();
-            !self.added.is_ascii() || sender.is_some_and(|sender| !sender.is_ascii())
+            self.added.pending().any(|fields| !fields.is_ascii())
+                || sender.is_some_and(|sender| !sender.is_ascii())
         };
         if !envelope.smtputf8 || is_needed() || !self.has_ascii_header().await {
             return Cow::Borrowed(envelope);
@@ -137,29 +138,40 @@ impl LoadedMessage {
 
     /// The text as it is sent.
     pub fn text(&self) -> Text {
-        let added = &self.added;
+        let added = self.added.clone();
         match &self.body {
-            Body::Memory(text) if added.is_empty() => Text::Whole(text.clone()),
-            Body::Memory(text) => Text::Whole([&added[..], text].concat().into()),
+            Body::Memory(text) => Text::Whole(added.whole(text.clone())),
             Body::Spool(message) => {
-                Text::Pieces(Box::new(SpoolText { added: added.clone(), rest: message.text() }))
+                let (chunk, rest) = (Bytes::new(), message.text());
+                Text::Pieces(Box::new(SpoolText { added, chunk, rest }))
             }
         }
     }
 }
 
+fn size(added: &Inserter) -> u64 {
+    added.pending().map(|fields| fields.len() as u64).sum()
+}
+
 struct SpoolText {
-    added: Bytes,
+    added: Inserter,
+    /// What is left of the last chunk.
+    chunk: Bytes,
     rest: TextReader,
 }
 
 impl TextSource for SpoolText {
     fn next_piece(&mut self) -> BoxFuture<'_, Result<Option<Bytes>, TextError>> {
         Box::pin(async {
-            if !self.added.is_empty() {
-                return Ok(Some(std::mem::take(&mut self.added)));
+            loop {
+                if let Some(piece) = self.added.next(&mut self.chunk) {
+                    return Ok(Some(piece));
+                }
+                match self.rest.next_chunk().await.map_err(|error| TextError(error.to_string()))? {
+                    Some(chunk) => self.chunk = chunk,
+                    None => return Ok(None),
+                }
             }
-            self.rest.next_chunk().await.map_err(|error| TextError(error.to_string()))
         })
     }
 }

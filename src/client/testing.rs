@@ -36,6 +36,7 @@ pub(crate) fn envelope(recipients: &[&str]) -> Envelope {
         generated: None,
         is_letter: false,
         filter_fields: String::new(),
+        insertions: Vec::new(),
         origin: Origin {
             ip: None,
             helo: "client.example.test".to_owned(),

@@ -158,6 +158,7 @@ impl Incoming {
             generated: None,
             is_letter: false,
             filter_fields: String::new(),
+            insertions: Vec::new(),
             origin: Origin {
                 ip: Some(self.ip),
                 helo: self.helo,

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::address::Address;
 use super::authentication::Authentication;
 use super::generated::{Generated, GeneratedKind, OperatorMail};
+use super::insertion::{Inserter, Insertion};
 
 /// The envelope of a message.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -39,9 +40,12 @@ pub struct Envelope {
     /// Set on letters to customers.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_letter: bool,
-    /// Header fields that filters have added, each with its CRLF.
+    /// Header fields with which this relay reports the results of filters, each with its CRLF.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub filter_fields: String,
+    /// Header fields that filters have added, in the order of their places.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub insertions: Vec<Insertion>,
     /// The client that sent the message.
     pub origin: Origin,
 }
@@ -53,9 +57,19 @@ impl Envelope {
         Some(self.authentication.as_ref()?.field(domain))
     }
 
-    /// The header fields to put before the text: Authentication-Results and those of filters.
-    pub fn added_fields(&self) -> String {
+    /// The header fields of this relay that stand before the stored text.
+    pub fn own_fields(&self) -> String {
         self.results_field().unwrap_or_default() + &self.filter_fields
+    }
+
+    /// All header fields that are not in the stored text.
+    pub fn added_fields(&self) -> String {
+        self.insertions.iter().fold(self.own_fields(), |all, more| all + &more.fields)
+    }
+
+    /// Adds those fields to the stored text.
+    pub fn inserter(&self) -> Inserter {
+        Inserter::new(self.own_fields(), &self.insertions)
     }
 
     /// The first recipient with the same mailbox as the one at `index`. A client may repeat a
@@ -92,6 +106,7 @@ impl Envelope {
             generated: None,
             is_letter: false,
             filter_fields: String::new(),
+            insertions: Vec::new(),
             origin: Origin { helo: host.to_owned(), received_at_us, ..Origin::default() },
         }
     }
@@ -110,6 +125,7 @@ impl Envelope {
             generated: None,
             is_letter: false,
             filter_fields: String::new(),
+            insertions: Vec::new(),
             origin: Origin::default(),
         }
     }

@@ -58,6 +58,7 @@ pub(super) fn envelope(recipients: &[&str]) -> Envelope {
         generated: None,
         is_letter: false,
         filter_fields: String::new(),
+        insertions: Vec::new(),
         origin: Origin {
             ip: Some("192.0.2.1".parse().unwrap()),
             helo: "client.test".into(),

@@ -299,6 +299,7 @@ pub(crate) fn envelope(recipients: &[&str]) -> Envelope {
         generated: None,
         is_letter: false,
         filter_fields: String::new(),
+        insertions: Vec::new(),
         origin: Origin {
             ip: None,
             helo: "client.test".into(),

@@ -15,10 +15,10 @@ use std::time::Instant;
 use futures_util::future::BoxFuture;
 use mxfleet::authentication::Client;
 use mxfleet::config::Limits;
-use mxfleet::filter::{Arrived, Filters, Pieces, Source};
+use mxfleet::filter::{Arrived, Filters, Pieces, Screening, Source};
 use mxfleet::policy::{Decision, Policy};
 use mxfleet::resolver::Dns;
-use mxfleet::smtp::{Address, Recipient};
+use mxfleet::smtp::{Address, Envelope};
 use mxfleet::system::clock::wall_ms;
 use mxfleet_cluster::{
     BlacklistCommand, Cluster, Command, Customer, CustomerCommand, CustomerStatus, Domain,
@@ -145,25 +145,19 @@ impl Source for Unread {
 
 async fn filter(cluster: &Cluster) {
     let dns = Dns::new(&["127.0.0.1:53".parse().unwrap()], &Limits::default());
-    let filters = Filters::new(cluster.clone(), dns, None, "mx1.relay.example");
+    let filters = Filters::new(cluster.clone(), dns, None, "mx1.relay.example", Default::default());
     let client = Client { ip: "192.0.2.9".parse().unwrap(), helo: "client.example" };
     let sender = Some(Address::parse("someone@sender.example", false).unwrap());
     let to = Address::parse(&address(1), false).unwrap();
-    let recipients = [Recipient { address: to, notify: None, orcpt: None }];
-    let arrived = Arrived {
-        id: "0bVxK2pqzr001",
-        client,
-        tls: None,
-        sender: &sender,
-        recipients: &recipients,
-        bytes: None,
-        authentication: None,
-    };
+    let mut envelope = Envelope::question(&to);
     let start = Instant::now();
     for _ in 0..ASKED {
-        let refusal = filters.recipient(client, &sender, &[], &recipients[0].address).await;
+        let mut screening = Screening::default();
+        let refusal = filters.recipient(&mut screening, client, &sender, &[], &to).await;
         assert!(black_box(refusal).is_none() && !black_box(filters.checks_text()));
-        assert!(black_box(filters.message(arrived, &mut Unread).await).is_ok());
+        let (id, text) = ("0bVxK2pqzr001", &mut Unread);
+        let arrived = Arrived { id, envelope: &mut envelope, text, bytes: None };
+        assert!(black_box(filters.message(screening, arrived).await).is_ok());
     }
     let each = start.elapsed() / u32::try_from(ASKED).unwrap();
     println!("filters that are not configured: {} ns for each message", each.as_nanos());

@@ -36,11 +36,11 @@ pub use tls::{CertificateFiles, CertificatePair, TlsError, TlsIdentity};
 
 use crate::authentication::{Authenticator, Client};
 use crate::config::Limits;
-use crate::filter::Filters;
+use crate::filter::{Filters, Link, Screening};
 use crate::policy::{Policy, SpoolShares};
 use crate::session::{ServerIdentity, Session};
 use crate::smtp::canned::{self, Canned};
-use crate::smtp::{Address, RejectionKind, RejectionLog, Reply, rejections};
+use crate::smtp::{Address, Recipient, RejectionKind, RejectionLog, Reply, rejections};
 use crate::system::gate::{Busy, Gate, Rules};
 use crate::telemetry::delivery_log::{DeliveryLog, Rejection};
 use crate::telemetry::metrics::METRICS;
@@ -151,12 +151,27 @@ impl<I: Intake> Inbound<I> {
     async fn filter_recipient(
         &self,
         session: &Session,
+        screening: &mut Screening,
         recipient: &Address,
     ) -> Option<(Reply, &'static str)> {
         let client = Client { ip: session.ip(), helo: session.helo().unwrap_or_default() };
-        let filters = self.filters.as_ref()?;
+        let (filters, sender) = (self.filters.as_ref()?, session.sender());
         let refusal =
-            filters.recipient(client, session.sender(), session.recipients(), recipient).await?;
+            filters.recipient(screening, client, sender, session.recipients(), recipient).await?;
+        Some((refusal.reply, refusal.check))
+    }
+
+    /// Whether a milter rejects or defers this recipient.
+    async fn ask_milters(
+        &self,
+        session: &Session,
+        screening: &mut Screening,
+        link: &Link,
+        recipient: &Recipient,
+    ) -> Option<(Reply, &'static str)> {
+        let (helo, mail) = (session.helo()?, session.mail_command()?);
+        let refusal =
+            self.filters.as_ref()?.milters(screening, link, helo, mail, recipient).await?;
         Some((refusal.reply, refusal.check))
     }
 
@@ -312,8 +327,11 @@ fn admit<I: Intake>(
     match inbound.gate.enter(ip) {
         Ok(pass) => {
             let (inbound, stop) = (Arc::clone(inbound), stop.clone());
+            // It fails only if the connection is lost already.
+            let server = stream.local_addr().unwrap_or(SocketAddr::from(([0; 4], 0)));
+            let link = Link { client: peer, server, tls: None };
             sessions.spawn(async move {
-                conversation::converse(&inbound, stream, &pass, &stop).await;
+                conversation::converse(&inbound, stream, link, &pass, &stop).await;
             });
         }
         Err(busy) => {

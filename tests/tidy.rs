@@ -42,7 +42,7 @@ const MAY_USE: &[(&str, &str)] = &[
     // Before a message is accepted: whether a recipient is valid depends on what came before.
     ("callout", "blacklist client config route smtp system telemetry verdict"),
     ("policy", "bounce callout config smtp spool telemetry"),
-    ("filter", "authentication resolver smtp system telemetry"),
+    ("filter", "authentication config resolver smtp system telemetry"),
     ("connection", "authentication config filter policy session smtp spool system telemetry"),
     // Features.
     ("fleet", "config resolver schedule smtp spool system telemetry worker"),

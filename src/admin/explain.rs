@@ -10,7 +10,7 @@ use super::blacklist::{CalloutRow, last_callout};
 use super::protocol::ApiError;
 use super::{Admin, Answer, json};
 use crate::authentication::Client;
-use crate::filter::Refusal;
+use crate::filter::{Refusal, Screening};
 use crate::policy::Decision;
 use crate::smtp::canned::{self, Canned};
 use crate::smtp::{Address, AddressError, ReversePath, command};
@@ -80,7 +80,7 @@ pub(super) async fn answer(admin: &Admin, call: &ExplainCall) -> Answer {
     json(&Explanation { accepted, check: check.to_owned(), reply, last_check })
 }
 
-/// Whether filters reject this client or sender.
+/// Whether filters reject this client or sender. Milters are not asked: they may record it.
 async fn filtered(
     admin: &Admin,
     client: Option<IpAddr>,
@@ -88,7 +88,8 @@ async fn filtered(
     recipient: &Address,
 ) -> Option<Refusal> {
     let ip = client.unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED));
-    admin.filters.recipient(Client { ip, helo: "" }, sender, &[], recipient).await
+    let client = Client { ip, helo: "" };
+    admin.filters.recipient(&mut Screening::default(), client, sender, &[], recipient).await
 }
 
 /// Text that is not an address is the operator's mistake. An address that SMTP clients may not use

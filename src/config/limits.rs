@@ -205,6 +205,17 @@ limits! {
     /// The DKIM signatures of messages with a longer header are not verified.
     authentication_header_bytes_max: usize = 64 * KIB, 0..;
 
+    // Filters.
+    /// Connections to one milter on which a recipient or a message is being checked. Others wait
+    /// for at most `filter.timeout`. With the idle ones it is 100, the default of Postfix.
+    milter_sessions_max: usize = 80, 1..=100_000;
+    /// Connections to one milter that wait for an SMTP client. Beyond it the oldest is closed, and
+    /// the milter gets the commands of that transaction again when it continues.
+    milter_idle_sessions_max: usize = 20, 0..;
+    /// Memory for all bodies that milters have replaced and that are not stored yet; a message
+    /// beyond it is deferred. It must exceed `message_bytes_max`.
+    filter_body_bytes_max: usize = 256 * KIB * KIB, KIB * KIB..=1024 * 1024 * KIB * KIB;
+
     // Mail to the operators.
     /// Messages of one client to role addresses per hour, with multiples as in
     /// `sessions_per_network_max`; more are answered 450. Contacts of customers whose address SPF

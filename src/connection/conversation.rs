@@ -20,11 +20,12 @@ use super::deadline::{Deadline, Interrupt};
 use super::intake::Intake;
 use super::message::Message;
 use super::wire::Wire;
+use crate::filter::{Link, Screening};
 use crate::policy::Decision;
 use crate::session::{Facts, Framed, LineReader, Outbox, Session, Step};
-use crate::smtp::Recipient;
 use crate::smtp::canned::{self, Canned};
 use crate::smtp::command::Rcpt;
+use crate::smtp::{Recipient, Reply};
 use crate::system::clock::wall_ms;
 use crate::system::gate::Pass;
 
@@ -57,6 +58,7 @@ pub(super) enum End {
 pub(super) async fn converse<S, I>(
     inbound: &Inbound<I>,
     stream: S,
+    link: Link,
     pass: &Pass,
     stop: &CancellationToken,
 ) where
@@ -79,6 +81,8 @@ pub(super) async fn converse<S, I>(
         out: Outbox::default(),
         session: Session::new(Arc::clone(&inbound.server), client),
         message: None,
+        link,
+        screening: Screening::default(),
         deadline: Deadline::new(sleep, stop, pass, crowded_timeout),
     };
     let end = tokio::select! {
@@ -108,6 +112,9 @@ pub(super) struct Conversation<'a, 'p, 't, S, I: Intake> {
     pub(super) session: Session,
     /// A message of which more chunks follow.
     pub(super) message: Option<Message<I::Draft>>,
+    link: Link,
+    /// What filters know about the current transaction.
+    pub(super) screening: Screening,
     pub(super) deadline: Deadline<'p, 't>,
 }
 
@@ -201,6 +208,9 @@ where
             }
             Step::Read | Step::Quit | Step::Close => self.check_end(&step)?,
         }
+        if self.session.mail_command().is_none() && !self.session.is_chunking() {
+            self.screening = Screening::default();
+        }
         if self.out.bytes().len() > OUTBOX_BYTES_MAX { self.send().await } else { Ok(()) }
     }
 
@@ -234,20 +244,14 @@ where
                         self.inbound.check_role_quota(&self.session, &address).await
                     }
                     Decision::Accept | Decision::Callout => {
-                        self.inbound.filter_recipient(&self.session, &address).await
+                        self.inbound
+                            .filter_recipient(&self.session, &mut self.screening, &address)
+                            .await
                     }
                 };
-                match rejection.or_else(|| self.inbound.check_share(&address)) {
-                    Some((reply, check)) => {
-                        self.out.rejections.recipient();
-                        self.inbound.log_recipient(&self.session, Some(&address), check, &reply);
-                        Err(reply)
-                    }
-                    None => {
-                        let (notify, orcpt) = (parameters.notify, parameters.orcpt);
-                        Ok(Recipient { address, notify, orcpt })
-                    }
-                }
+                let rejection = rejection.or_else(|| self.inbound.check_share(&address));
+                let (notify, orcpt) = (parameters.notify, parameters.orcpt);
+                self.ask_milters(Recipient { address, notify, orcpt }, rejection).await
             }
             Err(reply) => {
                 self.out.rejections.recipient();
@@ -257,6 +261,23 @@ where
         };
         let step = self.session.decide(decision, &mut self.out);
         self.check_end(&step)
+    }
+
+    /// Ask the milters about a recipient that has no `rejection` yet, and log the result. They are
+    /// last, because they take each recipient that they accept for a recipient of the message.
+    async fn ask_milters(
+        &mut self,
+        to: Recipient,
+        mut rejection: Option<(Reply, &'static str)>,
+    ) -> Result<Recipient, Reply> {
+        let Self { inbound, session, screening, link, .. } = self;
+        if rejection.is_none() {
+            rejection = inbound.ask_milters(session, screening, link, &to).await;
+        }
+        let Some((reply, check)) = rejection else { return Ok(to) };
+        self.out.rejections.recipient();
+        self.inbound.log_recipient(&self.session, Some(&to.address), check, &reply);
+        Err(reply)
     }
 
     /// Upgrade to TLS. The buffer is empty: the session has rejected clients that pipelined
@@ -279,6 +300,9 @@ where
                 let name = stream.get_ref().1.server_name().map(str::to_ascii_lowercase);
                 let is_newest = version == Some(rustls::ProtocolVersion::TLSv1_3);
                 let version = if is_newest { "TLSv1.3" } else { "TLSv1.2" };
+                let suite = stream.get_ref().1.negotiated_cipher_suite();
+                let cipher = suite.and_then(|suite| suite.suite().as_str());
+                self.link.tls = Some((version, cipher.unwrap_or_default()));
                 self.session.secured(version, name.filter(|name| identity.has_name(name)));
                 self.wire = Wire::Tls(Box::new(stream));
                 self.start_command_timeout();

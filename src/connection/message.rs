@@ -8,7 +8,7 @@ use tokio::time::Instant;
 use super::Inbound;
 use super::intake::{Draft, Intake};
 use crate::authentication::{Authenticator, Client, Evidence};
-use crate::filter::{Arrived, Edits, Filters, Marks, Pieces, Refusal, Source};
+use crate::filter::{Arrived, Filters, Pieces, Refusal, Screening, Source};
 use crate::policy::IncomingMessage;
 use crate::session::{Incoming, OwnFields, Text};
 use crate::smtp::canned::{self, Canned};
@@ -149,6 +149,7 @@ impl<D: Draft> Message<D> {
         mut self,
         authenticator: Option<&Authenticator>,
         filters: Option<&Filters>,
+        screening: Screening,
     ) -> Result<Stored<D::Queued>, NotAccepted> {
         let rest = self.text.finish();
         self.check_and_push(&rest).await;
@@ -158,23 +159,18 @@ impl<D: Draft> Message<D> {
         let authentication = self.authenticate(authenticator).await;
         let mut draft = self.draft.take().ok_or(canned::NOT_STORED)?;
         let id = draft.id().to_string();
-        let mut marks = Marks::default();
+        let (bytes, started) = (self.text.bytes(), self.incoming.started());
+        let fields = self.text.header_fields();
+        let mut envelope = self.incoming.take_envelope(clock::wall_us(), fields, authentication);
         if let Some(filters) = filters {
-            let size = self.size.as_ref().map(|size| size.bytes);
-            let arrived = arrived(&id, &self.incoming, size, authentication.as_ref());
-            marks = filters
-                .message(arrived, &mut DraftText(&mut draft))
-                .await
-                .map_err(|refusal| filtered(&id, &self.incoming, refusal))?;
-            if !marks.edits.is_empty() {
-                draft = edited(draft, std::mem::take(&mut marks.edits)).await?;
+            let (text, bytes) = (&mut DraftText(&mut draft), self.size.map(|size| size.bytes));
+            let arrived = Arrived { id: &id, envelope: &mut envelope, text, bytes };
+            match filters.message(screening, arrived).await {
+                Ok(None) => {}
+                Ok(Some(text)) => draft = stored_again(draft, text).await?,
+                Err(refusal) => return Err(filtered(id, envelope, refusal)),
             }
         }
-        let bytes = self.text.bytes();
-        let (started, fields) = (self.incoming.started(), self.text.header_fields());
-        let envelope = self.incoming.into_envelope(clock::wall_us(), fields, authentication);
-        let mut envelope = Envelope { filter_fields: marks.fields, ..envelope };
-        marks.envelope.apply(&mut envelope);
         let queued = draft.commit(envelope).await.map_err(|_| canned::NOT_STORED)?;
         Ok(Stored { queued, id, bytes, started })
     }
@@ -200,37 +196,17 @@ fn own_fields<I: Intake>(inbound: &Inbound<I>, recipients: &[Recipient]) -> OwnF
     OwnFields::new(view.authserv_ids(), inbound.server.hostname(), is_filtered)
 }
 
-/// What filters learn about a message.
-fn arrived<'a>(
-    id: &'a str,
-    incoming: &'a Incoming,
-    bytes: Option<u64>,
-    authentication: Option<&'a Authentication>,
-) -> Arrived<'a> {
-    Arrived {
-        id,
-        client: Client { ip: incoming.ip(), helo: incoming.helo() },
-        tls: incoming.tls(),
-        sender: incoming.sender(),
-        recipients: incoming.recipients(),
-        bytes,
-        authentication,
-    }
+fn filtered(id: String, envelope: Envelope, refusal: Refusal) -> NotAccepted {
+    let Envelope { mail_from: sender, recipients, .. } = envelope;
+    NotAccepted::Filtered(Box::new(Filtered { id, refusal, sender, recipients }))
 }
 
-fn filtered(id: &str, incoming: &Incoming, refusal: Refusal) -> NotAccepted {
-    let (sender, recipients) = (incoming.sender().clone(), incoming.recipients().to_vec());
-    NotAccepted::Filtered(Box::new(Filtered { id: id.to_owned(), refusal, sender, recipients }))
-}
-
-/// Store the text again with the changes of filters.
-async fn edited<D: Draft>(mut draft: D, edits: Edits) -> Result<D, Canned> {
-    let mut pieces = draft.text().await.map_err(|_| canned::NOT_STORED)?;
-    let (mut draft, mut editor) = (draft.restart(), edits.editor());
-    while let Some(piece) = pieces.next().await.map_err(|_| canned::NOT_STORED)? {
-        draft.push(&editor.pass(&piece)).await.map_err(|_| canned::NOT_STORED)?;
+/// Store the text that filters have changed instead of the old one.
+async fn stored_again<D: Draft>(draft: D, mut text: Box<dyn Pieces>) -> Result<D, Canned> {
+    let mut draft = draft.restart();
+    while let Some(piece) = text.next().await.map_err(|_| canned::NOT_STORED)? {
+        draft.push(&piece).await.map_err(|_| canned::NOT_STORED)?;
     }
-    draft.push(&editor.finish()).await.map_err(|_| canned::NOT_STORED)?;
     Ok(draft)
 }
 

@@ -138,7 +138,8 @@ where
     async fn finish(&mut self, message: Message<I::Draft>) -> Result<(), End> {
         let inbound = self.inbound;
         let (authenticator, filters) = (&inbound.authenticator, &inbound.filters);
-        let stored = message.commit(authenticator.as_ref(), filters.as_ref()).await;
+        let screening = std::mem::take(&mut self.screening);
+        let stored = message.commit(authenticator.as_ref(), filters.as_ref(), screening).await;
         self.shrink_input();
         self.start_command_timeout();
         match stored {

@@ -1,35 +1,35 @@
-//! Stops asking a filter that fails, so that only the messages of that moment wait for it.
+//! Stops asking a filter that is down, so that only the messages of that moment wait for it.
 //!
-//! After a failure, the next message first tests whether the filter answers at all. So a filter
-//! that is down is recognized at once, and one message that it cannot process does not stop it.
+//! A sender can make a filter fail on its message. So a failure only causes a health test, which
+//! contains nothing that a sender chose, and only a failed test suspends the filter.
 
-use std::fmt::Display;
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use tokio::time::timeout;
 
+use super::error::FilterError;
 use crate::system::lock;
 use crate::telemetry::metrics::METRICS;
 
-/// How long a filter is left alone after a failure. Then one message tries it.
+/// How long a filter is left alone after a failed test. Then one message tests it again.
 const PAUSE: Duration = Duration::from_secs(10);
-/// Failures in a row after which that is so, although the filter passes the test.
-const FAILURES_MAX: u32 = 3;
-/// Maximum wait for the test. A filter that works answers it without reading a message.
-pub(super) const TEST_WAIT: Duration = Duration::from_secs(1);
+/// Maximum wait for the test. A filter that is only busy answers it between two messages.
+const TEST_WAIT: Duration = Duration::from_secs(5);
 
 /// Remembers whether a filter works.
 #[derive(Debug)]
 pub(super) struct Breaker {
     filter: String,
     state: Mutex<State>,
+    /// Held during a test, so that many failures do not flood the filter with tests.
+    testing: tokio::sync::Mutex<()>,
 }
 
 #[derive(Debug, Default)]
 struct State {
-    /// Failures since the last answer.
-    failures: u32,
+    /// How often the filter has answered or failed the test.
+    results: u64,
     /// Until when the filter is not asked.
     paused_until: Option<Instant>,
 }
@@ -43,54 +43,63 @@ enum Step {
     Skip,
 }
 
+/// Why a message was not checked.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Failure {
+    /// The filter is suspended.
+    Down,
+    /// The message may be the cause. With the reason for the client.
+    Message(&'static str),
+}
+
 impl Breaker {
     pub(super) fn new(filter: String) -> Self {
         METRICS.filter_failing.with_label_values(&[&*filter]).set(0);
-        Self { filter, state: Mutex::default() }
+        Self { filter, state: Mutex::default(), testing: Default::default() }
     }
 
-    /// Ask the filter, unless it has just failed. `None`: there is no answer. `test` completes if
-    /// the filter works.
-    pub(super) async fn run<T, E: Display>(
+    /// Ask the filter, unless it is suspended. `test` completes if the filter works.
+    pub(super) async fn run<T, F: Future<Output = Result<(), FilterError>>>(
         &self,
         within: Duration,
-        test: impl Future<Output = Result<(), E>>,
-        ask: impl Future<Output = Result<T, E>>,
-    ) -> Option<T> {
-        let checks = &METRICS.filter_checks_total;
-        let step = self.next(Instant::now());
-        if step == Step::Skip {
-            checks.with_label_values(&[&*self.filter, "skipped"]).inc();
-            return None;
+        test: impl Fn() -> F,
+        ask: impl Future<Output = Result<T, FilterError>>,
+    ) -> Result<T, Failure> {
+        let is_up = match self.next(Instant::now()) {
+            Step::Ask => true,
+            Step::Test => self.passes(within, test()).await,
+            Step::Skip => false,
+        };
+        if !is_up {
+            self.count("skipped");
+            return Err(Failure::Down);
         }
-        let tested = match step {
-            Step::Test => answer(within.min(TEST_WAIT), test).await.map_err(|why| (why, true)),
-            Step::Ask | Step::Skip => Ok(()),
-        };
-        let result = match tested {
-            Ok(()) => answer(within, ask).await.map_err(|why| (why, false)),
-            Err(error) => Err(error),
-        };
-        match result {
+        let error = match answer(within, ask).await {
             Ok(answer) => {
-                self.record(None);
-                Some(answer)
+                self.works();
+                return Ok(answer);
             }
-            Err((why, is_down)) => {
-                checks.with_label_values(&[&*self.filter, "failed"]).inc();
-                self.record(Some((&why, is_down)));
-                None
-            }
+            Err(error) => error,
+        };
+        self.count("failed");
+        if !self.passes(within, test()).await {
+            return Err(Failure::Down);
         }
+        tracing::warn!("{} failed on a message, which is deferred: {error}", self.filter);
+        Err(Failure::Message(error.public()))
     }
 
-    /// After a pause, one message tries the filter, and the others are not checked until it has a
+    /// Count a result of the filter.
+    pub(super) fn count(&self, result: &str) {
+        METRICS.filter_checks_total.with_label_values(&[&*self.filter, result]).inc();
+    }
+
+    /// After a pause, one message tests the filter, and the others are not checked until it has a
     /// result.
     fn next(&self, now: Instant) -> Step {
         let mut state = lock(&self.state);
         match state.paused_until {
-            None if state.failures == 0 => Step::Ask,
-            None => Step::Test,
+            None => Step::Ask,
             Some(until) if now < until => Step::Skip,
             Some(_) => {
                 state.paused_until = Some(now + PAUSE);
@@ -99,41 +108,52 @@ impl Breaker {
         }
     }
 
-    /// Record a result. `failure`: why there is none, and whether the filter failed the test.
-    fn record(&self, failure: Option<(&str, bool)>) {
-        let mut state = lock(&self.state);
-        let was_paused = state.paused_until.is_some();
-        state.failures = match failure {
-            None => 0,
-            Some((_, true)) => FAILURES_MAX,
-            Some((_, false)) => state.failures.saturating_add(1),
+    /// Test the filter, and suspend it if it fails.
+    async fn passes(
+        &self,
+        within: Duration,
+        test: impl Future<Output = Result<(), FilterError>>,
+    ) -> bool {
+        let before = lock(&self.state).results;
+        // What others find out meanwhile counts. A filter that answers them is only overloaded,
+        // as a sender may intend.
+        let found = |state: &State| (state.results != before).then(|| state.paused_until.is_none());
+        let _turn = self.testing.lock().await;
+        if let Some(works) = found(&lock(&self.state)) {
+            return works;
+        }
+        let Err(why) = answer(within.min(TEST_WAIT), test).await else {
+            self.works();
+            return true;
         };
-        let is_paused = state.failures >= FAILURES_MAX;
-        state.paused_until = is_paused.then(|| Instant::now() + PAUSE);
-        drop(state);
-        METRICS.filter_failing.with_label_values(&[&*self.filter]).set(i64::from(is_paused));
-        match failure {
-            Some((why, _)) if is_paused && !was_paused => {
-                tracing::warn!("{} does not work, so mail is not filtered: {why}", self.filter);
-            }
-            Some((why, _)) if !was_paused => {
-                tracing::warn!("{} did not check a message: {why}", self.filter);
-            }
-            None if was_paused => tracing::info!("{} works again", self.filter),
-            _ => {}
+        let mut state = lock(&self.state);
+        if let Some(works) = found(&state) {
+            return works;
+        }
+        state.results += 1;
+        if state.paused_until.replace(Instant::now() + PAUSE).is_none() {
+            METRICS.filter_failing.with_label_values(&[&*self.filter]).set(1);
+            tracing::warn!("{} does not work, so mail is not filtered: {why}", self.filter);
+        }
+        false
+    }
+
+    fn works(&self) {
+        let mut state = lock(&self.state);
+        state.results += 1;
+        if state.paused_until.take().is_some() {
+            METRICS.filter_failing.with_label_values(&[&*self.filter]).set(0);
+            tracing::info!("{} works again", self.filter);
         }
     }
 }
 
 /// The answer of a filter, or why there is none.
-pub(super) async fn answer<T, E: Display>(
+pub(super) async fn answer<T>(
     within: Duration,
-    ask: impl Future<Output = Result<T, E>>,
-) -> Result<T, String> {
-    match timeout(within, ask).await {
-        Ok(answer) => answer.map_err(|error| error.to_string()),
-        Err(_) => Err(format!("no answer within {} s", within.as_secs())),
-    }
+    ask: impl Future<Output = Result<T, FilterError>>,
+) -> Result<T, FilterError> {
+    timeout(within, ask).await.unwrap_or(Err(FilterError::Late(within)))
 }
 
 #[cfg(test)]
@@ -143,34 +163,42 @@ mod tests {
     use super::*;
 
     const WITHIN: Duration = Duration::from_secs(10);
-
-    fn broken() -> impl Future<Output = Result<u8, String>> {
-        ready(Err("it cannot read this message".to_owned()))
-    }
+    type Answer = Result<(), FilterError>;
 
     #[tokio::test]
-    async fn after_a_pause_one_message_at_a_time_tries_the_filter() {
+    async fn no_number_of_failed_messages_suspends_a_filter_that_passes_the_test() {
         let breaker = Breaker::new("test".to_owned());
-        for _ in 0..FAILURES_MAX {
-            assert_eq!(breaker.run(WITHIN, ready(Ok(())), broken()).await, None);
+        for _ in 0..10 {
+            let failed =
+                breaker.run(WITHIN, || ready(Ok(())), ready::<Answer>(Err(FilterError::Busy)));
+            assert_eq!(failed.await, Err(Failure::Message("it is busy")));
         }
-        let never = async { panic!("it must not be asked") };
-        assert_eq!(breaker.run::<u8, String>(WITHIN, ready(Ok(())), never).await, None);
+        assert_eq!(breaker.run(WITHIN, pending, ready(Ok(1))).await, Ok(1));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_one_message_in_each_pause_waits_for_a_filter_that_is_down() {
+        let breaker = Breaker::new("test".to_owned());
+        let start = tokio::time::Instant::now();
+        for _ in 0..5 {
+            assert_eq!(breaker.run(WITHIN, pending, pending::<Answer>()).await, Err(Failure::Down));
+        }
+        assert_eq!(start.elapsed(), WITHIN + TEST_WAIT);
         let later = Instant::now() + PAUSE;
         assert_eq!(breaker.next(later), Step::Test);
-        assert_eq!(breaker.next(later), Step::Skip, "another message is trying it");
-        breaker.record(None);
+        assert_eq!(breaker.next(later), Step::Skip, "another message is testing it");
+        assert!(breaker.passes(WITHIN, ready(Ok(()))).await);
         assert_eq!(breaker.next(later), Step::Ask);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn only_one_message_waits_for_a_filter_that_is_down() {
+    async fn a_filter_that_answers_others_during_the_test_is_not_suspended() {
         let breaker = Breaker::new("test".to_owned());
-        let start = tokio::time::Instant::now();
-        for _ in 0..5 {
-            let (test, ask) = (pending::<Result<(), String>>(), pending::<Result<u8, String>>());
-            assert_eq!(breaker.run(WITHIN, test, ask).await, None);
-        }
-        assert_eq!(start.elapsed(), WITHIN + TEST_WAIT);
+        let failing = breaker.run(WITHIN, pending, ready::<Answer>(Err(FilterError::Busy)));
+        let other = async {
+            tokio::time::sleep(TEST_WAIT / 2).await;
+            breaker.run(WITHIN, pending, ready(Ok(()))).await
+        };
+        assert_eq!(tokio::join!(failing, other), (Err(Failure::Message("it is busy")), Ok(())));
     }
 }

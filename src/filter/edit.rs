@@ -1,231 +1,169 @@
-//! Changes the header and the body of a message.
+//! Changes of a header, with the positions of Postfix. Pure.
+//!
+//! A change counts the fields of its name that the filter has seen, and those that it has added or
+//! removed since. An insertion counts our Received field and all fields of the sender and of
+//! filters. The other fields of this relay stay on top, and no filter can remove ours.
 
-use bytes::Bytes;
-use data_encoding::BASE64;
+use std::collections::{BTreeSet, HashMap};
 
-use super::header;
+use super::entry::{Entry, Origin, Reader};
+use super::envelope::EnvelopeEdit;
+use super::error::FilterError;
+use super::field::Field;
 
-/// Bytes of text in one encoded word (RFC 2047 section 2 allows 75 characters).
-const WORD_BYTES_MAX: usize = 42;
+/// Changes of one filter for one message. Real filters need about ten.
+const EDITS_MAX: usize = 1000;
+/// The size of its new fields: enough to rewrite all of a header of the default maximum size.
+const FIELD_BYTES_MAX: usize = 512 * 1024;
 
-/// Changes of the text that the sender wrote.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Edits {
-    /// Fields to remove.
-    pub remove: Vec<Removal>,
-    /// The new subject.
-    pub subject: Option<String>,
-    /// The new body, as a filter wrote it.
-    pub body: Option<Bytes>,
-}
-
-/// A field to remove.
+/// A change of a header.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Removal {
-    /// Its name.
-    pub name: String,
-    /// Which of several: counted from 1, or from the end if it is negative; 0 means all.
-    pub place: i64,
+pub(super) enum Edit {
+    /// Add a field after `index` others, or at the end (`smfi_insheader`, `smfi_addheader`).
+    Insert { index: usize, field: Field },
+    /// Replace or remove the field that is number `place` of its name, from 1. If there is none,
+    /// the new field is added at the end (`smfi_chgheader`).
+    Change { name: Vec<u8>, place: usize, field: Option<Field> },
+    /// Remove several fields of a name: counted from 1, or from the end if negative; 0 means all.
+    Remove { name: Vec<u8>, places: BTreeSet<i64> },
 }
 
-/// Applies [`Edits`] to a text that is passed in pieces.
-#[derive(Debug)]
-pub struct Editor {
-    edits: Edits,
-    /// The header so far; `None` after its end.
-    header: Option<Vec<u8>>,
+/// What one filter changes in the header and the envelope.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct Changes {
+    pub(super) header: Vec<Edit>,
+    pub(super) envelope: Vec<EnvelopeEdit>,
+    field_bytes: usize,
 }
 
-impl Removal {
-    /// Whether this is the field that is number `place` of `count` with its name.
-    fn is_of(&self, name: &[u8], place: i64, count: i64) -> bool {
-        let is_place = self.place == 0 || self.place == place || self.place == place - count - 1;
-        is_place && name.eq_ignore_ascii_case(self.name.as_bytes())
-    }
-}
-
-impl Edits {
-    /// Whether nothing changes.
-    pub fn is_empty(&self) -> bool {
-        self.remove.is_empty() && self.subject.is_none() && self.body.is_none()
+impl Changes {
+    pub(super) fn edit_header(&mut self, edit: Edit) -> Result<(), FilterError> {
+        self.field_bytes += match &edit {
+            Edit::Insert { field, .. } => field.stuffed().len(),
+            Edit::Change { field: Some(field), .. } => field.stuffed().len(),
+            Edit::Change { name, .. } | Edit::Remove { name, .. } => name.len(),
+        };
+        self.header.push(edit);
+        self.check()
     }
 
-    /// Add the changes of another filter.
-    pub(super) fn merge(&mut self, other: Self) {
-        self.remove.extend(other.remove);
-        self.subject = other.subject.or(self.subject.take());
-        self.body = other.body.or(self.body.take());
+    pub(super) fn edit_envelope(&mut self, edit: EnvelopeEdit) -> Result<(), FilterError> {
+        self.envelope.push(edit);
+        self.check()
     }
 
-    /// Begin to edit a text.
-    pub fn editor(self) -> Editor {
-        Editor { edits: self, header: Some(Vec::new()) }
-    }
-
-    fn apply(&self, header: &[u8]) -> Vec<u8> {
-        let fields: Vec<&[u8]> = header::fields(header).collect();
-        let mut edited = Vec::with_capacity(header.len());
-        for (at, field) in fields.iter().enumerate() {
-            let name = header::name(field);
-            let is_same = |other: &&&[u8]| header::name(other).eq_ignore_ascii_case(name);
-            // The first field is the one of this relay, and no filter has seen it.
-            let count =
-                |fields: &[&[u8]]| fields.iter().filter(is_same).count().cast_signed() as i64;
-            let (place, all) = match at {
-                0 => (0, 0),
-                at => (count(&fields[1..=at]), count(&fields[1..])),
-            };
-            let is_replaced = self.subject.is_some() && name.eq_ignore_ascii_case(b"subject");
-            let is_removed = self.remove.iter().any(|removal| removal.is_of(name, place, all));
-            if at == 0 || name.is_empty() || !(is_replaced || is_removed) {
-                edited.extend_from_slice(field);
-            }
+    fn check(&self) -> Result<(), FilterError> {
+        if self.header.len() + self.envelope.len() > EDITS_MAX {
+            return Err(FilterError::invalid(format!("more than {EDITS_MAX} changes")));
         }
-        if let Some(subject) = &self.subject {
-            edited.extend_from_slice(format!("Subject: {}\r\n", encoded(subject)).as_bytes());
+        if self.field_bytes > FIELD_BYTES_MAX {
+            return Err(FilterError::invalid(format!("fields of over {FIELD_BYTES_MAX} bytes")));
         }
-        edited
+        Ok(())
     }
+}
+
+/// Applies the edits of one filter. Names are read once, because the sender chooses how many fields
+/// there are, and how many of them a filter removes.
+pub(super) struct Editor {
+    /// Each field, and whether it was removed. The lists below hold indexes of this one.
+    slots: Vec<(Entry, bool)>,
+    /// All fields, from the top.
+    order: Vec<usize>,
+    /// For each name in lowercase, the fields that the filter counts, from the top.
+    named: HashMap<Vec<u8>, Vec<usize>>,
+    /// Whether a field of the sender was changed or removed.
+    is_edited: bool,
 }
 
 impl Editor {
-    /// Add a piece. Returns the text to store.
-    pub fn pass(&mut self, piece: &[u8]) -> Vec<u8> {
-        let Some(header) = &mut self.header else {
-            // The old body ends here, the new one was returned with the header.
-            return if self.edits.body.is_none() { piece.to_vec() } else { Vec::new() };
-        };
-        header.extend_from_slice(piece);
-        let Some(end) = header::end(header) else { return Vec::new() };
-        let whole = self.header.take().unwrap_or_default();
-        let (mut text, old_body) = match end {
-            // Filters regard all of such a message as its body. Our own field must stay.
-            0 => match header::fields(&whole).next().filter(|_| self.edits.body.is_some()) {
-                Some(first) => ([first, b"\r\n"].concat(), &whole[first.len()..]),
-                None => (Vec::new(), &whole[..]),
-            },
-            end => {
-                let mut header = self.edits.apply(&whole[..end - 2]);
-                header.extend_from_slice(b"\r\n");
-                (header, &whole[end..])
-            }
-        };
-        match &self.edits.body {
-            Some(body) => append_stuffed(&mut text, body),
-            None => text.extend_from_slice(old_body),
+    pub(super) fn new(entries: Vec<Entry>, reader: Reader) -> Self {
+        let mut named = HashMap::<_, Vec<usize>>::new();
+        for (slot, entry) in entries.iter().enumerate().filter(|(_, one)| one.is_seen_by(reader)) {
+            named.entry(entry.field.name().to_ascii_lowercase()).or_default().push(slot);
         }
-        text
+        let order = (0..entries.len()).collect();
+        let slots = entries.into_iter().map(|entry| (entry, false)).collect();
+        Self { slots, order, named, is_edited: false }
     }
 
-    /// The text has ended. Returns what remains to be stored.
-    pub fn finish(&mut self) -> Vec<u8> {
-        let Some(header) = self.header.take() else { return Vec::new() };
-        let mut text = self.edits.apply(&header);
-        if let Some(body) = &self.edits.body {
-            text.extend_from_slice(b"\r\n");
-            append_stuffed(&mut text, body);
-        }
-        text
-    }
-}
-
-/// Append a body in the form in which messages are stored: lines end in CRLF, and a dot at the
-/// start of a line is doubled.
-fn append_stuffed(text: &mut Vec<u8>, body: &[u8]) {
-    let body = body.strip_suffix(b"\n").unwrap_or(body);
-    for line in body.split(|b| *b == b'\n') {
-        let mut line = line.iter().filter(|b| !matches!(b, b'\r' | 0)).peekable();
-        if line.peek() == Some(&&b'.') {
-            text.push(b'.');
-        }
-        text.extend(line);
-        text.extend_from_slice(b"\r\n");
-    }
-}
-
-/// A subject on one line, in ASCII (RFC 2047).
-fn encoded(text: &str) -> String {
-    let text = text.replace("\r\n", "\n").replace("\n\t", " ").replace("\n ", " ");
-    let text: String = text.chars().filter(|c| !c.is_control()).collect();
-    if text.is_ascii() {
-        return text;
-    }
-    let (mut words, mut word) = (Vec::new(), String::new());
-    for c in text.chars() {
-        if word.len() + c.len_utf8() > WORD_BYTES_MAX {
-            words.push(std::mem::take(&mut word));
-        }
-        word.push(c);
-    }
-    words.push(word);
-    let words = words.iter().map(|word| format!("=?utf-8?B?{}?=", BASE64.encode(word.as_bytes())));
-    words.collect::<Vec<_>>().join("\r\n ")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn removal(name: &str, place: i64) -> Removal {
-        Removal { name: name.to_owned(), place }
-    }
-
-    #[test]
-    fn fields_are_removed_and_the_subject_is_replaced_however_the_text_is_split() {
-        let text = "Received: by us\r\n\tx\r\nReceived: 1\r\nsubject: one\r\n two\r\n\
-                    Received: 2\r\nX-Spam : no\r\nTo: a\r\nReceived: 3\r\n\r\nSubject: body\r\n";
-        let edits = Edits {
-            remove: vec![removal("X-Spam", 0), removal("received", 2), removal("Received", -1)],
-            subject: Some("[spam] Gr\u{fc}\u{df}e".to_owned()),
-            body: None,
-        };
-        for size in [1, 3, 50, 500] {
-            let (mut editor, mut found) = (edits.clone().editor(), Vec::new());
-            for piece in text.as_bytes().chunks(size) {
-                found.extend(editor.pass(piece));
-            }
-            found.extend(editor.finish());
-            assert_eq!(
-                String::from_utf8(found).unwrap(),
-                "Received: by us\r\n\tx\r\nReceived: 1\r\nTo: a\r\n\
-                 Subject: =?utf-8?B?W3NwYW1dIEdyw7zDn2U=?=\r\n\r\nSubject: body\r\n"
-            );
+    pub(super) fn apply(&mut self, edit: Edit) {
+        match edit {
+            Edit::Insert { index, field } => self.insert(index, field),
+            Edit::Change { name, place, field } => self.change(&name, place, field),
+            Edit::Remove { name, places } => self.remove(&name, &places),
         }
     }
 
-    #[test]
-    fn a_body_is_replaced_however_the_text_is_split() {
-        let body = Some(b".new\nline\r\n.\r\n\r.\n\0.\r\nMAIL\rFROM"[..].into());
-        let edits = Edits { body, ..Edits::default() };
-        let new = "..new\r\nline\r\n..\r\n..\r\n..\r\nMAILFROM\r\n";
-        for (text, header) in [
-            (
-                "Received: by us\r\nTo: a\r\n\r\nold\r\n\r\nbody\r\n",
-                "Received: by us\r\nTo: a\r\n\r\n",
-            ),
-            ("Received: by us\r\nTo: a\r\n", "Received: by us\r\nTo: a\r\n\r\n"),
-        ] {
-            for size in [1, 7, 500] {
-                let (mut editor, mut found) = (edits.clone().editor(), Vec::new());
-                for piece in text.as_bytes().chunks(size) {
-                    found.extend(editor.pass(piece));
+    /// The fields, and whether one of the sender was changed or removed.
+    pub(super) fn finish(self) -> (Vec<Entry>, bool) {
+        let slots = self.order.iter().map(|slot| &self.slots[*slot]);
+        let kept = slots.filter(|(_, is_removed)| !is_removed).map(|(entry, _)| entry.clone());
+        (kept.collect(), self.is_edited)
+    }
+
+    fn insert(&mut self, index: usize, field: Field) {
+        let same = self.named.entry(field.name().to_ascii_lowercase()).or_default();
+        let (mut at, mut rank) = (self.order.len(), same.len());
+        if index < at {
+            let (mut counted, mut same_above) = (0, 0);
+            for (position, slot) in self.order.iter().enumerate() {
+                let (entry, is_removed) = &self.slots[*slot];
+                let counts = entry.origin != Origin::Own && !is_removed;
+                if counts && counted == index {
+                    (at, rank) = (position, same_above);
+                    break;
                 }
-                found.extend(editor.finish());
-                assert_eq!(String::from_utf8(found).unwrap(), format!("{header}{new}"));
+                counted += usize::from(counts);
+                same_above += usize::from(same.get(same_above) == Some(slot));
             }
         }
-        let long = format!("Received: by us\r\nX: {}\r\n", "x".repeat(300_000));
-        let (mut editor, mut found) = (edits.editor(), Vec::new());
-        found.extend(editor.pass(long.as_bytes()));
-        found.extend(editor.finish());
-        assert_eq!(String::from_utf8(found).unwrap(), format!("Received: by us\r\n\r\n{new}"));
+        same.insert(rank, self.slots.len());
+        self.order.insert(at, self.slots.len());
+        self.slots.push((Entry { field, origin: Origin::Filter }, false));
     }
 
-    #[test]
-    fn a_subject_stays_on_one_line_unless_it_is_encoded() {
-        assert_eq!(encoded("on\r\n\tMonday\n at 5"), "on Monday at 5");
-        let words = "=?utf-8?Q?x?= ".repeat(90);
-        assert_eq!(encoded(&words), words, "it is not encoded again");
-        assert!(encoded(&"\u{fc}".repeat(200)).lines().all(|line| line.len() <= 76));
+    fn change(&mut self, name: &[u8], place: usize, field: Option<Field>) {
+        // As in Sendmail, 0 means the first.
+        let rank = place.saturating_sub(1);
+        let same = self.named.entry(name.to_ascii_lowercase()).or_default();
+        let Some(&slot) = same.get(rank) else {
+            return field.into_iter().for_each(|field| self.insert(usize::MAX, field));
+        };
+        let entry = &mut self.slots[slot].0;
+        match (field, entry.origin) {
+            (Some(field), Origin::Sender | Origin::Filter) => {
+                self.is_edited |= entry.origin == Origin::Sender;
+                entry.field = field;
+            }
+            (Some(field), Origin::Own | Origin::Received) => {
+                same.remove(rank);
+                self.insert(0, field);
+            }
+            (None, _) => {
+                same.remove(rank);
+                self.drop_field(slot);
+            }
+        }
+    }
+
+    fn remove(&mut self, name: &[u8], places: &BTreeSet<i64>) {
+        let name = name.to_ascii_lowercase();
+        let (same, mut kept) = (self.named.remove(&name).unwrap_or_default(), Vec::new());
+        let count = i64::try_from(same.len()).unwrap_or(i64::MAX);
+        for (place, slot) in (1..).zip(same) {
+            match [0, place, place - count - 1].iter().any(|place| places.contains(place)) {
+                true => self.drop_field(slot),
+                false => kept.push(slot),
+            }
+        }
+        self.named.insert(name, kept);
+    }
+
+    /// Remove a field, unless it is ours: OpenDKIM, for example, takes our results for forged.
+    fn drop_field(&mut self, slot: usize) {
+        let (entry, is_removed) = &mut self.slots[slot];
+        *is_removed = matches!(entry.origin, Origin::Sender | Origin::Filter);
+        self.is_edited |= entry.origin == Origin::Sender;
     }
 }

@@ -1,82 +1,90 @@
-//! Changes of the sender and the recipients of a message.
+//! Changes of the sender and the recipients of a message. Pure.
 
 use mxfleet_cluster::State;
 
-use crate::smtp::{Address, Envelope, Recipient, ReversePath};
-
-/// Changes in the order in which filters asked for them.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct EnvelopeEdits(Vec<EnvelopeEdit>);
+use super::error::FilterError;
+use crate::smtp::parameters::RcptParameters;
+use crate::smtp::{Address, AddressError, Envelope, Recipient, ReversePath};
 
 /// One change.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum EnvelopeEdit {
     Sender(ReversePath),
-    Add(Address),
+    Add(Recipient),
     Remove(Address),
 }
 
-impl EnvelopeEdits {
-    pub(super) fn push(&mut self, edit: EnvelopeEdit) {
-        self.0.push(edit);
-    }
-
-    /// Add the changes of another filter.
-    pub(super) fn merge(&mut self, other: Self) {
-        self.0.extend(other.0);
-    }
-
-    /// A new recipient who is not at a domain of a customer. This relay accepts no mail for others,
-    /// also if a filter adds them.
-    pub(super) fn foreign_recipient(&self, state: &State) -> Option<&Address> {
-        self.0.iter().find_map(|edit| match edit {
-            EnvelopeEdit::Add(to) if state.domains().get(to.domain()).is_none() => Some(to),
-            _ => None,
-        })
-    }
-
-    /// Whether no recipient would be left.
-    pub(super) fn removes_all(&self, recipients: &[Recipient]) -> bool {
-        !self.0.is_empty() && self.changed(recipients.to_vec()).is_empty()
-    }
-
-    /// Change an envelope.
-    pub fn apply(&self, envelope: &mut Envelope) {
-        if self.0.is_empty() {
-            return;
+/// Filters write addresses with or without angle brackets.
+impl EnvelopeEdit {
+    pub(super) fn sender(path: &str) -> Result<Self, FilterError> {
+        match bare(path) {
+            "" => Ok(Self::Sender(None)),
+            address => valid(Address::parse_sender(address)).map(Some).map(Self::Sender),
         }
-        for edit in &self.0 {
-            if let EnvelopeEdit::Sender(sender) = edit {
+    }
+
+    /// `parameters`: those of RCPT. As in Postfix, invalid ones are ignored.
+    pub(super) fn add(path: &str, parameters: &str) -> Result<Self, FilterError> {
+        let address = valid(Address::parse(bare(path), true))?;
+        let RcptParameters { notify, orcpt } =
+            RcptParameters::parse(parameters, true).unwrap_or_default();
+        Ok(Self::Add(Recipient { address, notify, orcpt }))
+    }
+
+    pub(super) fn remove(path: &str) -> Result<Self, FilterError> {
+        valid(Address::parse(bare(path), true)).map(Self::Remove)
+    }
+}
+
+fn bare(path: &str) -> &str {
+    path.trim().trim_start_matches('<').trim_end_matches('>')
+}
+
+fn valid(address: Result<Address, AddressError>) -> Result<Address, FilterError> {
+    address.map_err(|error| FilterError::invalid(format!("an address: {error}")))
+}
+
+/// This relay accepts mail only for the domains of customers, also if a filter adds a recipient.
+pub(super) fn check(edits: &[EnvelopeEdit], state: &State) -> Result<(), FilterError> {
+    edits.iter().try_for_each(|edit| match edit {
+        EnvelopeEdit::Add(to) if state.domains().get(to.address.domain()).is_none() => {
+            Err(FilterError::invalid(format!("no customer has the domain of <{}>", to.address)))
+        }
+        EnvelopeEdit::Add(_) | EnvelopeEdit::Remove(_) | EnvelopeEdit::Sender(_) => Ok(()),
+    })
+}
+
+/// Change an envelope. Returns `false` and keeps the recipients if none would be left.
+pub(super) fn apply(edits: Vec<EnvelopeEdit>, envelope: &mut Envelope) -> bool {
+    if edits.is_empty() {
+        return true;
+    }
+    let keyed = |to: Recipient| (to.address.canonical(), to);
+    let mut recipients: Vec<_> = envelope.recipients.iter().cloned().map(keyed).collect();
+    for edit in edits {
+        match edit {
+            EnvelopeEdit::Sender(sender) => {
                 // The results were found for the old sender, and confirm nothing about the new one.
-                let results = envelope.results_field().unwrap_or_default();
-                envelope.filter_fields.insert_str(0, &results);
-                envelope.authentication = None;
-                envelope.mail_from.clone_from(sender);
+                envelope.filter_fields = envelope.own_fields();
+                (envelope.authentication, envelope.mail_from) = (None, sender);
             }
-        }
-        envelope.recipients = self.changed(std::mem::take(&mut envelope.recipients));
-    }
-
-    fn changed(&self, mut recipients: Vec<Recipient>) -> Vec<Recipient> {
-        for edit in &self.0 {
-            let is = |to: &Address| {
-                let to = to.canonical();
-                move |other: &Recipient| other.address.canonical() == to
-            };
-            match edit {
-                EnvelopeEdit::Sender(_) => {}
-                EnvelopeEdit::Remove(to) => {
-                    let is_removed = is(to);
-                    recipients.retain(|recipient| !is_removed(recipient));
-                }
-                EnvelopeEdit::Add(to) if recipients.iter().any(is(to)) => {}
-                EnvelopeEdit::Add(to) => {
-                    recipients.push(Recipient { address: to.clone(), notify: None, orcpt: None });
+            EnvelopeEdit::Remove(to) => {
+                let removed = to.canonical();
+                recipients.retain(|(key, _)| *key != removed);
+            }
+            EnvelopeEdit::Add(to) => {
+                let added = keyed(to);
+                if recipients.iter().all(|(key, _)| *key != added.0) {
+                    recipients.push(added);
                 }
             }
         }
-        recipients
     }
+    let has_recipients = !recipients.is_empty();
+    if has_recipients {
+        envelope.recipients = recipients.into_iter().map(|(_, to)| to).collect();
+    }
+    has_recipients
 }
 
 #[cfg(test)]
@@ -85,23 +93,19 @@ mod tests {
 
     #[test]
     fn changes_apply_in_their_order() {
-        let address = |text: &str| Address::parse(text, false).unwrap();
-        let recipient =
-            |text: &str| Recipient { address: address(text), notify: None, orcpt: None };
-        let recipients = vec![recipient("a@x.test"), recipient("b@x.test")];
         let found = |edits: Vec<EnvelopeEdit>| {
-            let edits = EnvelopeEdits(edits);
-            let left = edits.changed(recipients.clone());
-            assert_eq!(left.is_empty(), edits.removes_all(&recipients));
-            let names = left.iter().map(|to| to.address.as_str().to_owned());
+            let mut envelope = Envelope::question(&Address::parse("a@x.test", false).unwrap());
+            if !apply(edits, &mut envelope) {
+                return String::new();
+            }
+            let names = envelope.recipients.iter().map(|to| to.address.as_str());
             names.collect::<Vec<_>>().join(" ")
         };
-        let (add, remove) =
-            (|to| EnvelopeEdit::Add(address(to)), |to| EnvelopeEdit::Remove(address(to)));
-        assert_eq!(found(vec![]), "a@x.test b@x.test");
-        assert_eq!(found(vec![remove("A@X.test"), add("c@x.test")]), "b@x.test c@x.test");
-        assert_eq!(found(vec![add("b@x.test")]), "a@x.test b@x.test", "once");
-        assert_eq!(found(vec![remove("a@x.test"), remove("b@x.test")]), "");
-        assert_eq!(found(vec![EnvelopeEdit::Sender(None)]), "a@x.test b@x.test");
+        let add = |to| EnvelopeEdit::add(to, "").unwrap();
+        let remove = |to| EnvelopeEdit::remove(to).unwrap();
+        assert_eq!(found(vec![remove("<A@X.test>"), add("c@x.test")]), "c@x.test");
+        assert_eq!(found(vec![add("b@x.test"), add("<b@x.test>")]), "a@x.test b@x.test", "once");
+        assert_eq!(found(vec![add("b@x.test"), remove("a@x.test"), remove("b@x.test")]), "");
+        assert_eq!(found(vec![EnvelopeEdit::sender("<>").unwrap()]), "a@x.test");
     }
 }

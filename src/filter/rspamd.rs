@@ -1,111 +1,48 @@
 //! Asks Rspamd about a message, with the HTTP protocol of its normal worker (`/checkv2`).
 
-use std::collections::BTreeMap;
-use std::io;
+mod report;
 
 use bytes::Bytes;
 use http_body_util::channel::{Channel, Sender};
 use http_body_util::{BodyExt as _, Limited};
-use hyper::header::{CONTENT_LENGTH, HeaderValue};
-use hyper::{Request, StatusCode};
+use hyper::body::Incoming;
+use hyper::header::CONTENT_LENGTH;
+use hyper::http::request::Builder;
+use hyper::{Request, Response, StatusCode};
 use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioExecutor;
-use serde::Deserialize;
-use serde_json::Value;
 
-use super::edit::Removal;
-use super::fields::Field;
-use super::text::Source;
-use super::{Arrived, Names};
-use crate::smtp::Address;
+pub(super) use self::report::{Action, Report, read};
+use super::entry::Reader;
+use super::error::FilterError;
+use super::field::Field;
+use super::text::{Pieces, Text};
+use crate::smtp::Envelope;
 use crate::smtp::dots::Unstuffer;
 
 /// Pieces of text that wait for the network.
 const PIECES: usize = 2;
+/// The size up to which short parts of the text are joined.
+const JOINED_BYTES: usize = 64 * 1024;
+/// The JSON for one message. With many matching rules it has about 10 KB.
 const ANSWER_BYTES_MAX: usize = 1024 * 1024;
-/// Maximum length of a reply to the client.
-const REPLY_BYTES_MAX: usize = 400;
-
-/// What Rspamd recommends.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
-pub(super) enum Action {
-    #[serde(rename = "no action")]
-    Accept,
-    #[serde(rename = "greylist")]
-    Greylist,
-    #[serde(rename = "add header")]
-    AddHeader,
-    #[serde(rename = "rewrite subject")]
-    RewriteSubject,
-    #[serde(rename = "soft reject")]
-    SoftReject,
-    #[serde(rename = "reject", alias = "discard", alias = "quarantine")]
-    Reject,
-}
-
-/// The result for a message.
-#[derive(Debug)]
-pub(super) struct Report {
-    pub(super) action: Action,
-    pub(super) score: f64,
-    /// Fields to add.
-    pub(super) add: Vec<Field>,
-    /// Fields to remove.
-    pub(super) remove: Vec<Removal>,
-    /// The new subject.
-    pub(super) subject: Option<String>,
-    /// The reply to the client.
-    pub(super) text: Option<String>,
-}
-
-/// Why there is no result.
-#[derive(Debug, thiserror::Error)]
-pub(super) enum RspamdError {
-    #[error("cannot ask it: {0}")]
-    Request(#[from] hyper::http::Error),
-    #[error("no connection: {}", root_cause(.0))]
-    Connection(#[from] hyper_util::client::legacy::Error),
-    #[error("cannot read the message: {0}")]
-    Text(#[from] io::Error),
-    #[error("it replied {0}")]
-    Status(StatusCode),
-    #[error("its answer is invalid: {0}")]
-    Answer(String),
-}
-
-/// The last error of a chain, such as `Connection refused`. The others only name the client.
-fn root_cause(error: &dyn std::error::Error) -> String {
-    let mut cause = error;
-    while let Some(source) = cause.source() {
-        cause = source;
-    }
-    cause.to_string()
-}
-
-#[derive(Deserialize)]
-struct Answer {
-    action: Action,
-    #[serde(default)]
-    score: f64,
-    subject: Option<String>,
-    #[serde(default)]
-    messages: Value,
-    #[serde(default)]
-    milter: Milter,
-}
-
-/// Changes in the form that a milter would make.
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Milter {
-    add_headers: BTreeMap<String, Value>,
-    remove_headers: BTreeMap<String, Value>,
-}
 
 /// Keeps connections to Rspamd.
 pub(super) struct Rspamd {
     client: Client<HttpConnector, Channel<Bytes>>,
+}
+
+/// What Rspamd learns besides the text.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct About<'a> {
+    /// The name of this host.
+    pub(super) hostname: &'a str,
+    /// The name of the client, according to DNS.
+    pub(super) client_name: Option<&'a str>,
+    /// The queue ID.
+    pub(super) id: &'a str,
+    pub(super) envelope: &'a Envelope,
 }
 
 impl Rspamd {
@@ -118,10 +55,9 @@ impl Rspamd {
     }
 
     /// Whether the worker at `url` answers.
-    pub(super) async fn test(&self, url: &str) -> Result<(), RspamdError> {
+    pub(super) async fn test(&self, url: &str) -> Result<(), FilterError> {
         let (_, body) = Channel::new(1);
-        let request = Request::get(format!("{url}/ping")).header(CONTENT_LENGTH, 0).body(body)?;
-        self.client.request(request).await?;
+        self.ask(Request::get(format!("{url}/ping")).header(CONTENT_LENGTH, 0), body).await?;
         Ok(())
     }
 
@@ -129,141 +65,92 @@ impl Rspamd {
     pub(super) async fn check(
         &self,
         url: &str,
-        names: Names<'_>,
-        arrived: Arrived<'_>,
-        bytes: u64,
-        text: &mut dyn Source,
-    ) -> Result<Report, RspamdError> {
-        let domain = arrived.sender.as_ref().map_or("", Address::domain);
-        let results = arrived.authentication.map(|found| found.field(domain)).unwrap_or_default();
-        let (pieces, body) = Channel::new(PIECES);
-        let bytes = results.len() as u64 + bytes;
-        let request = request(url, names, arrived, bytes, body)?;
-        let response = self.client.request(request);
-        let (sent, response) = tokio::join!(send(results, text, pieces), response);
-        let response = response?;
-        sent?;
-        if response.status() != StatusCode::OK {
-            return Err(RspamdError::Status(response.status()));
+        about: About<'_>,
+        text: &mut Text<'_>,
+    ) -> Result<Report, FilterError> {
+        let fields = text.header.seen_by(Reader::Rspamd).map(Field::unstuffed);
+        let header = fields.chain([text.gap()]).collect::<Vec<_>>().concat();
+        let bytes = header.len() as u64 + text.body_bytes;
+        let body = text.body().await.map_err(FilterError::Text)?;
+        let (sender, channel) = Channel::new(PIECES);
+        let response = self.ask(request(url, about).header(CONTENT_LENGTH, bytes), channel);
+        let (sent, response) = tokio::join!(send(header.into(), body, sender), response);
+        sent.map_err(FilterError::Text)?;
+        let answer = Limited::new(response?.into_body(), ANSWER_BYTES_MAX).collect().await;
+        read(&answer.map_err(|error| FilterError::invalid(error.to_string()))?.to_bytes())
+    }
+
+    async fn ask(
+        &self,
+        request: Builder,
+        body: Channel<Bytes>,
+    ) -> Result<Response<Incoming>, FilterError> {
+        let request = request.body(body).map_err(|error| no_connection(&error))?;
+        let response = self.client.request(request).await.map_err(|error| no_connection(&error))?;
+        match response.status() {
+            StatusCode::OK => Ok(response),
+            status => Err(FilterError::Status(status)),
         }
-        let answer = Limited::new(response.into_body(), ANSWER_BYTES_MAX).collect().await;
-        let answer = answer.map_err(|error| RspamdError::Answer(error.to_string()))?;
-        read(&answer.to_bytes())
     }
 }
 
-fn request(
-    url: &str,
-    names: Names<'_>,
-    arrived: Arrived<'_>,
-    bytes: u64,
-    body: Channel<Bytes>,
-) -> Result<Request<Channel<Bytes>>, hyper::http::Error> {
-    let mut request = Request::post(format!("{url}/checkv2"))
-        .header(CONTENT_LENGTH, bytes)
-        .header("MTA-Name", names.own)
-        .header("Queue-Id", arrived.id)
-        .header("IP", arrived.client.ip.to_string());
-    let address = |address: &Address| HeaderValue::from_bytes(address.as_str().as_bytes()).ok();
-    if let Ok(helo) = HeaderValue::from_str(arrived.client.helo) {
-        request = request.header("Helo", helo);
+/// With the last error of a chain, such as `Connection refused`. The others only name the client.
+fn no_connection(error: &dyn std::error::Error) -> FilterError {
+    let mut cause = error;
+    while let Some(source) = cause.source() {
+        cause = source;
     }
-    if let Some(name) = names.client.and_then(|name| HeaderValue::from_str(name).ok()) {
-        request = request.header("Hostname", name);
-    }
-    if let Some(from) = arrived.sender.as_ref().and_then(address) {
-        request = request.header("From", from);
-    }
-    for to in arrived.recipients.iter().filter_map(|recipient| address(&recipient.address)) {
-        request = request.header("Rcpt", to);
-    }
-    if let Some(version) = arrived.tls {
-        request = request.header("TLS-Version", version).header("TLS-Cipher", version);
-    }
-    request.body(body)
+    FilterError::Connection(format!("no connection: {cause}"))
+}
+
+/// A value that HTTP does not allow makes the request fail: nothing is checked without it.
+fn request(url: &str, About { hostname, client_name, id, envelope }: About<'_>) -> Builder {
+    let origin = &envelope.origin;
+    let (ip, tls) = (origin.ip.map(|ip| ip.to_string()), origin.tls.as_deref());
+    let values = [
+        ("MTA-Name", Some(hostname)),
+        ("Queue-Id", Some(id)),
+        ("IP", ip.as_deref()),
+        ("Helo", Some(origin.helo.as_str())),
+        ("Hostname", client_name),
+        ("From", envelope.mail_from.as_ref().map(|from| from.as_str())),
+        ("TLS-Version", tls),
+        ("TLS-Cipher", tls),
+    ];
+    let recipients = envelope.recipients.iter().map(|to| ("Rcpt", Some(to.address.as_str())));
+    let values = values.into_iter().chain(recipients);
+    let values = values.filter_map(|(name, value)| Some((name, value?.as_bytes())));
+    let request = Request::post(format!("{url}/checkv2"));
+    values.fold(request, |request, (name, value)| request.header(name, value))
 }
 
 /// Send the text without dot-stuffing. If the request has ended, its result counts.
-async fn send(results: String, text: &mut dyn Source, mut pieces: Sender<Bytes>) -> io::Result<()> {
-    if !results.is_empty() && pieces.send_data(results.into()).await.is_err() {
+async fn send(
+    header: Bytes,
+    mut body: Box<dyn Pieces>,
+    mut sender: Sender<Bytes>,
+) -> std::io::Result<()> {
+    if sender.send_data(header).await.is_err() {
         return Ok(());
     }
-    let (mut source, mut dots) = (text.open().await?, Unstuffer::default());
-    while let Some(piece) = source.next().await? {
+    let mut dots = Unstuffer::default();
+    while let Some(piece) = body.next().await? {
         let mut rest = &piece[..];
-        while let Some(part) = dots.next(&mut rest) {
-            if pieces.send_data(piece.slice_ref(part)).await.is_err() {
+        while let Some(mut part) = dots.next(&mut rest).map(|part| piece.slice_ref(part)) {
+            // Otherwise each line that begins with a dot would cost a write.
+            if !rest.is_empty() {
+                let mut joined = part.to_vec();
+                while joined.len() < JOINED_BYTES
+                    && let Some(more) = dots.next(&mut rest)
+                {
+                    joined.extend_from_slice(more);
+                }
+                part = joined.into();
+            }
+            if sender.send_data(part).await.is_err() {
                 return Ok(());
             }
         }
     }
     Ok(())
-}
-
-fn read(answer: &[u8]) -> Result<Report, RspamdError> {
-    let invalid = |why: String| RspamdError::Answer(why);
-    let answer: Answer =
-        serde_json::from_slice(answer).map_err(|error| invalid(error.to_string()))?;
-    let mut add = Vec::new();
-    for (name, value) in &answer.milter.add_headers {
-        let values = match value {
-            Value::Array(values) => values.as_slice(),
-            value => std::slice::from_ref(value),
-        };
-        for value in values {
-            let text = value.as_str().or_else(|| value.get("value")?.as_str());
-            let field = text.and_then(|text| Field::new(name, text));
-            add.push(field.ok_or_else(|| invalid(format!("the field {name:?}")))?);
-        }
-    }
-    let text = answer.messages.get("smtp_message").and_then(Value::as_str);
-    let cut = |text: &str| text[..text.floor_char_boundary(REPLY_BYTES_MAX)].to_owned();
-    Ok(Report {
-        action: answer.action,
-        score: answer.score,
-        add,
-        remove: answer.milter.remove_headers.into_iter().map(removal).collect(),
-        subject: answer.subject,
-        text: text.filter(|text| !text.is_empty()).map(cut),
-    })
-}
-
-fn removal((name, place): (String, Value)) -> Removal {
-    Removal { name, place: place.as_i64().unwrap_or(0) }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_answer_may_contain_fields_in_several_forms() {
-        let answer = r#"{"action": "rewrite subject", "score": 7.5, "subject": "[x] y",
-            "messages": {"smtp_message": "no"}, "unknown": 1, "milter": {
-                "remove_headers": {"X-A": 0}, "add_headers": {
-                    "X-B": "1", "X-C": {"value": "2", "order": 1}, "X-D": ["3", {"value": "4"}]
-                }
-            }}"#;
-        let report = read(answer.as_bytes()).unwrap();
-        assert_eq!((report.action, report.add.len()), (Action::RewriteSubject, 4));
-        let removal = Removal { name: "X-A".to_owned(), place: 0 };
-        assert_eq!((report.remove, report.text.as_deref()), (vec![removal], Some("no")));
-        let plain = read(br#"{"action": "no action"}"#).unwrap();
-        assert!(plain.add.is_empty() && plain.text.is_none());
-    }
-
-    #[test]
-    fn an_invalid_answer_is_an_error() {
-        for answer in [
-            "",
-            "[]",
-            "{}",
-            r#"{"action": "explode"}"#,
-            r#"{"action": "reject", "score": "x"}"#,
-            r#"{"action": "no action", "milter": {"add_headers": {"X": "a\r\nBcc: b@c.test"}}}"#,
-            r#"{"action": "no action", "milter": {"add_headers": {"X": 1}}}"#,
-        ] {
-            assert!(read(answer.as_bytes()).is_err(), "{answer}");
-        }
-    }
 }

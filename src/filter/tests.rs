@@ -1,74 +1,25 @@
-//! Filters with a scripted Rspamd.
+//! Filters with a scripted Rspamd and scripted milters.
 
-use std::io::{BufRead as _, BufReader, Read as _, Write as _};
-use std::net::TcpListener;
-use std::sync::mpsc;
-use std::thread;
+mod scripted;
+
+use std::io;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use mxfleet_cluster::settings::FilterFailure;
+use mxfleet_cluster::settings::{FilterFailure, FilterMode};
 use mxfleet_cluster::{
     Command, Customer, CustomerCommand, CustomerStatus, Domain, DomainChange, DomainCommand,
-    FilterChange, Request, Route, SettingCommand, TlsPolicy, random_id,
+    FilterChange, Request, Route, SenderRule, SettingCommand, TlsPolicy, random_id,
 };
 
-use super::envelope::EnvelopeEdit;
+use self::scripted::{Scripted, ending, rspamd};
 use super::*;
-use crate::config::Limits;
+use crate::authentication::Client;
+use crate::smtp::command::Mail;
 use crate::smtp::dots::Stuffer;
+use crate::smtp::{Address, Envelope};
 use crate::system::clock::wall_ms;
-
-/// A server that sends these answers, one for each request. Returns its URL, and what it received.
-fn rspamd(answers: Vec<&'static str>) -> (String, mpsc::Receiver<(String, String)>) {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let url = format!("http://{}", listener.local_addr().unwrap());
-    let (sender, received) = mpsc::channel();
-    thread::spawn(move || {
-        for answer in answers {
-            let (stream, _) = listener.accept().unwrap();
-            let (mut stream, mut head) = (BufReader::new(stream), String::new());
-            while !head.ends_with("\r\n\r\n") {
-                stream.read_line(&mut head).unwrap();
-            }
-            let head = head.to_ascii_lowercase();
-            let length = head.split_once("content-length: ").unwrap().1;
-            let mut body = vec![0; length.lines().next().unwrap().parse().unwrap()];
-            stream.read_exact(&mut body).unwrap();
-            sender.send((head, String::from_utf8(body).unwrap())).unwrap();
-            let length = answer.len();
-            let reply = format!("HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: {length}");
-            write!(stream.get_mut(), "{reply}\r\n\r\n{answer}").unwrap();
-        }
-    });
-    (url, received)
-}
-
-/// A milter that sends these packets at the end of each message. Returns its address.
-fn milter(packets: &'static [&'static [u8]]) -> String {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let address = listener.local_addr().unwrap().to_string();
-    thread::spawn(move || {
-        for stream in listener.incoming() {
-            let (mut stream, mut length) = (stream.unwrap(), [0; 4]);
-            while stream.read_exact(&mut length).is_ok() {
-                let mut packet = vec![0; u32::from_be_bytes(length) as usize];
-                stream.read_exact(&mut packet).unwrap();
-                let answers: &[&[u8]] = match packet[0] {
-                    b'D' | b'Q' => &[],
-                    b'O' => &[b"O\0\0\0\x06\0\0\x01\xff\0\0\0\0"],
-                    b'E' => packets,
-                    _ => &[b"c"],
-                };
-                for answer in answers {
-                    let length = u32::try_from(answer.len()).unwrap().to_be_bytes();
-                    stream.write_all(&[&length, *answer].concat()).unwrap();
-                }
-            }
-        }
-    });
-    address
-}
 
 async fn set(filters: &Filters, name: &str, value: &str) {
     let (name, value) = (name.to_owned(), Some(value.to_owned()));
@@ -124,36 +75,74 @@ async fn filters(url: &str, changes: &[(&str, FilterChange)]) -> Filters {
         cluster.propose(request).await.unwrap().unwrap();
     }
     let dns = Dns::new(&["127.0.0.1:1".parse().unwrap()], &Limits::default());
-    Filters::new(cluster, dns, None, "mx1.relay.test")
+    let limits = Limits { milter_idle_sessions_max: 1, ..Limits::default() };
+    Filters::new(cluster, dns, None, "mx1.relay.test", Arc::new(limits))
 }
 
 fn address(text: &str) -> Address {
     Address::parse(text, false).unwrap()
 }
 
-fn recipients(to: &[&str]) -> Vec<Recipient> {
-    let recipient = |to: &&str| Recipient { address: address(to), notify: None, orcpt: None };
-    to.iter().map(recipient).collect()
+/// An SMTP transaction of `s@elsewhere.test` at 192.0.2.9.
+struct Transaction<'a> {
+    filters: &'a Filters,
+    screening: Screening,
+    envelope: Envelope,
 }
 
-async fn send(filters: &Filters, to: &[&str], text: &str) -> Result<Marks, Refusal> {
-    let recipients = recipients(to);
-    let (mut stuffer, mut stuffed, mut rest) = (Stuffer::default(), Vec::new(), text.as_bytes());
-    while let Some(piece) = stuffer.next(&mut rest) {
-        stuffed.extend_from_slice(piece);
+impl<'a> Transaction<'a> {
+    fn new(filters: &'a Filters) -> Self {
+        let mut envelope = Envelope::question(&address("nobody@a.test"));
+        (envelope.mail_from, envelope.recipients) = (Some(address("s@elsewhere.test")), Vec::new());
+        envelope.origin.ip = Some("192.0.2.9".parse().unwrap());
+        envelope.origin.helo = "client.test".to_owned();
+        Self { filters, screening: Screening::default(), envelope }
     }
-    let arrived = Arrived {
-        id: "0bVxK2pqzr001",
-        client: Client { ip: "192.0.2.9".parse().unwrap(), helo: "client.test" },
-        tls: Some("TLSv1.3"),
-        sender: &Some(address("s@elsewhere.test")),
-        recipients: &recipients,
-        bytes: Some(text.len() as u64),
-        authentication: None,
-    };
-    filters.message(arrived, &mut Text(stuffed.into())).await
+
+    async fn rcpt(&mut self, to: &str) -> Result<(), Refusal> {
+        let Self { filters, screening, envelope } = self;
+        let to = Recipient { address: address(to), notify: None, orcpt: None };
+        let client = Client { ip: envelope.origin.ip.unwrap(), helo: &envelope.origin.helo };
+        let mail = Mail { from: envelope.mail_from.clone(), parameters: Default::default() };
+        let end = (client.ip, 25).into();
+        let link = Link { client: end, server: end, tls: None };
+        let own =
+            filters.recipient(screening, client, &mail.from, &envelope.recipients, &to.address);
+        own.await.map_or(Ok(()), Err)?;
+        filters.milters(screening, &link, client.helo, &mail, &to).await.map_or(Ok(()), Err)?;
+        envelope.recipients.push(to);
+        Ok(())
+    }
+
+    /// The envelope and the text that would be delivered.
+    async fn data(mut self, text: &str) -> Result<(Envelope, String), Refusal> {
+        let (mut stuffer, mut stuffed, mut rest) =
+            (Stuffer::default(), Vec::new(), text.as_bytes());
+        while let Some(piece) = stuffer.next(&mut rest) {
+            stuffed.extend_from_slice(piece);
+        }
+        let (bytes, text) = (Some(text.len() as u64), &mut Text(stuffed.clone().into()));
+        let arrived = Arrived { id: "0bVxK2pqzr001", envelope: &mut self.envelope, text, bytes };
+        if let Some(mut new) = self.filters.message(self.screening, arrived).await? {
+            stuffed.clear();
+            while let Some(piece) = new.next().await.unwrap() {
+                stuffed.extend(piece);
+            }
+        }
+        let sent = self.envelope.inserter().whole(stuffed.into());
+        Ok((self.envelope, String::from_utf8(sent.into()).unwrap()))
+    }
 }
 
+async fn send(filters: &Filters, to: &[&str], text: &str) -> Result<String, Refusal> {
+    let mut transaction = Transaction::new(filters);
+    for to in to {
+        transaction.rcpt(to).await?;
+    }
+    Ok(transaction.data(text).await?.1)
+}
+
+const TEXT: &str = "Received: by us\r\nTo: u\r\n\r\nold\r\n";
 const GOOD: &str = r#"{"action": "no action", "score": 0.5}"#;
 const SCORED: &str = r#"{"action": "reject", "score": 20}"#;
 const SPAM: &str = r#"{"action": "reject", "score": 20, "messages": {"smtp_message": "no spam"}}"#;
@@ -163,7 +152,7 @@ async fn rspamd_receives_the_message_as_it_was_sent() {
     let (url, received) = rspamd(vec![GOOD]);
     let filters = filters(&url, &[]).await;
     let text = "Subject: x\r\n\r\n.hidden\r\n..\r\n";
-    assert_eq!(send(&filters, &["u@a.test", "v@a.test"], text).await, Ok(Marks::default()));
+    assert_eq!(send(&filters, &["u@a.test", "v@a.test"], text).await.map(drop), Ok(()));
     let (head, body) = received.recv().unwrap();
     assert_eq!(body, text);
     for line in [
@@ -184,62 +173,141 @@ async fn each_message_follows_the_rules_of_its_recipients() {
     let (url, _received) = rspamd(vec![SPAM, SCORED]);
     let tag = FilterChange { mode: Some(Some(FilterMode::Tag)), ..FilterChange::default() };
     let filters = filters(&url, &[("b.test", tag)]).await;
-    let refusal = send(&filters, &["u@a.test"], "x\r\n").await.unwrap_err();
+    let refusal = send(&filters, &["u@a.test"], TEXT).await.unwrap_err();
     assert_eq!((refusal.reply.to_string(), refusal.check), ("550 5.7.1 no spam".into(), "rspamd"));
-    let marks = send(&filters, &["u@b.test"], "x\r\n").await.unwrap();
-    assert!(marks.fields.starts_with("X-Spam-Flag: YES\r\nX-Spam-Status: Yes, score=20.0"));
-    let (first, second) = ("u@a.test", Address::parse("u@b.test", false).unwrap());
-    let first =
-        Recipient { address: Address::parse(first, false).unwrap(), notify: None, orcpt: None };
-    let client = Client { ip: "192.0.2.9".parse().unwrap(), helo: "client.test" };
-    let refusal = filters.recipient(client, &None, &[first], &second).await.unwrap();
+    let text = send(&filters, &["u@b.test"], TEXT).await.unwrap();
+    assert!(text.starts_with("X-Spam-Flag: YES\r\nX-Spam-Status: Yes, score=20.0"));
+    let refusal = send(&filters, &["u@a.test", "u@b.test"], TEXT).await.unwrap_err();
     assert_eq!((refusal.reply.code, refusal.check), (452, "filter_rules"));
-    assert_eq!(filters.recipient(client, &None, &[], &second).await, None);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn after_a_failure_mail_is_marked_or_deferred_and_does_not_wait_again() {
-    let (url, received) = rspamd(vec!["{}"]);
+async fn a_customer_cannot_change_the_rules_for_accepted_recipients_of_another() {
+    let (url, _received) = rspamd(vec![SPAM]);
+    let filters = filters(&url, &[]).await;
+    let mut transaction = Transaction::new(&filters);
+    transaction.rcpt("u@a.test").await.unwrap();
+    transaction.rcpt("u@b.test").await.unwrap();
+    let senders = vec![("192.0.2.9".to_owned(), Some(SenderRule::Allow))];
+    let filter = FilterChange { senders, ..FilterChange::default() };
+    let change = DomainChange { filter, ..DomainChange::default() };
+    let command = Command::Domain(DomainCommand::Set { name: "a.test".to_owned(), change });
+    let request = Request::new(random_id(), "test", wall_ms(), command);
+    filters.cluster.propose(request).await.unwrap().unwrap();
+    assert_eq!(transaction.data(TEXT).await.unwrap_err().reply.code, 550);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_a_failed_test_lets_mail_pass_unchecked() {
+    let (url, _received) = rspamd(["{}", "pong"].repeat(4));
     let on_failure = Some(Some(FilterFailure::Defer));
     let defer = FilterChange { on_failure, ..FilterChange::default() };
     let filters = filters(&url, &[("b.test", defer)]).await;
-    for _ in 0..2 {
-        let marks = send(&filters, &["u@a.test"], "x\r\n").await.unwrap();
-        assert_eq!(marks.fields, "X-Spam-Status: Unknown, rspamd did not answer\r\n");
-        assert_eq!(send(&filters, &["u@b.test"], "x\r\n").await.unwrap_err().reply.code, 451);
+    for _ in 0..4 {
+        let reply = send(&filters, &["u@a.test"], TEXT).await.unwrap_err().reply.to_string();
+        assert_eq!(reply, "451 4.7.1 a filter could not check this message: its answer is invalid");
     }
-    assert_eq!(received.iter().count(), 1, "the invalid answer was the last");
+    for _ in 0..2 {
+        let text = send(&filters, &["u@a.test"], TEXT).await.unwrap();
+        assert_eq!(text, format!("X-Spam-Status: Unknown, rspamd did not answer\r\n{TEXT}"));
+        assert_eq!(send(&filters, &["u@b.test"], TEXT).await.unwrap_err().reply.code, 451);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_milter_can_change_the_body_and_the_envelope() {
-    let (url, received) = rspamd(vec![GOOD]);
+async fn a_message_on_which_a_milter_fails_or_crashes_is_deferred() {
+    let filters = filters("", &[]).await;
+    let milter = Scripted::start(|packet| match packet {
+        "Bclose" => &[b"!"],
+        "Bcrash" => &[b"!!"],
+        _ => &[],
+    });
+    set(&filters, "filter.milters", &milter.address).await;
+    let long = format!("Received: by us\r\n{}: x\r\n", "X".repeat(70_000));
+    assert_eq!(send(&filters, &["u@a.test"], &long).await.unwrap_err().reply.code, 552);
+    for body in ["close", "close", "close", "close", "crash"] {
+        assert_eq!(send(&filters, &["u@a.test"], TEXT).await.as_deref(), Ok(TEXT));
+        let refusal = send(&filters, &["u@a.test"], &TEXT.replace("old", body)).await.unwrap_err();
+        assert_eq!(refusal.reply.code, 451);
+    }
+    let text = send(&filters, &["u@a.test"], TEXT).await.unwrap();
+    assert_eq!(text, format!("X-Spam-Status: Unknown, milter did not answer\r\n{TEXT}"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_filter_sees_what_those_before_it_have_changed() {
+    let answer = r#"{"action": "no action", "milter": {"remove_headers": {"X-A": 1},
+        "add_rcpt": ["x@b.test"], "del_rcpt": ["v@a.test"]}}"#;
+    let (url, received) = rspamd(vec![answer]);
     let filters = filters(&url, &[]).await;
-    let first = milter(&[b"bone\r\n", b"btwo\r\n", b"-<u@a.test>\0", b"+<w@b.test>\0", b"c"]);
-    let second = milter(&[b"e<>\0", b"a"]);
-    set(&filters, "filter.milters", &format!("{first},{second}")).await;
-    let text = "Received: by us\r\nTo: u\r\n\r\nold\r\n";
-    let marks = send(&filters, &["u@a.test", "v@a.test"], text).await.unwrap();
-    assert_eq!(marks.edits.body.as_deref(), Some(&b"one\r\ntwo\r\n"[..]));
-    let (_, seen) = received.recv().unwrap();
-    assert_eq!(seen, "Received: by us\r\nTo: u\r\n\r\none\r\ntwo\r\n", "Rspamd reads the new body");
-    let mut expected = EnvelopeEdits::default();
-    expected.push(EnvelopeEdit::Remove(address("u@a.test")));
-    expected.push(EnvelopeEdit::Add(address("w@b.test")));
-    expected.push(EnvelopeEdit::Sender(None));
-    assert_eq!(marks.envelope, expected);
+    let first = ending(&[
+        b"bone\r\n",
+        b"b.two",
+        b"-<u@a.test>\0",
+        b"+<w@b.test>\0",
+        b"hX-A\0last\0",
+        b"i\0\0\0\0X-A\0first\0",
+        b"c",
+    ]);
+    let second = ending(&[b"e<>\0", b"m\0\0\0\x02X-A\0changed\0", b"a"]);
+    set(&filters, "filter.milters", &format!("{}, inet:{}", first.address, second.address)).await;
+    let mut transaction = Transaction::new(&filters);
+    transaction.rcpt("u@a.test").await.unwrap();
+    transaction.rcpt("v@a.test").await.unwrap();
+    let (envelope, text) = transaction.data(TEXT).await.unwrap();
+    assert_eq!(second.packets('L'), ["X-A first,To u,X-A last"]);
+    assert_eq!(second.packets('B'), ["one\r\n.two"]);
+    let (head, seen) = received.recv().unwrap();
+    let header = "Received: by us\r\nTo: u\r\nX-A: changed\r\n";
+    assert_eq!(seen, format!("X-A: first\r\n{header}\r\none\r\n.two\r\n"));
+    assert!(head.contains("rcpt: w@b.test") && !head.contains("u@a.test"), "{head}");
+    assert_eq!(text, format!("{header}\r\none\r\n..two\r\n"));
+    let to: Vec<&str> = envelope.recipients.iter().map(|to| to.address.as_str()).collect();
+    assert_eq!((&envelope.mail_from, to), (&None, vec!["w@b.test", "x@b.test"]));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_milter_cannot_name_others_recipients_or_remove_all() {
-    let filters = filters("http://127.0.0.1:1", &[]).await;
-    set(&filters, "filter.rspamd", "").await;
-    set(&filters, "filter.milters", &milter(&[b"+<u@elsewhere.test>\0", b"c"])).await;
-    let marks = send(&filters, &["u@a.test"], "x\r\n").await.unwrap();
-    assert_eq!(marks.fields, "X-Spam-Status: Unknown, milter did not answer\r\n");
-    assert_eq!(marks.envelope, EnvelopeEdits::default());
-    set(&filters, "filter.milters", &milter(&[b"-<U@a.test>\0", b"c"])).await;
-    assert_eq!(send(&filters, &["u@a.test"], "x\r\n").await.unwrap_err().reply.code, 550);
+    let filters = filters("", &[]).await;
+    set(&filters, "filter.milters", &ending(&[b"+<u@elsewhere.test>\0", b"c"]).address).await;
+    assert_eq!(send(&filters, &["u@a.test"], TEXT).await.unwrap_err().reply.code, 451);
+    set(&filters, "filter.milters", &ending(&[b"-<U@a.test>\0", b"c"]).address).await;
+    assert_eq!(send(&filters, &["u@a.test"], TEXT).await.unwrap_err().reply.code, 550);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_transaction_that_loses_its_milter_connection_is_repeated() {
+    let off = FilterChange { mode: Some(Some(FilterMode::Off)), ..FilterChange::default() };
+    let filters = filters("", &[("b.test", off)]).await;
+    let milter = Scripted::start(|packet| if packet.starts_with("R<no@") { &[b"r"] } else { &[] });
+    set(&filters, "filter.milters", &milter.address).await;
+    assert_eq!(send(&filters, &["no@b.test"], TEXT).await.as_deref(), Ok(TEXT));
+    assert!(milter.packets('R').is_empty(), "no connection for mail that is not filtered");
+    let (mut slow, mut fast) = (Transaction::new(&filters), Transaction::new(&filters));
+    slow.rcpt("s@a.test").await.unwrap();
+    fast.rcpt("f@a.test").await.unwrap();
+    assert_eq!(slow.rcpt("no@a.test").await.unwrap_err().reply.code, 550);
+    slow.rcpt("t@a.test").await.unwrap();
+    fast.rcpt("g@a.test").await.unwrap();
+    assert!(fast.data(TEXT).await.is_ok() && slow.data(TEXT).await.is_ok());
+    let (fast, slow) = ("<f@a.test>,<g@a.test>", "<s@a.test>,<t@a.test>");
+    assert_eq!(milter.packets('R'), ["<s@a.test>", fast, "<no@a.test>", "<t@a.test>", slow]);
+    assert_eq!(milter.packets('B'), ["", "old", "", "", "old"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn idle_connections_are_closed_if_a_milter_refuses_a_new_one() {
+    let (filters, connections) = (filters("", &[]).await, AtomicUsize::new(0));
+    let milter = Scripted::start(move |packet| {
+        let is_second = packet.starts_with('O') && connections.fetch_add(1, Ordering::SeqCst) == 1;
+        if is_second { &[b"!"] } else { &[] }
+    });
+    set(&filters, "filter.milters", &milter.address).await;
+    let mut idle = Transaction::new(&filters);
+    idle.rcpt("u@a.test").await.unwrap();
+    assert_eq!(send(&filters, &["v@a.test"], TEXT).await.as_deref(), Ok(TEXT));
+    assert_eq!(idle.data(TEXT).await.unwrap().1, TEXT);
+    assert_eq!(milter.packets('R'), ["<u@a.test>", "", "<v@a.test>", "<u@a.test>"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -247,8 +315,10 @@ async fn an_operator_learns_that_a_new_filter_does_not_work() {
     let (url, _received) = rspamd(vec!["pong"]);
     let filters = filters(&url, &[]).await;
     assert_eq!(filters.problem("filter.rspamd", &url).await, None);
-    assert_eq!(filters.problem("filter.milters", &milter(&[b"c"])).await, None);
-    let both = format!("unix:/nowhere,{}", milter(&[b"c"]));
+    let named = ending(&[]).address.replace("127.0.0.1", "inet:localhost");
+    set(&filters, "filter.milters", &named).await;
+    assert_eq!(filters.problem("filter.milters", &named).await, None);
+    let both = format!("unix:/nowhere,{named}");
     let problem = filters.problem("filter.milters", &both).await.unwrap();
     assert!(
         problem.starts_with("unix:/nowhere does not work on this host: No such file"),
@@ -264,14 +334,10 @@ async fn senders_are_blocked_also_without_filters() {
     let senders = vec![("elsewhere.test".to_owned(), Some(SenderRule::Block))];
     let change = FilterChange { senders, ..FilterChange::default() };
     let filters = filters("", &[("a.test", change)]).await;
-    let sender = Some(Address::parse("s@elsewhere.test", false).unwrap());
-    let client = Client { ip: "192.0.2.9".parse().unwrap(), helo: "client.test" };
-    let ask = async |to: &str| {
-        filters.recipient(client, &sender, &[], &Address::parse(to, false).unwrap()).await
-    };
+    let ask = async |to: &str| Transaction::new(&filters).rcpt(to).await.err();
     assert_eq!(ask("u@a.test").await.map(|refusal| refusal.check), Some("blocked_sender"));
     assert_eq!(ask("u@b.test").await, None);
-    assert_eq!(send(&filters, &["u@b.test"], "x\r\n").await, Ok(Marks::default()));
+    assert_eq!(send(&filters, &["u@b.test"], TEXT).await.as_deref(), Ok(TEXT));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -286,13 +352,9 @@ async fn customers_allow_and_block_senders() {
         ("b.test", rule("192.0.2.0/24", SenderRule::Allow)),
     ];
     let filters = filters(&url, &changes).await;
-    let sender = Some(Address::parse("s@elsewhere.test", false).unwrap());
-    let client = Client { ip: "192.0.2.9".parse().unwrap(), helo: "client.test" };
-    let ask = async |to: &str| {
-        filters.recipient(client, &sender, &[], &Address::parse(to, false).unwrap()).await
-    };
+    let ask = async |to: &str| Transaction::new(&filters).rcpt(to).await.err();
     assert_eq!(ask("u@a.test").await.map(|refusal| refusal.check), Some("blocked_sender"));
     assert_eq!(ask("postmaster@a.test").await, None);
     assert_eq!(ask("u@b.test").await, None);
-    assert_eq!(send(&filters, &["u@b.test"], "x\r\n").await, Ok(Marks::default()), "not asked");
+    assert_eq!(send(&filters, &["u@b.test"], TEXT).await.as_deref(), Ok(TEXT), "not asked");
 }

@@ -1,12 +1,14 @@
-//! The text of a message that a filter reads.
+//! The text of a message as the next filter reads it: the header in memory, the body in pieces.
 
 use std::io;
 
-use bytes::Bytes;
+use bytes::{Buf as _, Bytes, BytesMut};
 use futures_util::future::BoxFuture;
 
-use super::edit::{Editor, Edits};
-use crate::smtp::dots::Unstuffer;
+use super::body::Body;
+use super::entry::Reader;
+use super::header::Header;
+use crate::smtp::Insertion;
 
 /// Reads a text in pieces.
 pub trait Pieces: Send {
@@ -20,77 +22,150 @@ pub trait Source: Send {
     fn open(&mut self) -> BoxFuture<'_, io::Result<Box<dyn Pieces>>>;
 }
 
-/// A text whose body a filter may have replaced. Later filters read the new one.
-pub(super) struct Current<'a> {
-    pub(super) original: &'a mut dyn Source,
-    pub(super) body: Option<Bytes>,
+/// A text with the changes of the filters so far.
+pub(super) struct Text<'a> {
+    pub(super) header: Header,
+    /// Size of the body without dot-stuffing.
+    pub(super) body_bytes: u64,
+    source: &'a mut dyn Source,
+    /// Where the body begins in `source`; `None` if there is no empty line.
+    body_at: Option<usize>,
+    /// The rest of what was opened for the header, so that one filter needs one pass.
+    unread: Option<Joined>,
+    new_body: Option<Bytes>,
 }
 
-impl Current<'_> {
-    /// Its size without dot-stuffing. `original`: the size of the original text.
-    pub(super) async fn bytes(&mut self, original: u64) -> io::Result<u64> {
-        if self.body.is_none() {
-            return Ok(original);
+impl<'a> Text<'a> {
+    /// Read the header, whose size was limited when it arrived. `bytes`: the size of the text
+    /// without dot-stuffing.
+    pub(super) async fn read(source: &'a mut dyn Source, bytes: u64) -> io::Result<Self> {
+        let (mut pieces, mut start, mut end) = (source.open().await?, BytesMut::new(), None);
+        while end.is_none()
+            && let Some(piece) = pieces.next().await?
+        {
+            let from = start.len().saturating_sub(3);
+            start.unsplit(piece.into());
+            end = memchr::memmem::find(&start[from..], b"\r\n\r\n").map(|at| from + at + 2);
         }
-        let (mut pieces, mut dots, mut bytes) = (self.open().await?, Unstuffer::default(), 0);
-        while let Some(piece) = pieces.next().await? {
-            let mut rest = &piece[..];
-            while let Some(part) = dots.next(&mut rest) {
-                bytes += part.len() as u64;
-            }
-        }
-        Ok(bytes)
+        let mut rest = start.freeze();
+        let header = Header::new(rest.split_to(end.unwrap_or(rest.len())));
+        let gap = rest.len().min(2);
+        rest.advance(gap);
+        let fields = header.seen_by(Reader::Rspamd).map(|field| field.unstuffed().len());
+        let body_bytes = bytes.saturating_sub((fields.sum::<usize>() + gap) as u64);
+        let (body_at, unread) = (end.map(|end| end + 2), Some(Joined::new(rest, 0, Some(pieces))));
+        Ok(Self { header, body_bytes, source, body_at, unread, new_body: None })
     }
-}
 
-impl Source for Current<'_> {
-    fn open(&mut self) -> BoxFuture<'_, io::Result<Box<dyn Pieces>>> {
-        Box::pin(async {
-            let pieces = self.original.open().await?;
-            let Some(body) = self.body.clone() else { return Ok(pieces) };
-            let editor = Edits { body: Some(body), ..Edits::default() }.editor();
-            let edited: Box<dyn Pieces> = Box::new(Edited { pieces: Some(pieces), editor });
-            Ok(edited)
+    /// The empty line after the header, if there is one.
+    pub(super) fn gap(&self) -> &'static [u8] {
+        if self.body_at.is_some() || self.new_body.is_some() { b"\r\n" } else { b"" }
+    }
+
+    /// Begin to read the body, which is dot-stuffed.
+    pub(super) async fn body(&mut self) -> io::Result<Box<dyn Pieces>> {
+        Ok(match (self.new_body.clone(), self.unread.take(), self.body_at) {
+            (Some(body), ..) => whole(body),
+            (None, Some(unread), _) => Box::new(unread),
+            (None, None, Some(at)) => {
+                Box::new(Joined::new(Bytes::new(), at, Some(self.source.open().await?)))
+            }
+            (None, None, None) => whole(Bytes::new()),
         })
     }
-}
 
-struct Edited {
-    /// `None` after the end.
-    pieces: Option<Box<dyn Pieces>>,
-    editor: Editor,
-}
+    pub(super) fn replace_body(&mut self, body: Body) {
+        (self.body_bytes, self.new_body) = (body.bytes, Some(body.stuffed));
+    }
 
-impl Pieces for Edited {
-    fn next(&mut self) -> BoxFuture<'_, io::Result<Option<Bytes>>> {
-        Box::pin(async {
-            while let Some(pieces) = &mut self.pieces {
-                let text = match pieces.next().await? {
-                    Some(piece) => self.editor.pass(&piece),
-                    None => {
-                        self.pieces = None;
-                        self.editor.finish()
-                    }
-                };
-                if !text.is_empty() {
-                    return Ok(Some(text.into()));
-                }
-            }
-            Ok(None)
-        })
+    /// The fields that the envelope must hold, and the text to store if it has changed.
+    pub(super) async fn finish(mut self) -> io::Result<(Vec<Insertion>, Option<Box<dyn Pieces>>)> {
+        let mut stored = self.header.stored();
+        if !stored.is_changed && self.new_body.is_none() {
+            return Ok((stored.insertions, None));
+        }
+        stored.text.extend_from_slice(self.gap());
+        let text = Joined::new(stored.text.into(), 0, Some(self.body().await?));
+        Ok((stored.insertions, Some(Box::new(text))))
     }
 }
 
 /// A text in memory.
 pub fn whole(text: Bytes) -> Box<dyn Pieces> {
-    Box::new(Whole(Some(text)))
+    Box::new(Joined::new(text, 0, None))
 }
 
-struct Whole(Option<Bytes>);
+/// One piece, followed by another text without its first `skip` bytes.
+struct Joined {
+    first: Bytes,
+    skip: usize,
+    rest: Option<Box<dyn Pieces>>,
+}
 
-impl Pieces for Whole {
+impl Joined {
+    fn new(first: Bytes, skip: usize, rest: Option<Box<dyn Pieces>>) -> Self {
+        Self { first, skip, rest }
+    }
+}
+
+impl Pieces for Joined {
     fn next(&mut self) -> BoxFuture<'_, io::Result<Option<Bytes>>> {
-        let text = self.0.take().filter(|text| !text.is_empty());
-        Box::pin(async move { Ok(text) })
+        Box::pin(async {
+            let mut piece = std::mem::take(&mut self.first);
+            while piece.is_empty() {
+                let Some(rest) = &mut self.rest else { return Ok(None) };
+                match rest.next().await? {
+                    Some(next) => piece = next,
+                    None => self.rest = None,
+                }
+                let skipped = self.skip.min(piece.len());
+                piece.advance(skipped);
+                self.skip -= skipped;
+            }
+            Ok(Some(piece))
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A text, and the size of its pieces.
+    #[derive(Clone)]
+    struct Split(Bytes, usize);
+
+    impl Pieces for Split {
+        fn next(&mut self) -> BoxFuture<'_, io::Result<Option<Bytes>>> {
+            let piece = self.0.split_to(self.1.min(self.0.len()));
+            Box::pin(async { Ok((!piece.is_empty()).then_some(piece)) })
+        }
+    }
+
+    impl Source for Split {
+        fn open(&mut self) -> BoxFuture<'_, io::Result<Box<dyn Pieces>>> {
+            let pieces: Box<dyn Pieces> = Box::new(self.clone());
+            Box::pin(async { Ok(pieces) })
+        }
+    }
+
+    #[tokio::test]
+    async fn each_filter_reads_the_same_body_however_the_text_is_split() {
+        for (gap, body) in [("", ""), ("\r\n", ""), ("\r\n", "\r\nC: 3\r\n\r\nx\r\n")] {
+            let stored = format!("A: 1\r\n..B: 2\r\n{gap}{body}");
+            for size in 1..=stored.len() {
+                let mut source = Split(stored.clone().into(), size);
+                let mut text = Text::read(&mut source, stored.len() as u64 - 1).await.unwrap();
+                assert_eq!(text.header.seen_by(Reader::Rspamd).count(), 2);
+                assert_eq!((text.gap(), text.body_bytes), (gap.as_bytes(), body.len() as u64));
+                for _ in 0..2 {
+                    let (mut pieces, mut read) = (text.body().await.unwrap(), Vec::new());
+                    while let Some(piece) = pieces.next().await.unwrap() {
+                        read.extend(piece);
+                    }
+                    assert_eq!(read, body.as_bytes());
+                }
+            }
+        }
     }
 }

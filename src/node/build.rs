@@ -190,8 +190,13 @@ impl Node {
             tls: Arc::clone(&tls),
             copies: copies.clone(),
         });
-        let filters =
-            Filters::new(cluster.clone(), dns.clone(), Some(authenticator.clone()), hostname);
+        let filters = Filters::new(
+            cluster.clone(),
+            dns.clone(),
+            Some(authenticator.clone()),
+            hostname,
+            Arc::clone(&limits),
+        );
         let inbound = Inbound::new(connection::Parts {
             hostname: hostname.clone(),
             limits: Arc::clone(&limits),

@@ -246,6 +246,11 @@ impl Session {
         self.transaction.as_ref().map_or(NONE, |t| &t.mail.from)
     }
 
+    /// MAIL of the current transaction, until its text begins.
+    pub fn mail_command(&self) -> Option<&Mail> {
+        self.transaction.as_ref().map(|transaction| &transaction.mail)
+    }
+
     /// The accepted recipients of the current transaction.
     pub fn recipients(&self) -> &[Recipient] {
         self.transaction.as_ref().map_or(&[], |transaction| &transaction.recipients)

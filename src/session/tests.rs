@@ -34,8 +34,10 @@ fn envelope(session: &mut Session) {
 fn data_completes_the_envelope_and_ends_the_transaction() {
     let mut session = session();
     envelope(&mut session);
-    let (_, Step::Data(incoming)) = send(&mut session, "DATA", &facts()) else { panic!("no DATA") };
-    let envelope = incoming.into_envelope(7, HeaderFields::default(), None);
+    let (_, Step::Data(mut incoming)) = send(&mut session, "DATA", &facts()) else {
+        panic!("no DATA")
+    };
+    let envelope = incoming.take_envelope(7, HeaderFields::default(), None);
     assert_eq!(envelope.mail_from, Some(Address::parse("a@b.test", false).unwrap()));
     assert_eq!(envelope.recipients.len(), 1);
     assert_eq!(envelope.origin.helo, "c.test");
@@ -57,8 +59,10 @@ fn a_repeated_recipient_is_accepted_and_stored_once() {
     ] {
         assert!(send(&mut session, line, &facts()).0.starts_with("250"), "{line}");
     }
-    let (_, Step::Data(incoming)) = send(&mut session, "DATA", &facts()) else { panic!("no DATA") };
-    let kept = incoming.into_envelope(7, HeaderFields::default(), None).recipients;
+    let (_, Step::Data(mut incoming)) = send(&mut session, "DATA", &facts()) else {
+        panic!("no DATA")
+    };
+    let kept = incoming.take_envelope(7, HeaderFields::default(), None).recipients;
     let addresses: Vec<&str> = kept.iter().map(|recipient| recipient.address.as_str()).collect();
     assert_eq!(addresses, ["u@customer.test", "U@customer.test", "u@other.test"]);
     assert_eq!((kept[0].notify, &kept[0].orcpt), (Some(crate::smtp::Notify::NEVER), &None));
@@ -97,10 +101,12 @@ fn starttls_resets_the_session() {
     session.secured("TLSv1.3", Some("mx-a.relay.test".to_owned()));
     assert_eq!(send(&mut session, "MAIL FROM:<a@b.test>", &facts()).0, canned::NEED_HELO.line());
     envelope(&mut session);
-    let (_, Step::Data(incoming)) = send(&mut session, "DATA", &facts()) else { panic!("no DATA") };
+    let (_, Step::Data(mut incoming)) = send(&mut session, "DATA", &facts()) else {
+        panic!("no DATA")
+    };
     assert!(incoming.trace("mx1", None, &"x", 0).contains("with ESMTPS id x"));
     assert_eq!(
-        incoming.into_envelope(0, HeaderFields::default(), None).origin.mx_name.as_deref(),
+        incoming.take_envelope(0, HeaderFields::default(), None).origin.mx_name.as_deref(),
         Some("mx-a.relay.test")
     );
 }

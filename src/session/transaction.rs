@@ -1,6 +1,7 @@
 //! A mail transaction, from MAIL to the end of the text.
 
 use std::fmt;
+use std::mem::take;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Instant;
@@ -102,11 +103,6 @@ impl Incoming {
         self.ip
     }
 
-    /// The version of TLS that the client uses.
-    pub fn tls(&self) -> Option<&'static str> {
-        self.tls
-    }
-
     /// The client's name in EHLO or HELO.
     pub fn helo(&self) -> &str {
         &self.helo
@@ -138,18 +134,19 @@ impl Incoming {
         trace::received(&trace)
     }
 
-    /// The envelope to store; `received_at_us` is the time at which the text ended.
-    pub fn into_envelope(
-        self,
+    /// Take the envelope to store; `received_at_us` is the time at which the text ended. Its memory
+    /// is counted until `self` is dropped.
+    pub fn take_envelope(
+        &mut self,
         received_at_us: u64,
         fields: HeaderFields,
         authentication: Option<Authentication>,
     ) -> Envelope {
-        let Transaction { mail, recipients, .. } = self.transaction;
-        let parameters = mail.parameters;
+        let Transaction { mail, recipients, .. } = &mut self.transaction;
+        let parameters = take(&mut mail.parameters);
         Envelope {
-            mail_from: mail.from,
-            recipients,
+            mail_from: mail.from.take(),
+            recipients: take(recipients),
             body: parameters.body.unwrap_or_default(),
             smtputf8: parameters.smtputf8,
             ret: parameters.ret,
@@ -161,9 +158,9 @@ impl Incoming {
             insertions: Vec::new(),
             origin: Origin {
                 ip: Some(self.ip),
-                helo: self.helo,
+                helo: take(&mut self.helo),
                 received_at_us,
-                mx_name: self.mx_name,
+                mx_name: self.mx_name.take(),
                 tls: self.tls.map(str::to_owned),
                 message_id: fields.message_id,
                 from: fields.from,

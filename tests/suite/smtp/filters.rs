@@ -221,7 +221,13 @@ fn filters_that_fail_under_load_lose_no_mail_and_delay_each_client_once() {
             assert!(waited <= 2.0 * plan.connections as f64, "{fault:?}: {waited} waited");
         }
     }
-    assert!(load.refused().is_empty(), "{:?}", load.refused());
+    // A message that a filter has at the moment of its failure may have caused it.
+    let refused = load.refused();
+    let is_deferred = |reply: &Reply| reply.is(451, "4.7.1 a filter could not check");
+    assert!(
+        refused.iter().all(is_deferred) && refused.len() <= 6 * plan.connections,
+        "{refused:?}"
+    );
     let acked = load.stop();
     server.await_count(acked.len(), SOON);
     let tally = tally(&acked, &server, |_| 600);

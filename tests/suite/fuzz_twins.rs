@@ -3,6 +3,8 @@
 
 #[path = "../../fuzz/bodies.rs"]
 mod bodies;
+#[path = "../../fuzz/filters.rs"]
+mod filters;
 
 use std::panic::catch_unwind;
 use std::path::Path;
@@ -22,9 +24,10 @@ struct Target {
     rounds: usize,
 }
 
-const TARGETS: [Target; 8] = [
+const TARGETS: [Target; 9] = [
     Target { name: "address", body: bodies::address, step: 1, rounds: 3000 },
     Target { name: "command", body: bodies::command, step: 1, rounds: 3000 },
+    Target { name: "filter", body: filters::answer, step: 17, rounds: 1000 },
     Target { name: "header", body: bodies::header, step: 1, rounds: 3000 },
     Target { name: "record", body: bodies::record, step: 1, rounds: 3000 },
     Target { name: "reply", body: bodies::reply, step: 1, rounds: 3000 },

@@ -88,6 +88,7 @@ mod smtp {
     mod dns_lists;
     mod filters;
     mod hostile;
+    mod milters;
     mod recipient_list;
     mod results;
     mod tls;

@@ -1,7 +1,7 @@
-//! Real filters: SPF, postgrey and Rspamd for a customer's Postfix, Rspamd and ClamAV for a node.
+//! Real filters: SPF, postgrey and Rspamd for a customer's Postfix, Rspamd and milters for a node.
 
 use std::net::{SocketAddr, TcpStream};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use super::process::{Process, output};
@@ -111,6 +111,61 @@ impl ClamAv {
         let filter = start(&words, &own.join("milter.log"));
         await_listening(milter);
         Self { _processes: [scanner, filter], milter }
+    }
+}
+
+/// A program on libmilter, stopped on drop.
+#[derive(Debug)]
+pub struct Milter {
+    process: Process,
+    words: Vec<String>,
+    log: PathBuf,
+    pub address: SocketAddr,
+}
+
+impl Milter {
+    /// `milter.py` in this role.
+    pub fn scripted(folder: &Path, role: &str) -> Self {
+        let (address, script) = (free_address(), folder.join(format!("{role}.py")));
+        std::fs::write(&script, include_str!("milter.py")).unwrap();
+        let (script, port) = (script.display().to_string(), address.port().to_string());
+        Self::run(&["/usr/bin/python3", &script, &port, role], folder.join(role), address)
+    }
+
+    /// OpenDKIM, which knows a key `s` of `domain`. It rejects bad signatures, and removes results
+    /// in the name of `forged.test`.
+    pub fn opendkim(folder: &Path, domain: &str) -> Self {
+        let (address, path) = (free_address(), folder.display());
+        let new_key = "openssl genrsa 1024 | openssl rsa -pubout -outform der | base64 -w0";
+        let record = format!("s._domainkey.{domain} p={}\n", output("sh", &["-c", new_key]));
+        std::fs::write(folder.join("keys"), record).unwrap();
+        let settings = format!(
+            "Mode v\nSocket inet:{}@127.0.0.1\nOn-BadSignature reject\nAuthservID forged.test\n\
+             TestPublicKeys {path}/keys\n",
+            address.port()
+        );
+        std::fs::write(folder.join("opendkim.conf"), settings).unwrap();
+        let words = ["/usr/sbin/opendkim", "-f", "-x", &format!("{path}/opendkim.conf")];
+        Self::run(&words, folder.join("opendkim.log"), address)
+    }
+
+    fn run(words: &[&str], log: PathBuf, address: SocketAddr) -> Self {
+        let process = start(words, &log);
+        await_listening(address);
+        Self { process, words: words.iter().map(|&word| word.to_owned()).collect(), log, address }
+    }
+
+    /// Kill it, and start it again.
+    pub fn restart(&mut self) {
+        self.process.kill();
+        self.process = Process::start(&self.words, &self.log);
+        await_listening(self.address);
+    }
+
+    /// The connections that its clients keep open.
+    pub fn connections(&self) -> usize {
+        let address = self.address.to_string();
+        output("ss", &["-Htn", "state", "established", "dst", &address]).lines().count()
     }
 }
 

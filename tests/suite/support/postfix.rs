@@ -38,6 +38,17 @@ impl Postfix {
         Self::with(domain, users, &more)
     }
 
+    /// A relay for `domain` that asks these milters.
+    pub fn that_filters(domain: &str, milters: &str, next: SocketAddr) -> Self {
+        let (ip, port) = (next.ip(), next.port());
+        let more = format!(
+            "virtual_mailbox_domains =\nrelay_domains = {domain}\nrelay_transport = smtp\n\
+             relayhost = [{ip}]:{port}\nsmtp_host_lookup = native\nsmtpd_milters = {milters}\n\
+             in_flow_delay = 0\nsmtpd_error_sleep_time = 0\nsmtp_connection_cache_on_demand = no\n"
+        );
+        Self::with(domain, &[], &more)
+    }
+
     /// A strict server: postscreen with all tests, SPF, greylisting, and Rspamd.
     pub fn strict(domain: &str, users: &[&str]) -> Self {
         let folder = scratch();

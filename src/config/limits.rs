@@ -193,17 +193,22 @@ limits! {
     addresses_per_host_max: usize = 4, 1..;
     /// Time for one DNS lookup with all its retries.
     dns_timeout: Duration = 10 * SECOND, MILLISECOND..;
+    /// Memory for DNS answers, which senders can fill. It is enough for 25,000 usual ones.
+    dns_cache_bytes_max: usize = 32 * KIB * KIB, 64 * KIB..;
+    /// Slow DNS lookups that go on for the cache when nothing waits for them. Each needs sockets.
+    dns_background_lookups_max: usize = 256, 0..=1_000_000;
 
     // Authentication of senders.
-    /// Time for SPF and DKIM of one message. A check that takes longer has no result.
+    /// Time for SPF and DKIM of one message, and again for DMARC. Then the result is `temperror`.
     authentication_timeout: Duration = 3 * SECOND, Duration::ZERO..;
     /// DNS lookups for one message. RFC 7208 section 4.6.4 allows SPF ten terms, some of which need
     /// several.
     authentication_lookups_max: usize = 40, 0..;
-    /// DKIM signatures verified, those of the sender's own domain first.
+    /// DKIM signatures verified, those of the author's and the sender's domain first.
     authentication_signatures_max: usize = 5, 0..;
-    /// The DKIM signatures of messages with a longer header are not verified.
-    authentication_header_bytes_max: usize = 64 * KIB, 0..;
+    /// DKIM keys of all messages that are looked up beside the first key of each. Then the keys
+    /// of a message are looked up in turn. Each lookup needs up to three sockets.
+    authentication_parallel_keys_max: usize = 1024, 0..=1_000_000;
 
     // Filters.
     /// Connections to one milter on which a recipient or a message is being checked. Others wait

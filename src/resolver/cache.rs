@@ -1,62 +1,66 @@
-//! Answers that are valid until their TTL is over, and recent failures.
+//! Answers that are valid until their TTL is over, and recent failures, within a budget of bytes.
+//! Those that were used only once are evicted first, so a flood of names does not displace others.
 
-use std::collections::HashMap;
 use std::net::SocketAddr;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use hickory_proto::rr::{Name, RData, RecordType};
+use hickory_proto::rr::{Name, RecordType};
+use quick_cache::Weighter;
 
 use super::LookupError;
+use super::answer::Answer;
 
-/// Maximum number of cached answers.
-const ENTRIES_MAX: usize = 16_384;
+/// The memory of an entry without its records, with the longest name.
+const ENTRY_BYTES: usize = 1024;
 
 pub(super) type Key = (Name, RecordType);
-pub(super) type Answer = Result<Vec<RData>, LookupError>;
+pub(super) type Outcome = Result<Arc<Answer>, LookupError>;
+type ServerList = Arc<Vec<SocketAddr>>;
 
 /// An answer in the cache.
 pub(super) enum Cached {
-    Valid(Answer),
-    Expired(Answer),
+    Valid(Outcome),
+    Expired(Outcome),
 }
 
-#[derive(Debug, Default)]
-pub(super) struct Cache(Mutex<Content>);
+#[derive(Debug)]
+pub(super) struct Cache(quick_cache::sync::Cache<Key, Entry, Bytes>);
 
-#[derive(Debug, Default)]
-struct Content {
-    /// The name servers that the answers are from. Others may have other answers.
-    servers: Vec<SocketAddr>,
-    answers: HashMap<Key, (Instant, Answer)>,
+#[derive(Debug, Clone)]
+struct Entry {
+    /// The name servers that it is from. Others may have other answers.
+    servers: ServerList,
+    until: Instant,
+    outcome: Outcome,
+    bytes: usize,
+}
+
+#[derive(Debug, Clone)]
+struct Bytes;
+
+impl Weighter<Key, Entry> for Bytes {
+    fn weight(&self, _: &Key, entry: &Entry) -> u64 {
+        entry.bytes as u64
+    }
 }
 
 impl Cache {
-    pub(super) fn get(&self, servers: &[SocketAddr], key: &Key) -> Option<Cached> {
-        let content = self.content_of(servers);
-        let (until, answer) = content.answers.get(key)?;
-        let answer = answer.clone();
-        Some(if Instant::now() < *until { Cached::Valid(answer) } else { Cached::Expired(answer) })
+    pub(super) fn new(bytes_max: usize) -> Self {
+        let entries = (bytes_max / ENTRY_BYTES).max(1);
+        Self(quick_cache::sync::Cache::with_weighter(entries, bytes_max as u64, Bytes))
     }
 
-    pub(super) fn insert(&self, servers: &[SocketAddr], key: Key, answer: Answer, ttl: Duration) {
-        let (mut content, now) = (self.content_of(servers), Instant::now());
-        let answers = &mut content.answers;
-        if answers.len() >= ENTRIES_MAX {
-            answers.retain(|_, (until, _)| now < *until);
-        }
-        if answers.len() >= ENTRIES_MAX {
-            answers.clear();
-        }
-        answers.insert(key, (now + ttl, answer));
+    pub(super) fn get(&self, servers: &ServerList, key: &Key) -> Option<Cached> {
+        let Entry { until, outcome, .. } = self.0.get(key).filter(|e| e.servers == *servers)?;
+        Some(if Instant::now() < until { Cached::Valid(outcome) } else { Cached::Expired(outcome) })
     }
 
-    /// The content, which is empty after the name servers have changed.
-    fn content_of(&self, servers: &[SocketAddr]) -> MutexGuard<'_, Content> {
-        let mut content = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if content.servers != servers {
-            *content = Content { servers: servers.to_vec(), answers: HashMap::new() };
-        }
-        content
+    pub(super) fn insert(&self, servers: ServerList, key: Key, outcome: Outcome, ttl: Duration) {
+        let bytes = match &outcome {
+            Ok(answer) => ENTRY_BYTES + answer.bytes(),
+            Err(error) => ENTRY_BYTES + error.name.len() + error.why.len(),
+        };
+        self.0.insert(key, Entry { servers, until: Instant::now() + ttl, outcome, bytes });
     }
 }

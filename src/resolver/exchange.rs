@@ -4,10 +4,13 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use hickory_proto::op::{Edns, Message, MessageType, Query, ResponseCode};
+use hickory_proto::op::{Edns, Message, Query, ResponseCode};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpStream, UdpSocket};
 use tokio::time::timeout;
+
+use super::name;
+use super::wire::{self, Flaw, Response};
 
 /// Maximum time for the complete answer over TCP, which some networks block, before a longer one is
 /// requested over UDP.
@@ -26,21 +29,34 @@ pub(super) enum Fault {
     /// It replies, but not to the question.
     #[error("{0}")]
     Unusable(String),
+    /// Its answer is too large, and so is that of any other server.
+    #[error("{}", Flaw::TooLarge)]
+    TooLarge,
+}
+
+impl From<Flaw> for Fault {
+    fn from(flaw: Flaw) -> Self {
+        match flaw {
+            Flaw::Invalid => Self::Unusable(flaw.to_string()),
+            Flaw::TooLarge => Self::TooLarge,
+        }
+    }
 }
 
 /// Ask a server that does not answer over UDP. Waits for an answer as long as the caller does.
-pub(super) async fn ask_over_tcp(server: SocketAddr, query: Query) -> Result<Message, Fault> {
+pub(super) async fn ask_over_tcp(server: SocketAddr, query: Query) -> Result<Response, Fault> {
     usable(over_tcp(server, &query).await?)
 }
 
 /// Ask a server. Waits for an answer as long as the caller does.
-pub(super) async fn ask(server: SocketAddr, query: Query) -> Result<Message, Fault> {
+pub(super) async fn ask(server: SocketAddr, query: Query) -> Result<Response, Fault> {
     if let Some(answer) = over_udp(server, &query, None).await? {
         return usable(answer);
     }
     let late = |_| Err(io::Error::from(io::ErrorKind::TimedOut).into());
     match timeout(TCP_TIMEOUT, over_tcp(server, &query)).await.unwrap_or_else(late) {
         Ok(answer) => usable(answer),
+        Err(Fault::TooLarge) => Err(Fault::TooLarge),
         Err(fault) => {
             let answer = over_udp(server, &query, Some(UDP_BYTES_MAX)).await?;
             answer.map_or(Err(fault), usable)
@@ -49,14 +65,10 @@ pub(super) async fn ask(server: SocketAddr, query: Query) -> Result<Message, Fau
 }
 
 /// Whether another server must be asked, as glibc decides it.
-fn usable(answer: Message) -> Result<Message, Fault> {
-    match answer.response_code {
+fn usable(answer: Response) -> Result<Response, Fault> {
+    match answer.code {
         // A referral from a server that does not resolve names for us.
-        ResponseCode::NoError
-            if answer.answers.is_empty()
-                && !answer.authoritative
-                && !answer.recursion_available =>
-        {
+        ResponseCode::NoError if answer.answers.is_empty() && !answer.is_competent => {
             Err(Fault::Unusable("it does not answer recursive queries".to_owned()))
         }
         ResponseCode::NoError | ResponseCode::NXDomain => Ok(answer),
@@ -84,43 +96,45 @@ async fn over_udp(
     server: SocketAddr,
     query: &Query,
     udp_bytes_max: Option<u16>,
-) -> Result<Option<Message>, Fault> {
+) -> Result<Option<Response>, Fault> {
     let (asked, bytes) = message(query, udp_bytes_max)?;
     let any = if server.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" };
     // A new port for each question makes forged answers unlikely.
     let socket = UdpSocket::bind(any).await?;
     socket.connect(server).await?;
     socket.send(&bytes).await?;
-    let mut buffer = vec![0; usize::from(u16::MAX)];
+    // One byte more shows that a datagram did not fit.
+    let mut buffer = vec![0; usize::from(UDP_BYTES_MAX) + 1];
     loop {
         let length = socket.recv(&mut buffer).await?;
         let bytes = buffer.get(..length).unwrap_or_default();
         // Late answers to other questions, and forged ones, have another ID.
         if bytes.starts_with(&asked.id.to_be_bytes()) {
             // It may end within a record, so it is not parsed.
-            let is_truncated = bytes.get(2).is_some_and(|flags| flags & TRUNCATED != 0);
+            let is_truncated =
+                length == buffer.len() || bytes.get(2).is_some_and(|flags| flags & TRUNCATED != 0);
             return if is_truncated { Ok(None) } else { parse(bytes, query).map(Some) };
         }
     }
 }
 
-async fn over_tcp(server: SocketAddr, query: &Query) -> Result<Message, Fault> {
+async fn over_tcp(server: SocketAddr, query: &Query) -> Result<Response, Fault> {
     let (_, bytes) = message(query, None)?;
     let mut stream = TcpStream::connect(server).await?;
     let length = u16::try_from(bytes.len()).unwrap_or(u16::MAX);
     stream.write_all(&[&length.to_be_bytes(), &bytes[..]].concat()).await?;
-    let mut answer = vec![0; usize::from(stream.read_u16().await?)];
+    let length = usize::from(stream.read_u16().await?);
+    if length > wire::BYTES_MAX {
+        return Err(Fault::TooLarge);
+    }
+    let mut answer = vec![0; length];
     stream.read_exact(&mut answer).await?;
     parse(&answer, query)
 }
 
-fn parse(bytes: &[u8], query: &Query) -> Result<Message, Fault> {
-    let invalid = || Fault::Unusable("invalid answer".to_owned());
-    let answer = Message::from_vec(bytes).map_err(|_| invalid())?;
-    // Some servers omit the question from an error.
-    let is_ours = answer.queries.first().is_none_or(|question| {
-        question.name() == query.name() && question.query_type() == query.query_type()
-    });
-    let is_answer = answer.message_type == MessageType::Response && is_ours;
-    if is_answer { Ok(answer) } else { Err(invalid()) }
+fn parse(bytes: &[u8], query: &Query) -> Result<Response, Fault> {
+    let answer = wire::parse(bytes)?;
+    let asked = (name::text(query.name()), query.query_type());
+    let is_ours = answer.question.as_ref().is_none_or(|question| *question == asked);
+    if is_ours { Ok(answer) } else { Err(Flaw::Invalid.into()) }
 }

@@ -4,6 +4,7 @@
 mod answer;
 mod cache;
 mod exchange;
+pub mod fuzzing;
 pub(crate) mod name;
 mod servers;
 mod system;
@@ -12,26 +13,28 @@ pub(crate) mod testing;
 #[cfg(test)]
 mod tests;
 mod watched;
+mod wire;
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use hickory_proto::op::Query;
-use hickory_proto::rr::{Name, RData, RecordType};
+use hickory_proto::rr::{Name, RecordType};
+use tokio::sync::Semaphore;
 
 use crate::config::Limits;
-use crate::system::random::random_u64;
 use crate::telemetry::metrics::METRICS;
 
-use answer::ttl;
-use cache::{Cache, Cached, Key};
+use answer::{Answer, ttl};
+use cache::{Cache, Cached, Key, Outcome};
 use servers::{Failure, Servers};
 use system::Hosts;
 use watched::Watched;
+use wire::Data;
 
-/// Aliases that are followed, if the name server does not follow them.
-const ALIASES_MAX: usize = 8;
+/// Queries for one lookup, if the name server does not follow aliases.
+const QUERIES_MAX: usize = 8;
 /// Names of an address that are compared with it.
 const CONFIRMED_MAX: usize = 5;
 /// How long to wait for IPv6 addresses after IPv4 addresses were found. Some name servers never
@@ -70,6 +73,10 @@ pub struct Dns {
     servers: Arc<Servers>,
     hosts: Arc<Watched<Hosts>>,
     cache: Option<Arc<Cache>>,
+    /// Whether name servers are asked for what the cache does not have.
+    asks: bool,
+    /// A permit for each lookup that may go on when nobody waits for it.
+    background: Arc<Semaphore>,
     timeout: Duration,
 }
 
@@ -85,7 +92,9 @@ impl Dns {
         Self {
             servers: Arc::new(Servers::new(name_servers)),
             hosts: Arc::new(Watched::new("/etc/hosts", system::hosts)),
-            cache: Some(Arc::default()),
+            cache: Some(Arc::new(Cache::new(limits.dns_cache_bytes_max))),
+            asks: true,
+            background: Arc::new(Semaphore::new(limits.dns_background_lookups_max)),
             timeout: limits.dns_timeout,
         }
     }
@@ -95,59 +104,88 @@ impl Dns {
         Self { cache: None, ..self.clone() }
     }
 
+    /// The same resolver with only its cache: other lookups fail at once.
+    pub fn offline(&self) -> Self {
+        Self { asks: false, ..self.clone() }
+    }
+
     /// Use these name servers from now on, or those in `/etc/resolv.conf`.
     pub fn configure(&self, name_servers: &[SocketAddr]) {
         self.servers.configure(name_servers);
     }
 
-    /// Whether a name server replies, if only with an error.
+    /// Whether name servers reply, if only with an error, to a question that any of them can answer
+    /// at once.
     pub async fn responds(&self) -> bool {
-        // A name that is in no cache.
-        let name = format!("{:016x}.arpa", random_u64());
-        self.records(&name, RecordType::A).await.map_or_else(|error| !error.is_silence, |_| true)
+        let root = Query::query(Name::root(), RecordType::NS);
+        let answer = self.servers.ask(&root, ROOT_TIMEOUT).await;
+        answer.map_or_else(|why| !why.is_silence(), |_| true)
+    }
+
+    /// A number that grows whenever a name server replies.
+    pub fn replies(&self) -> u64 {
+        self.servers.replies()
+    }
+
+    /// The result of a lookup, unless it takes longer than `patience`. Then it goes on, so that the
+    /// cache has its result the next time, unless `dns_background_lookups_max` others do.
+    pub async fn within<T: Send + 'static>(
+        &self,
+        patience: Duration,
+        lookup: impl Future<Output = T> + Send + 'static,
+    ) -> Option<T> {
+        let Ok(permit) = Arc::clone(&self.background).try_acquire_owned() else {
+            return tokio::time::timeout(patience, Box::pin(lookup)).await.ok();
+        };
+        let lookup = tokio::spawn(async move {
+            let _permit = permit;
+            lookup.await
+        });
+        tokio::time::timeout(patience, lookup).await.ok()?.ok()
+    }
+
+    /// Whether a name exists, with records of any type (RFC 8020).
+    pub async fn exists(&self, name: &str) -> Result<bool, LookupError> {
+        Ok(!self.records(name, RecordType::A).await?.is_missing)
     }
 
     /// The MX records of a domain: preference and name. Empty if there are none or the domain does
     /// not exist. The name is empty in a null MX record (RFC 7505).
     pub async fn exchangers(&self, domain: &str) -> Result<Vec<(u16, String)>, LookupError> {
-        let records = self.records(domain, RecordType::MX).await?;
-        let exchangers = records.iter().filter_map(|data| match data {
-            RData::MX(mx) => Some((mx.preference, name::text(&mx.exchange))),
+        Ok(self.records(domain, RecordType::MX).await?.select(|data| match data {
+            Data::Exchanger(preference, host) => Some((*preference, host.clone())),
             _ => None,
-        });
-        Ok(exchangers.collect())
+        }))
     }
 
     /// The TXT records of a name, each as one text. Empty if there are none.
     pub async fn texts(&self, name: &str) -> Result<Vec<String>, LookupError> {
-        let records = self.records(name, RecordType::TXT).await?;
-        let texts = records.iter().filter_map(|data| match data {
-            RData::TXT(txt) => Some(String::from_utf8_lossy(&txt.txt_data.concat()).into_owned()),
+        Ok(self.records(name, RecordType::TXT).await?.select(|data| match data {
+            Data::Text(text) => Some(text.clone()),
             _ => None,
-        });
-        Ok(texts.collect())
+        }))
     }
 
     /// The names of an address.
     pub async fn names_of(&self, ip: IpAddr) -> Result<Vec<String>, LookupError> {
-        let records = self.records(&name::text(&Name::from(ip)), RecordType::PTR).await?;
-        let names = records.iter().filter_map(|data| match data {
-            RData::PTR(ptr) => Some(name::text(&ptr.0)),
+        let answer = self.records(&name::text(&Name::from(ip)), RecordType::PTR).await?;
+        Ok(answer.select(|data| match data {
+            Data::Name(name) => Some(name.clone()),
             _ => None,
-        });
-        Ok(names.collect())
+        }))
     }
 
     /// The name of an address whose own addresses contain it. Anybody can claim another name.
     pub async fn confirmed_name(&self, ip: IpAddr) -> Option<String> {
         let ip = ip.to_canonical();
-        let Ok(names) = self.names_of(ip).await else {
+        let Ok(mut names) = self.names_of(ip).await else {
             // The next message of this client does not wait for the same failure.
             self.assume_none(&name::text(&Name::from(ip)), RecordType::PTR);
             return None;
         };
+        names.truncate(CONFIRMED_MAX);
         let mut has_failed = false;
-        for name in names.into_iter().take(CONFIRMED_MAX) {
+        for name in names {
             match self.addresses_of_family(&name, ip.is_ipv4()).await {
                 Ok(found) if found.contains(&ip) => return Some(name),
                 Ok(_) => {}
@@ -167,7 +205,7 @@ impl Dns {
         is_ipv4: bool,
     ) -> Result<Vec<IpAddr>, LookupError> {
         let kind = if is_ipv4 { RecordType::A } else { RecordType::AAAA };
-        Ok(addresses(&self.records(host, kind).await?))
+        Ok(self.records(host, kind).await?.addresses())
     }
 
     /// The addresses of a host. IPv6 addresses that are late are omitted.
@@ -193,53 +231,48 @@ impl Dns {
         let (v6, v4) = tokio::select! {
             v6 = &mut v6 => (v6, v4.await),
             v4 = &mut v4 => {
-                let is_enough = v4.as_ref().is_ok_and(|found| !addresses(found).is_empty());
+                let is_enough = v4.as_ref().is_ok_and(|found| !found.addresses().is_empty());
                 let patience = if is_enough { AAAA_TIMEOUT } else { self.timeout };
                 let late = |_| Ok(self.assume_none(host, RecordType::AAAA));
                 (tokio::time::timeout(patience, v6).await.unwrap_or_else(late), v4)
             }
         };
-        let records = match (v6, v4) {
+        let (v6, v4) = match (v6, v4) {
             (Err(why), Err(_)) => return Err(why),
             // If one lookup failed, an empty result is unreliable.
-            (Ok(one), Err(why)) | (Err(why), Ok(one)) if addresses(&one).is_empty() => {
+            (Ok(one), Err(why)) | (Err(why), Ok(one)) if one.addresses().is_empty() => {
                 return Err(why);
             }
-            (v6, v4) => [v6.unwrap_or_default(), v4.unwrap_or_default()].concat(),
+            (v6, v4) => (v6.unwrap_or_default(), v4.unwrap_or_default()),
         };
-        let aliases = records.iter().filter_map(|data| match data {
-            RData::CNAME(alias) => Some(name::text(&alias.0)),
-            _ => None,
-        });
-        Ok((aliases.collect(), addresses(&records)))
+        Ok(([&v6.aliases[..], &v4.aliases].concat(), [v6.addresses(), v4.addresses()].concat()))
     }
 
     /// Remember for a while that there are no such records.
-    fn assume_none(&self, host: &str, kind: RecordType) -> Vec<RData> {
-        if let (Some(cache), Ok(name)) = (&self.cache, name::parse(host)) {
-            cache.insert(&self.servers.list(), (name, kind), Ok(Vec::new()), ASSUMED_FOR);
+    fn assume_none(&self, host: &str, kind: RecordType) -> Arc<Answer> {
+        if let (true, Some(cache), Ok(name)) = (self.asks, &self.cache, name::parse(host)) {
+            cache.insert(self.servers.list(), (name, kind), Ok(Arc::default()), ASSUMED_FOR);
         }
-        Vec::new()
+        Arc::default()
     }
 
-    /// The records of this type, and the aliases that lead to them. Empty if there are none.
-    async fn records(&self, name: &str, kind: RecordType) -> Result<Vec<RData>, LookupError> {
-        let parsed = name::parse(name).map_err(|error| LookupError {
-            name: name.to_owned(),
-            why: error.to_string(),
-            is_silence: false,
-            is_slow_name: false,
-        })?;
+    /// The records of this type, and the aliases that lead to them.
+    async fn records(&self, name: &str, kind: RecordType) -> Outcome {
+        // An error would let a forger choose `temperror` by a name that is too long.
+        let Ok(parsed) = name::parse(name) else {
+            return Ok(Arc::new(Answer { is_missing: true, ..Answer::default() }));
+        };
         let key = (parsed, kind);
         match self.cache.as_ref().and_then(|cache| cache.get(&self.servers.list(), &key)) {
             Some(Cached::Valid(answer)) => answer,
+            _ if !self.asks => {
+                let (name, why) = (name.to_owned(), Failure::default().to_string());
+                Err(LookupError { name, why, is_silence: true, is_slow_name: false })
+            }
             Some(Cached::Expired(Err(error))) if error.is_slow_name => {
                 let (dns, name) = (self.clone(), name.to_owned());
-                let lookup = tokio::spawn(async move { dns.look_up(&name, key).await });
-                match tokio::time::timeout(RETRY_TIMEOUT, lookup).await {
-                    Ok(Ok(answer)) => answer,
-                    Ok(Err(_)) | Err(_) => Err(error),
-                }
+                let lookup = Box::pin(async move { dns.look_up(&name, key).await });
+                self.within(RETRY_TIMEOUT, lookup).await.unwrap_or(Err(error))
             }
             // In a box, because this large future would be copied for each cached answer, too.
             Some(Cached::Expired(_)) | None => Box::pin(self.look_up(name, key)).await,
@@ -247,12 +280,12 @@ impl Dns {
     }
 
     /// Ask the name servers, and cache the result.
-    async fn look_up(&self, name: &str, key: Key) -> Result<Vec<RData>, LookupError> {
+    async fn look_up(&self, name: &str, key: Key) -> Outcome {
         let (servers, kind) = (self.servers.list(), key.1);
         let asked = Instant::now();
         let found = self.ask(key.clone()).await;
         let result = match &found {
-            Ok((records, _)) if records.is_empty() => "none",
+            Ok((answer, _)) if answer.records.is_empty() => "none",
             Ok(_) => "found",
             Err(_) => "failed",
         };
@@ -265,54 +298,35 @@ impl Dns {
         let duration = METRICS.dns_lookup_duration_seconds.with_label_values(&[label, result]);
         duration.observe(asked.elapsed().as_secs_f64());
         let (answer, valid_for) = match found {
-            Ok((records, ttl)) => (Ok(records), ttl),
+            Ok((answer, ttl)) => (Ok(Arc::new(answer)), ttl),
             Err(why) => {
                 let is_address = matches!(kind, RecordType::A | RecordType::AAAA);
                 let is_slow = is_address && asked.elapsed() > self.timeout / 4;
                 let (name, is_silence) = (name.to_owned(), why.is_silence());
-                let is_slow_name = is_slow && (!is_silence || self.answers_others().await);
+                let is_slow_name = is_slow && (!is_silence || self.responds().await);
                 let error = LookupError { name, why: why.to_string(), is_silence, is_slow_name };
                 (Err(error), if is_slow_name { FAILED_SLOWLY_FOR } else { FAILED_FOR })
             }
         };
         if let Some(cache) = &self.cache {
-            cache.insert(&servers, key, answer.clone(), valid_for);
+            cache.insert(servers, key, answer.clone(), valid_for);
         }
         answer
     }
 
-    /// Whether name servers reply to a question that any of them can answer at once.
-    async fn answers_others(&self) -> bool {
-        let root = Query::query(Name::root(), RecordType::NS);
-        let answer = self.servers.ask(&root, ROOT_TIMEOUT).await;
-        answer.map_or_else(|why| !why.is_silence(), |_| true)
-    }
-
     /// Ask the name servers, also for the target of an alias if they return only the alias.
-    async fn ask(&self, key: Key) -> Result<(Vec<RData>, Duration), Failure> {
+    async fn ask(&self, key: Key) -> Result<(Answer, Duration), Failure> {
         let deadline = Instant::now() + self.timeout;
         let (mut name, kind) = key;
-        let (mut found, mut valid) = (Vec::new(), Duration::MAX);
-        for _ in 0..ALIASES_MAX {
+        let (mut found, mut valid) = (Answer::default(), Duration::MAX);
+        for _ in 0..QUERIES_MAX {
             let within = deadline.saturating_duration_since(Instant::now());
-            let answer = self.servers.ask(&Query::query(name.clone(), kind), within).await?;
-            valid = valid.min(ttl(&answer));
-            let (records, target) = answer::select(&answer, name, kind);
-            found.extend(records);
-            match target {
-                Some(target) => name = target,
-                None => break,
-            }
+            let response = self.servers.ask(&Query::query(name.clone(), kind), within).await?;
+            valid = valid.min(ttl(&response));
+            let target = found.add(response, name::text(&name), kind);
+            let Some(Ok(target)) = target.as_deref().map(name::parse) else { break };
+            name = target;
         }
         Ok((found, valid))
     }
-}
-
-fn addresses(records: &[RData]) -> Vec<IpAddr> {
-    let addresses = records.iter().filter_map(|data| match data {
-        RData::A(address) => Some(IpAddr::V4(address.0)),
-        RData::AAAA(address) => Some(IpAddr::V6(address.0)),
-        _ => None,
-    });
-    addresses.collect()
 }

@@ -4,10 +4,16 @@
 use hickory_proto::ProtoError;
 use hickory_proto::rr::Name;
 
+/// The longest name, with each byte escaped. IDNA takes quadratic time for longer texts.
+const TEXT_BYTES_MAX: usize = 4 * Name::MAX_LENGTH;
+
 /// The name that `text` denotes, with or without a final dot. Backslashes escape as in RFC 1035
 /// section 5.1, and labels beyond ASCII become A-labels.
 pub(crate) fn parse(text: &str) -> Result<Name, ProtoError> {
     let text = text.strip_suffix('.').filter(|rest| !rest.ends_with('\\')).unwrap_or(text);
+    if text.len() > TEXT_BYTES_MAX {
+        return Err("the name is too long".into());
+    }
     let mut name = Name::root();
     if text.is_empty() {
         return Ok(name);
@@ -48,19 +54,25 @@ fn encoded(label: Vec<u8>) -> Vec<u8> {
 /// escaped. The root is empty.
 pub(crate) fn text(name: &Name) -> String {
     let mut text = String::new();
-    for label in name.iter() {
-        if !text.is_empty() {
-            text.push('.');
-        }
-        for byte in label.to_ascii_lowercase() {
-            match byte {
-                b'.' | b'\\' => text.extend(['\\', char::from(byte)]),
-                b'!'..=b'~' => text.push(char::from(byte)),
-                _ => text.push_str(&format!("\\{byte:03}")),
+    name.iter().for_each(|label| push_label(&mut text, label));
+    text
+}
+
+/// Add a label to such a text.
+pub(super) fn push_label(text: &mut String, label: &[u8]) {
+    if !text.is_empty() {
+        text.push('.');
+    }
+    for byte in label.iter().map(u8::to_ascii_lowercase) {
+        match byte {
+            b'.' | b'\\' => text.extend(['\\', char::from(byte)]),
+            b'!'..=b'~' => text.push(char::from(byte)),
+            _ => {
+                text.push('\\');
+                text.extend([byte / 100, byte / 10 % 10, byte % 10].map(|n| char::from(b'0' + n)));
             }
         }
     }
-    text
 }
 
 #[cfg(test)]

@@ -3,15 +3,17 @@
 
 use std::fmt;
 use std::net::SocketAddr;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use hickory_proto::op::{Message, Query};
+use hickory_proto::op::Query;
 use tokio::task::JoinSet;
 
 use super::exchange::{self, Fault};
 use super::system;
 use super::watched::Watched;
+use super::wire::Response;
 use crate::system::lock;
 
 /// Queries to each server, since datagrams get lost.
@@ -30,6 +32,8 @@ pub(super) struct Servers {
     configured: Mutex<Arc<Vec<SocketAddr>>>,
     system: Watched<Vec<SocketAddr>>,
     preferred: Mutex<Option<(SocketAddr, Instant)>>,
+    /// Queries that got a reply, if only an error.
+    replies: AtomicU64,
 }
 
 /// What the servers did instead of answering.
@@ -42,6 +46,7 @@ impl Servers {
             configured: Mutex::new(Arc::new(configured.to_vec())),
             system: Watched::new("/etc/resolv.conf", system::name_servers),
             preferred: Mutex::default(),
+            replies: AtomicU64::new(0),
         }
     }
 
@@ -55,6 +60,10 @@ impl Servers {
         if configured.is_empty() { self.system.get() } else { Arc::clone(&configured) }
     }
 
+    pub(super) fn replies(&self) -> u64 {
+        self.replies.load(Ordering::Relaxed)
+    }
+
     fn in_order(&self) -> Vec<SocketAddr> {
         let mut servers = self.list().to_vec();
         if let Some((first, _)) = lock(&self.preferred).filter(|(_, until)| Instant::now() < *until)
@@ -65,7 +74,15 @@ impl Servers {
     }
 
     /// The first answer. A server that has replied with an error is not asked again.
-    pub(super) async fn ask(&self, query: &Query, within: Duration) -> Result<Message, Failure> {
+    pub(super) async fn ask(&self, query: &Query, within: Duration) -> Result<Response, Failure> {
+        let answer = self.ask_in_order(query, within).await;
+        if !answer.as_ref().is_err_and(Failure::is_silence) {
+            self.replies.fetch_add(1, Ordering::Relaxed);
+        }
+        answer
+    }
+
+    async fn ask_in_order(&self, query: &Query, within: Duration) -> Result<Response, Failure> {
         let servers = self.in_order();
         let queries = ROUNDS * u32::try_from(servers.len()).unwrap_or(u32::MAX);
         let patience = PATIENCE.min(within / queries.max(1));
@@ -96,6 +113,9 @@ impl Servers {
                         }
                         return Ok(answer);
                     }
+                    Some(Ok((server, Err(Fault::TooLarge)))) => {
+                        return Err(Failure(vec![(server, Fault::TooLarge)]));
+                    }
                     Some(Ok((server, Err(fault)))) => failure.0.push((server, fault)),
                     Some(Err(_)) => {}
                     None => return Err(failure),
@@ -114,7 +134,7 @@ impl Failure {
 
     /// Whether no server has replied.
     pub(super) fn is_silence(&self) -> bool {
-        !self.0.iter().any(|(_, fault)| matches!(fault, Fault::Unusable(_)))
+        self.0.iter().all(|(_, fault)| matches!(fault, Fault::Unreachable(_)))
     }
 }
 

@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::sync::atomic::Ordering;
 
 use hickory_proto::op::{Message, ResponseCode};
+use hickory_proto::rr::RData;
 use hickory_proto::rr::rdata::{A, CNAME, MX, TXT};
 
 use super::testing::{Protocol, Respond, Zone, answer, serve, serve_by};
@@ -216,7 +217,12 @@ async fn a_name_that_timed_out_before_is_looked_up_in_the_background() {
         let key = (name::parse(name).unwrap(), RecordType::A);
         let (name, why) = (name.to_owned(), "an earlier timeout".to_owned());
         let error = LookupError { name, why, is_silence: true, is_slow_name: true };
-        dns.cache.as_ref().unwrap().insert(&[server], key, Err(error.clone()), Duration::ZERO);
+        dns.cache.as_ref().unwrap().insert(
+            dns.servers.list(),
+            key,
+            Err(error.clone()),
+            Duration::ZERO,
+        );
         error
     };
     let earlier = timed_out_before("dead.acme.test");
@@ -225,4 +231,63 @@ async fn a_name_that_timed_out_before_is_looked_up_in_the_background() {
     let recovery = async { while dns.records("mail_1.acme.test", RecordType::A).await.is_err() {} };
     tokio::time::timeout(Duration::from_secs(30), recovery).await.unwrap();
     assert!(asked.load(Ordering::Relaxed) >= 2, "both names are looked up again");
+}
+
+fn large_text(bytes: usize) -> Zone {
+    Zone::Has(vec![RData::TXT(TXT::new(vec!["x".to_owned(); bytes / 2]))])
+}
+
+#[tokio::test]
+async fn the_cache_has_a_budget_of_bytes() {
+    let names: Vec<String> = (0..100).map(|n| format!("n{n}.test")).collect();
+    let zones = names.iter().map(|name| (name.clone(), large_text(20_000))).collect();
+    let (server, _) = serve(zones).await;
+    let dns = Dns::new(&[server], &Limits { dns_cache_bytes_max: 200_000, ..Limits::default() });
+    for name in &names {
+        assert_eq!(dns.texts(name).await.unwrap(), ["x".repeat(10_000)]);
+    }
+    let mut cached = 0;
+    for name in &names {
+        cached += usize::from(dns.offline().texts(name).await.is_ok());
+    }
+    assert!((1..=10).contains(&cached), "{cached}");
+}
+
+#[tokio::test]
+async fn an_answer_that_is_too_large_is_an_error() {
+    let (server, _) = serve(HashMap::from([("a.test".to_owned(), large_text(60_000))])).await;
+    let error = dns(&[server], Duration::from_secs(30)).texts("a.test").await.unwrap_err();
+    assert!(error.why.contains("larger than") && !error.is_silence, "{error}");
+}
+
+#[tokio::test]
+async fn a_loop_of_aliases_and_an_impossible_name_have_no_records() {
+    let (server, _) = serve_by(HashMap::new(), |_, query, _| {
+        let name = query.queries[0].name().clone();
+        let mut response = query.into_response();
+        let alias = RData::CNAME(CNAME(name.clone()));
+        response.add_answer(hickory_proto::rr::Record::from_rdata(name, 60, alias));
+        response.to_vec().ok()
+    })
+    .await;
+    let dns = dns(&[server], Duration::from_secs(30));
+    assert_eq!(dns.texts("loop.test").await, Ok(Vec::new()));
+    assert_eq!(dns.exists("loop.test").await, Ok(true));
+    assert_eq!(dns.exists(&format!("{}.test", "a".repeat(64))).await, Ok(false));
+}
+
+#[tokio::test]
+async fn only_few_lookups_go_on_when_nobody_waits() {
+    let dns = Dns::new(&[], &Limits { dns_background_lookups_max: 3, ..Limits::default() });
+    let running = Arc::new(());
+    for _ in 0..10 {
+        let held = Arc::clone(&running);
+        let endless = async move {
+            std::future::pending::<()>().await;
+            drop(held);
+        };
+        assert_eq!(dns.within(Duration::ZERO, endless).await, None);
+    }
+    assert_eq!(Arc::strong_count(&running), 1 + 3);
+    assert_eq!(dns.within(Duration::ZERO, async { 7 }).await, Some(7));
 }

@@ -1,0 +1,210 @@
+//! Parses the response of a name server (RFC 1035 section 4.1). Pure.
+//!
+//! The parser of the DNS library has no budget: with compressed names and short strings, a stranger
+//! can make it spend milliseconds and megabytes on one response.
+
+use std::net::IpAddr;
+
+use hickory_proto::op::ResponseCode;
+use hickory_proto::rr::{Name, RecordType};
+
+use super::name;
+
+/// The longest response, counted as if its names were not compressed. That is enough for a thousand
+/// addresses, and three times the TXT records of the largest companies.
+pub(super) const BYTES_MAX: usize = 32 * 1024;
+/// The first two bits of a pointer to an earlier name (section 4.1.4).
+const POINTER: u8 = 0xc0;
+/// Replaces the bytes beyond ASCII in a text that is not UTF-8. No record may contain it.
+const SUBSTITUTE: u8 = 0x1a;
+
+/// Why a response cannot be used.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub(super) enum Flaw {
+    #[error("invalid answer")]
+    Invalid,
+    #[error("the answer is larger than {BYTES_MAX} bytes")]
+    TooLarge,
+}
+
+/// The data of a record. Names are written as by [`name::text`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Data {
+    /// A or AAAA.
+    Address(IpAddr),
+    /// CNAME.
+    Alias(String),
+    /// MX.
+    Exchanger(u16, String),
+    /// PTR.
+    Name(String),
+    /// TXT, with its strings joined.
+    Text(String),
+    /// SOA, with the TTL of negative answers.
+    Authority(u32),
+    Other,
+}
+
+#[derive(Debug)]
+pub(super) struct Record {
+    pub(super) owner: String,
+    pub(super) kind: RecordType,
+    pub(super) ttl: u32,
+    pub(super) data: Data,
+}
+
+/// A response without its additional section.
+#[derive(Debug)]
+pub(super) struct Response {
+    pub(super) code: ResponseCode,
+    /// Whether the server has the zone or resolves names, and does not only refer to others.
+    pub(super) is_competent: bool,
+    /// Some servers omit the question from an error.
+    pub(super) question: Option<(String, RecordType)>,
+    pub(super) answers: Vec<Record>,
+    pub(super) authorities: Vec<Record>,
+}
+
+pub(super) fn parse(message: &[u8]) -> Result<Response, Flaw> {
+    let mut reader = Reader { message, at: 0, room: BYTES_MAX };
+    let [_, _, first, second] = reader.array()?;
+    let (is_response, is_authoritative) = (first & 0x80 != 0, first & 0x04 != 0);
+    let (is_recursive, code) = (second & 0x80 != 0, second & 0x0f);
+    let [questions, answers, authorities, _] =
+        [reader.number()?, reader.number()?, reader.number()?, reader.number()?];
+    let question = match (is_response, questions) {
+        (true, 0) => None,
+        (true, 1) => Some((reader.name()?, reader.kind()?)),
+        _ => return Err(Flaw::Invalid),
+    };
+    Ok(Response {
+        code: ResponseCode::from_low(code),
+        is_competent: is_authoritative || is_recursive,
+        question,
+        answers: reader.records(answers)?,
+        authorities: reader.records(authorities)?,
+    })
+}
+
+struct Reader<'a> {
+    message: &'a [u8],
+    at: usize,
+    /// Bytes that may still be read. Those behind a pointer count each time.
+    room: usize,
+}
+
+impl<'a> Reader<'a> {
+    fn bytes(&mut self, count: usize) -> Result<&'a [u8], Flaw> {
+        let bytes = self.message.get(self.at..self.at + count).ok_or(Flaw::Invalid)?;
+        self.room = self.room.checked_sub(count).ok_or(Flaw::TooLarge)?;
+        self.at += count;
+        Ok(bytes)
+    }
+
+    fn array<const N: usize>(&mut self) -> Result<[u8; N], Flaw> {
+        self.bytes(N)?.try_into().map_err(|_| Flaw::Invalid)
+    }
+
+    fn number(&mut self) -> Result<u16, Flaw> {
+        self.array().map(u16::from_be_bytes)
+    }
+
+    /// The type, followed by the class.
+    fn kind(&mut self) -> Result<RecordType, Flaw> {
+        let (kind, _class) = (self.number()?, self.number()?);
+        Ok(kind.into())
+    }
+
+    fn name(&mut self) -> Result<String, Flaw> {
+        let (mut text, mut bytes, mut end) = (String::new(), 1, None);
+        loop {
+            match self.array()? {
+                [0] => break,
+                [length @ 1..=63] => {
+                    name::push_label(&mut text, self.bytes(length.into())?);
+                    bytes += 1 + usize::from(length);
+                }
+                [high @ POINTER..=u8::MAX] => {
+                    let [low] = self.array()?;
+                    end.get_or_insert(self.at);
+                    self.at = u16::from_be_bytes([high & !POINTER, low]).into();
+                }
+                _ => return Err(Flaw::Invalid),
+            }
+            if bytes > Name::MAX_LENGTH {
+                return Err(Flaw::Invalid);
+            }
+        }
+        self.at = end.unwrap_or(self.at);
+        Ok(text)
+    }
+
+    fn records(&mut self, count: u16) -> Result<Vec<Record>, Flaw> {
+        (0..count).map(|_| self.record()).collect()
+    }
+
+    fn record(&mut self) -> Result<Record, Flaw> {
+        let (owner, kind) = (self.name()?, self.kind()?);
+        let (ttl, length) = (u32::from_be_bytes(self.array()?), usize::from(self.number()?));
+        let end = self.at + length;
+        let data = match kind {
+            RecordType::A => Data::Address(self.array::<4>()?.into()),
+            RecordType::AAAA => Data::Address(self.array::<16>()?.into()),
+            RecordType::CNAME => Data::Alias(self.name()?),
+            RecordType::MX => Data::Exchanger(self.number()?, self.name()?),
+            RecordType::PTR => Data::Name(self.name()?),
+            RecordType::TXT => Data::Text(joined(self.bytes(length)?).ok_or(Flaw::Invalid)?),
+            RecordType::SOA => {
+                let _ = (self.name()?, self.name()?, self.bytes(16)?);
+                Data::Authority(u32::from_be_bytes(self.array()?))
+            }
+            _ => self.bytes(length).map(|_| Data::Other)?,
+        };
+        if self.at == end { Ok(Record { owner, kind, ttl, data }) } else { Err(Flaw::Invalid) }
+    }
+}
+
+/// The strings of a TXT record as one text (RFC 7208 section 3.3).
+fn joined(mut strings: &[u8]) -> Option<String> {
+    let mut text = Vec::with_capacity(strings.len());
+    while let Some((length, rest)) = strings.split_first() {
+        let (string, rest) = rest.split_at_checked(usize::from(*length))?;
+        text.extend_from_slice(string);
+        strings = rest;
+    }
+    if std::str::from_utf8(&text).is_err() {
+        text.iter_mut().filter(|byte| !byte.is_ascii()).for_each(|byte| *byte = SUBSTITUTE);
+    }
+    String::from_utf8(text).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A response to a question for `name`, whose answers belong to this name.
+    fn response(name: &[u8], kind: u8, data: &[u8], count: u16) -> Result<Response, Flaw> {
+        let length = u16::try_from(data.len()).unwrap().to_be_bytes();
+        let record = [&[POINTER, 12, 0, kind, 0, 1, 0, 0, 0, 60], &length[..], data].concat();
+        let head = [&[0, 0, 0x80, 0x80, 0, 1], &count.to_be_bytes()[..], &[0; 4]].concat();
+        parse(&[&head, name, &[0, kind, 0, 1], &record.repeat(count.into())].concat())
+    }
+
+    #[test]
+    fn compressed_names_count_with_their_whole_length() {
+        let long = [&b"\x01a".repeat(120)[..], b"\0"].concat();
+        assert_eq!(response(b"\x01A\0", 12, &[POINTER, 12], 1000).unwrap().answers.len(), 1000);
+        assert_eq!(response(&long, 12, &[POINTER, 12], 1000).unwrap_err(), Flaw::TooLarge);
+        assert_eq!(response(&[POINTER, 12], 12, b"\0", 1).unwrap_err(), Flaw::TooLarge);
+        assert_eq!(response(&[1, b'a', POINTER, 12], 12, b"\0", 1).unwrap_err(), Flaw::Invalid);
+    }
+
+    #[test]
+    fn data_must_have_its_declared_length() {
+        for (kind, data) in [(1, &b"12345"[..]), (28, b"1234"), (16, b"\x05a"), (5, b"\0\0")] {
+            assert_eq!(response(b"\0", kind, data, 2).unwrap_err(), Flaw::Invalid, "{kind}");
+        }
+        let text = response(b"\0", 16, b"\x01a\0\x02b\xff", 1).unwrap().answers.remove(0);
+        assert_eq!(text.data, Data::Text("ab\x1a".to_owned()));
+    }
+}

@@ -6,9 +6,10 @@ use std::net::IpAddr;
 const DOMAIN_BYTES_MAX: usize = 253;
 const DELIMITERS: &str = ".-+,/_=";
 
-/// A text that may contain macros.
+/// A valid text that may contain macros. Its pieces would take fifty times the memory while a
+/// lookup waits, so it is parsed again when it is expanded.
 #[derive(Debug)]
-pub(super) struct Spec(Vec<Piece>);
+pub(super) struct Spec(Box<str>);
 
 #[derive(Debug)]
 enum Piece {
@@ -32,21 +33,21 @@ pub(super) struct Values<'a> {
 impl Spec {
     /// The name of a domain. It ends in a macro or in a top-level domain.
     pub(super) fn domain(text: &str) -> Option<Self> {
-        let (spec, end) = Self::parse(text)?;
+        let (_, end) = Self::parse(text)?;
         let is_domain = match end.strip_suffix('.').unwrap_or(end).rsplit_once('.') {
             Some((_, label)) => is_top_level(label),
             None => end.is_empty() && !text.is_empty(),
         };
-        is_domain.then_some(spec)
+        is_domain.then(|| Self(text.into()))
     }
 
     /// Any text.
     pub(super) fn text(text: &str) -> Option<Self> {
-        Self::parse(text).map(|(spec, _)| spec)
+        Self::parse(text).map(|_| Self(text.into()))
     }
 
     /// Also returns what follows the last macro.
-    fn parse(text: &str) -> Option<(Self, &str)> {
+    fn parse(text: &str) -> Option<(Vec<Piece>, &str)> {
         let (mut pieces, mut rest) = (Vec::new(), text);
         if !text.bytes().all(|byte| byte.is_ascii_graphic()) {
             return None;
@@ -68,17 +69,28 @@ impl Spec {
             });
         }
         pieces.push(Piece::Text(rest.to_owned()));
-        Some((Self(pieces), rest))
+        Some((pieces, rest))
+    }
+
+    fn pieces(&self) -> Vec<Piece> {
+        Self::parse(&self.0).unwrap_or_default().0
     }
 
     /// Whether it contains the client's name, which needs lookups.
     pub(super) fn has_client_name(&self) -> bool {
-        self.0.iter().any(|piece| matches!(piece, Piece::Macro { letter: 'p', .. }))
+        self.pieces().iter().any(|piece| matches!(piece, Piece::Macro { letter: 'p', .. }))
     }
 
     /// The domain name for these values, without leading labels if it is too long.
     pub(super) fn expand(&self, values: Values<'_>) -> String {
-        let expanded: String = self.0.iter().map(|piece| piece.expand(values)).collect();
+        // Only the right end is kept (section 7.3), so the rest is not expanded.
+        let mut expanded = String::new();
+        for piece in self.pieces().iter().rev() {
+            if expanded.len() > DOMAIN_BYTES_MAX + ".".len() {
+                break;
+            }
+            expanded.insert_str(0, &piece.expand(values));
+        }
         let mut name = expanded.strip_suffix('.').unwrap_or(&expanded);
         while name.len() > DOMAIN_BYTES_MAX {
             let Some((_, shorter)) = name.split_once('.') else { break };
@@ -115,7 +127,10 @@ impl Piece {
             escapes: letter.is_ascii_uppercase(),
             parts,
             reverses: reversed.is_some(),
-            delimiters: if delimiters.is_empty() { "." } else { delimiters }.to_owned(),
+            delimiters: match delimiters {
+                "" => ".".to_owned(),
+                _ => DELIMITERS.chars().filter(|c| delimiters.contains(*c)).collect(),
+            },
         })
     }
 
@@ -136,11 +151,15 @@ impl Piece {
             'h' => values.helo.to_owned(),
             _ => if values.ip.is_ipv4() { "in-addr" } else { "ip6" }.to_owned(),
         };
-        let mut split: Vec<&str> = value.split(|c| delimiters.contains(c)).collect();
-        if *reverses {
-            split.reverse();
-        }
-        let text = split[split.len().saturating_sub(*parts)..].join(".");
+        // Parts that are not wanted are not searched for, so the work is that of the result.
+        let split = value.split(|c| delimiters.contains(c));
+        let mut wanted: Vec<&str> = if *reverses {
+            split.take(*parts).collect()
+        } else {
+            split.rev().take(*parts).collect()
+        };
+        wanted.reverse();
+        let text = wanted.join(".");
         if *escapes { escape(&text) } else { text }
     }
 }

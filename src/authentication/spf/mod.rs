@@ -4,6 +4,8 @@ mod macros;
 mod record;
 #[cfg(test)]
 mod tests;
+#[cfg(test)]
+mod tests_openspf;
 
 use std::net::IpAddr;
 
@@ -42,6 +44,20 @@ pub(super) async fn check(dns: &Dns, subject: Subject<'_>, queries_max: usize) -
     check.host(subject.domain.to_owned()).await.unwrap_or_else(|error| error)
 }
 
+/// The names that the terms of a record stand for, without lookups; for the fuzz targets.
+pub(super) fn names_in(text: &str, subject: Subject<'_>) -> Vec<String> {
+    let Some(record) = record::parse(text) else { return Vec::new() };
+    let specs = record.directives.iter().filter_map(|(_, mechanism)| match mechanism {
+        Mechanism::Include(spec) | Mechanism::Exists(spec) => Some(spec),
+        Mechanism::A(spec, _) | Mechanism::Mx(spec, _) | Mechanism::Ptr(spec) => spec.as_ref(),
+        Mechanism::All | Mechanism::Ip(..) => None,
+    });
+    let Subject { ip, helo, local_part, domain } = subject;
+    let values = Values { ip, helo, local_part, sender_domain: domain, domain, client_name: helo };
+    let specs = specs.chain(&record.redirect).take(LOOKUP_TERMS_MAX as usize);
+    specs.map(|spec| spec.expand(values)).collect()
+}
+
 struct Check<'a> {
     dns: &'a Dns,
     subject: Subject<'a>,
@@ -69,6 +85,7 @@ impl Check<'_> {
             // Section 4.5: with two records it is unknown which one the domain means.
             let None = records.next() else { return Err(Finding::PermError) };
             let Some(record) = record::parse(text) else { return Err(Finding::PermError) };
+            drop(texts);
             self.evaluate(&domain, record).await
         })
     }
@@ -153,12 +170,13 @@ impl Check<'_> {
             return names.clone();
         }
         let ip = self.subject.ip;
-        let found = match self.count_query() {
+        let mut found = match self.count_query() {
             Ok(()) => self.dns.names_of(ip).await.unwrap_or_default(),
             Err(_) => Vec::new(),
         };
+        found.truncate(NAMES_MAX);
         let mut names = Vec::new();
-        for name in found.into_iter().take(NAMES_MAX) {
+        for name in found {
             let addresses = self.addresses(&name, ip.is_ipv4()).await.unwrap_or_default();
             if addresses.contains(&ip) {
                 names.push(name);

@@ -2,6 +2,7 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
+use super::LOOKUP_TERMS_MAX;
 use super::macros::Spec;
 use crate::smtp::authentication::Finding;
 
@@ -30,6 +31,8 @@ pub(super) enum Mechanism {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Prefixes(pub(super) u8, pub(super) u8);
 
+/// The longest record. Section 3.4 recommends 450 bytes.
+const BYTES_MAX: usize = 4096;
 const WHOLE: Prefixes = Prefixes(32, 128);
 
 /// Whether a TXT record is an SPF record.
@@ -39,12 +42,20 @@ pub(super) fn is_spf(text: &str) -> bool {
 }
 
 /// Parse a record for which [`is_spf`] holds. `None` if any part of it is invalid, even if an
-/// earlier part would match.
+/// earlier part would match, or if it is too long.
 pub(super) fn parse(text: &str) -> Option<Record> {
-    let (mut record, mut has_exp) = (Record::default(), false);
+    if text.len() > BYTES_MAX {
+        return None;
+    }
+    let (mut record, mut has_exp, mut others) = (Record::default(), false, 0);
     for term in text.split(' ').skip(1).filter(|term| !term.is_empty()) {
         let Some((name, value)) = modifier(term) else {
-            record.directives.push(directive(term)?);
+            let directive = directive(term)?;
+            // Later ones cannot be reached, so they need no memory.
+            if others <= LOOKUP_TERMS_MAX {
+                others += u32::from(!matches!(directive.1, Mechanism::Ip(..)));
+                record.directives.push(directive);
+            }
             continue;
         };
         match &*name.to_ascii_lowercase() {
@@ -100,24 +111,24 @@ fn directive(term: &str) -> Option<(Finding, Mechanism)> {
 
 /// What follows `a` and `mx`: a domain, prefix lengths, or both.
 fn host(rest: &str) -> Option<(Option<Spec>, Prefixes)> {
-    // A macro may contain a slash.
-    let macros = rest.rfind('}').unwrap_or_default();
-    let slash = rest[macros..].find('/').map_or(rest.len(), |at| macros + at);
-    let (domain, prefixes) = rest.split_at(slash);
+    // A domain may contain slashes, too (section 7.1), so the lengths are taken from the end.
+    let (rest, v6) = without_length(rest, "//", WHOLE.1)?;
+    let (domain, v4) = without_length(rest, "/", WHOLE.0)?;
     let spec = match domain {
         "" => None,
         _ => Some(Spec::domain(domain.strip_prefix(':')?)?),
     };
-    let (v4, v6) = match prefixes.split_once("//") {
-        Some((v4, v6)) => (v4, Some(v6)),
-        None => (prefixes, None),
-    };
-    let v4 = match v4 {
-        "" => WHOLE.0,
-        _ => length(v4.strip_prefix('/')?, WHOLE.0)?,
-    };
-    let v6 = v6.map_or(Some(WHOLE.1), |v6| length(v6, WHOLE.1))?;
     Some((spec, Prefixes(v4, v6)))
+}
+
+/// A text without the prefix length at its end, and this length, which is `max` by default.
+fn without_length<'a>(text: &'a str, slashes: &str, max: u8) -> Option<(&'a str, u8)> {
+    match text.rsplit_once(slashes) {
+        Some((rest, bits)) if bits.bytes().all(|byte| byte.is_ascii_digit()) => {
+            Some((rest, length(bits, max)?))
+        }
+        _ => Some((text, max)),
+    }
 }
 
 fn network(text: &str, max: u8) -> Option<(&str, u8)> {

@@ -166,3 +166,21 @@ async fn a_record_may_cause_ten_lookups() {
     check_all(zones, &[(&[&record(10)], Finding::Pass), (&[&record(11)], Finding::PermError)])
         .await;
 }
+
+#[tokio::test]
+async fn a_record_that_is_too_long_is_a_permanent_error() {
+    let record = |terms| format!("v=spf1{} +all", " ip4:198.51.100.1".repeat(terms));
+    check_all(&[], &[(&[&record(230)], Finding::Pass), (&[&record(250)], Finding::PermError)])
+        .await;
+}
+
+#[test]
+fn only_the_right_end_of_a_long_name_is_expanded() {
+    let (ip, local_part) = ("192.0.2.1".parse().unwrap(), &"a+".repeat(1000));
+    let subject = Subject { ip, helo: "client.test", local_part, domain: "sender.test" };
+    let names = |spec: &str| names_in(&format!("v=spf1 a:{}test", spec.repeat(500)), subject);
+    assert_eq!(names("%{l+}"), ["a.".repeat(124) + "test"]);
+    assert_eq!(names("%{l1r+}."), ["a.".repeat(124) + "test"]);
+    // One label, which cannot be shortened and is not looked up.
+    assert!(names_in(&format!("v=spf1 a:{}", "%{L}".repeat(1000)), subject)[0].len() <= 4000);
+}

@@ -27,7 +27,7 @@ const MAY_USE: &[(&str, &str)] = &[
     ("spool", "config smtp system telemetry"),
     ("client", "config smtp system telemetry"),
     ("route", "client config resolver smtp system telemetry"),
-    ("authentication", "config resolver smtp telemetry"),
+    ("authentication", "config resolver smtp system telemetry"),
     ("attempt", "client smtp spool system telemetry verdict"),
     ("worker", "attempt client config route schedule smtp spool system telemetry verdict"),
     // After a delivery.

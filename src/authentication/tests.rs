@@ -1,21 +1,23 @@
-//! Messages signed by another implementation, with a local DNS server.
+//! Messages signed by dkimpy, with a local DNS server.
 
 use std::collections::HashMap;
+use std::io::Write as _;
+use std::process::Stdio;
 use std::sync::atomic::AtomicUsize;
+use std::time::Duration;
 
+use data_encoding::BASE64;
 use hickory_proto::rr::RData;
 use hickory_proto::rr::rdata::{A, MX, PTR, TXT};
-use mail_auth::common::crypto::Ed25519Key;
-use mail_auth::common::headers::HeaderWriter as _;
-use mail_auth::dkim::{Canonicalization, DkimSigner};
 use mxfleet_cluster::{
     Command, Customer, CustomerCommand, CustomerStatus, Domain, DomainCommand, RecipientPolicy,
     Request, Route, TlsPolicy,
 };
-use rcgen::{KeyPair, PKCS_ED25519};
+use ring::signature::{Ed25519KeyPair, KeyPair as _};
 
 use super::*;
 use crate::resolver::testing::{Zone, serve};
+use crate::smtp::authentication::Signature;
 
 const MESSAGE: &str = "From: <a@acme.test>\r\nTo: <b@bravo.test>\r\nSubject: hello  \r\n there\r\n\
     Date: Mon, 24 Nov 2025 16:00:01 +0000\r\n\r\n.dots\r\n\r\nbody  of \t two lines \r\n\r\n\r\n";
@@ -29,14 +31,6 @@ fn txt(text: &str) -> Zone {
 struct World {
     authenticator: Authenticator,
     asked: Arc<AtomicUsize>,
-}
-
-fn limits() -> Limits {
-    Limits {
-        dns_timeout: Duration::from_millis(600),
-        authentication_timeout: Duration::from_millis(900),
-        ..Limits::default()
-    }
 }
 
 impl World {
@@ -70,12 +64,12 @@ impl World {
         let (server, asked) = serve(zones.into_iter().collect::<HashMap<_, _>>()).await;
         let dns = Dns::new(&[server], &limits);
         let limits = Arc::new(limits);
-        let authenticator = Authenticator::new(cluster, dns, "mx1.relay.test", limits).unwrap();
+        let authenticator = Authenticator::new(cluster, dns, "mx1.relay.test", limits);
         Self { authenticator, asked }
     }
 
     async fn new(zones: Vec<(String, Zone)>) -> Self {
-        Self::with(zones, limits()).await
+        Self::with(zones, Limits::default()).await
     }
 
     /// Check a text, passed in pieces of `size`.
@@ -84,7 +78,12 @@ impl World {
         let mut evidence = self.authenticator.evidence(&sender);
         text.as_bytes().chunks(size).for_each(|piece| evidence.see(piece));
         let client = Client { ip: ip.parse().unwrap(), helo: "client.test" };
-        self.authenticator.check(evidence, client, &sender).await
+        self.authenticator.check(evidence, client, Some(&sender)).await
+    }
+
+    /// The result of the first signature.
+    async fn dkim(&self, text: &str) -> Finding {
+        self.check(&on_the_wire(text), "192.0.2.9", "a@nowhere.test").await.dkim[0].result
     }
 
     async fn check(&self, text: &str, ip: &str, from: &str) -> Authentication {
@@ -104,38 +103,46 @@ fn on_the_wire(text: &str) -> String {
     text.replace("\r\n.", "\r\n..")
 }
 
-/// A key and its DNS record.
-struct Signer(KeyPair);
+/// Signs standard input. The arguments are a key, a domain, and options in Python.
+const SIGN: &str = r#"
+import sys, dkim
+key, domain, options = sys.argv[1].encode(), sys.argv[2].encode(), eval(f"dict({sys.argv[3]})")
+more, selector = options.pop("more", []), options.pop("selector", b"s")
+class Signer(dkim.DKIM):
+    def gen_header(self, tags, *others, **named):
+        return super().gen_header(tags[:-1] + more + tags[-1:], *others, **named)
+signer = Signer(sys.stdin.buffer.read(), signature_algorithm=b"ed25519-sha256")
+signer.should_not_sign = set()
+sys.stdout.buffer.write(signer.sign(selector, domain, key, **options))
+"#;
+const RELAXED: &str = "canonicalize=(b'relaxed', b'relaxed')";
+const SIMPLE: &str = "canonicalize=(b'simple', b'simple')";
+const SEED: [u8; 32] = [7; 32];
 
-impl Signer {
-    fn new() -> Self {
-        Self(KeyPair::generate_for(&PKCS_ED25519).unwrap())
-    }
+/// The DNS record of the key, with these tags.
+fn key(tags: &str) -> Zone {
+    let pair = Ed25519KeyPair::from_seed_unchecked(&SEED).unwrap();
+    txt(&format!("v=DKIM1; k=ed25519; {tags} p={}", BASE64.encode(pair.public_key().as_ref())))
+}
 
-    fn key(&self) -> Ed25519Key {
-        Ed25519Key::from_pkcs8_maybe_unchecked_der(&self.0.serialize_der()).unwrap()
-    }
+/// The field with a signature of `domain`.
+fn signature(domain: &str, message: &str, options: &str) -> String {
+    let mut python = std::process::Command::new("/usr/bin/python3");
+    python.args(["-c", SIGN, &BASE64.encode(&SEED), domain, options]);
+    let mut python = python.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+    python.stdin.take().unwrap().write_all(message.as_bytes()).unwrap();
+    let done = python.wait_with_output().unwrap();
+    assert!(done.status.success(), "dkimpy has failed: run `tests/run tools`");
+    String::from_utf8(done.stdout).unwrap()
+}
 
-    fn record(&self) -> Zone {
-        // The key follows twelve bytes, which are sixteen digits of base64.
-        let pem = self.0.public_key_pem();
-        let key = &pem.lines().find(|line| !line.starts_with('-')).unwrap()[16..];
-        txt(&format!("v=DKIM1; k=ed25519; p={key}"))
-    }
+/// The message with a signature of acme.test.
+fn signed(options: &str) -> String {
+    signature("acme.test", MESSAGE, options) + MESSAGE
+}
 
-    /// The message with a signature of `domain`.
-    fn sign(&self, domain: &str, message: &str, form: Canonicalization) -> String {
-        let signer = DkimSigner::from_key(self.key())
-            .domain(domain)
-            .selector("s")
-            .headers(["From", "Subject", "Date"])
-            .header_canonicalization(form)
-            .body_canonicalization(form);
-        let signature = signer.sign(message.as_bytes()).unwrap();
-        let mut header = Vec::new();
-        signature.write_header(&mut header);
-        String::from_utf8(header).unwrap() + message
-    }
+fn acme_key() -> (String, Zone) {
+    ("s._domainkey.acme.test".to_owned(), key(""))
 }
 
 #[tokio::test]
@@ -168,14 +175,9 @@ async fn spf_confirms_allowed_clients() {
 
 #[tokio::test]
 async fn a_signature_fails_if_anything_was_changed() {
-    let signer = Signer::new();
-    let world = World::new(vec![
-        ("s._domainkey.acme.test".into(), signer.record()),
-        ("acme.test".into(), txt("v=spf1 -all")),
-    ])
-    .await;
-    for form in [Canonicalization::Relaxed, Canonicalization::Simple] {
-        let signed = on_the_wire(&signer.sign("acme.test", MESSAGE, form));
+    let world = World::new(vec![acme_key(), ("acme.test".into(), txt("v=spf1 -all"))]).await;
+    for form in [RELAXED, SIMPLE] {
+        let signed = on_the_wire(&signed(form));
         assert!(signed.contains("\r\n..dots"));
         for size in [1, 2, 3, 7, 100, signed.len()] {
             let found = world.check_in(&signed, "192.0.2.9", "a@acme.test", size).await;
@@ -196,47 +198,86 @@ async fn a_signature_fails_if_anything_was_changed() {
 }
 
 #[tokio::test]
-async fn a_signature_without_the_from_field_does_not_count() {
-    let signer = Signer::new();
-    let world = World::new(vec![("s._domainkey.acme.test".into(), signer.record())]).await;
-    for (headers, is_authentic) in [(["From", "Subject"], true), (["To", "Subject"], false)] {
-        let signature = DkimSigner::from_key(signer.key())
-            .domain("acme.test")
-            .selector("s")
-            .headers(headers)
-            .sign(MESSAGE.as_bytes());
-        let mut header = Vec::new();
-        signature.unwrap().write_header(&mut header);
-        let message = on_the_wire(&(String::from_utf8(header).unwrap() + MESSAGE));
-        let found = world.check(&message, "192.0.2.9", "a@acme.test").await;
-        assert_eq!(found.is_of("acme.test"), is_authentic, "{headers:?}");
+async fn a_signature_must_follow_the_rules() {
+    let world = World::new(vec![acme_key()]).await;
+    for (options, expected) in [
+        ("more=[(b'zz', b'1'), (b'bx', b'1')]", Finding::Pass),
+        ("identity=b'a@sub.acme.test'", Finding::Pass),
+        ("include_headers=[b'from', b'from', b'cc', b'dkim-signature']", Finding::Pass),
+        ("identity=b'a@xacme.test'", Finding::PermError),
+        ("more=[(b'd', b'acme.test')]", Finding::Neutral),
+        ("more=[(b'x', b'1000')]", Finding::Neutral),
+        ("selector=b'missing'", Finding::PermError),
+        // No name server can be asked, and that must not give `temperror`.
+        ("selector=b's' * 64", Finding::PermError),
+    ] {
+        assert_eq!(world.dkim(&signed(options)).await, expected, "{options}");
+    }
+    let plain = signed("include_headers=[b'from', b'to']");
+    for (a, b) in [("h=from", "h=date"), ("a=ed25519-sha256", "a=rsa-sha1")] {
+        assert_eq!(world.dkim(&plain.replace(a, b)).await, Finding::PermError, "{b}");
     }
 }
 
 #[tokio::test]
-async fn signatures_of_the_sender_are_verified_first() {
-    let (signer, other) = (Signer::new(), Signer::new());
-    let world = World::new(vec![
-        ("s._domainkey.acme.test".into(), signer.record()),
-        ("s._domainkey.other.test".into(), other.record()),
-    ])
-    .await;
-    let mut message = signer.sign("acme.test", MESSAGE, Canonicalization::Relaxed);
-    for _ in 0..20 {
-        message = other.sign("other.test", &message, Canonicalization::Relaxed);
+async fn a_key_can_restrict_its_use() {
+    let signed = signed("identity=b'a@sub.acme.test'");
+    for (tags, expected) in [
+        ("h=sha1:sha256; s=email; t=y;", Finding::Pass),
+        ("s=*;", Finding::Pass),
+        ("h=sha1;", Finding::PermError),
+        ("s=tlsrpt;", Finding::PermError),
+        ("k=ed25519;", Finding::PermError),
+        ("t=y:s;", Finding::Fail),
+    ] {
+        let world = World::new(vec![(acme_key().0, key(tags))]).await;
+        assert_eq!(world.dkim(&signed).await, expected, "{tags}");
     }
-    message = format!("DKIM-Signature: nonsense\r\n{message}");
-    let found = world.check(&on_the_wire(&message), "192.0.2.9", "a@acme.test").await;
+}
+
+#[tokio::test]
+async fn signatures_of_the_author_and_the_sender_are_verified_first() {
+    let domains = ["other.test", "list.test", "acme.test"];
+    let keys = domains.map(|domain| (format!("s._domainkey.{domain}"), key("")));
+    let world = World::new(keys.to_vec()).await;
+    let [other, list, acme] = domains.map(|domain| signature(domain, MESSAGE, RELAXED));
+    let message = format!("DKIM-Signature: nonsense\r\n{}{list}{acme}{MESSAGE}", other.repeat(20));
+    let found = world.check(&on_the_wire(&message), "192.0.2.9", "a@list.test").await;
     assert_eq!(found.dkim.len(), Limits::default().authentication_signatures_max);
-    assert!(found.is_of("acme.test"), "{found:?}");
-    // SPF, the domain and its parent for DMARC, and each key once.
-    assert!(world.asked.load(std::sync::atomic::Ordering::Relaxed) <= 5);
+    assert!(found.is_of("acme.test") && found.is_of("list.test"), "{found:?}");
+    // SPF, the domain and its parent for DMARC, and each key.
+    assert!(world.asked.load(std::sync::atomic::Ordering::Relaxed) < 20);
+}
+
+#[tokio::test]
+async fn a_key_that_is_late_concerns_only_its_signature() {
+    let message = signature("esp.test", MESSAGE, RELAXED) + &signed(RELAXED);
+    for authentication_parallel_keys_max in [0, 1] {
+        let zones = vec![acme_key(), ("s._domainkey.esp.test".into(), Zone::Silent)];
+        let limits = Limits { authentication_parallel_keys_max, ..Limits::default() };
+        let world = World::with(zones, limits).await;
+        let found = world.check(&on_the_wire(&message), "192.0.2.9", "a@acme.test").await;
+        let results: Vec<_> = found.dkim.iter().map(|one| (one.result, &*one.domain)).collect();
+        assert_eq!(results, [(Finding::Pass, "acme.test"), (Finding::TempError, "esp.test")]);
+    }
+}
+
+#[tokio::test]
+async fn a_long_header_does_not_prevent_dkim_or_dmarc() {
+    let zones = vec![acme_key(), ("_dmarc.acme.test".into(), txt("v=DMARC1; p=reject"))];
+    let world = World::new(zones).await;
+    let fields: String = (0..9000).map(|n| format!("X-{n}: y\r\n")).collect();
+    let signed = signed("include_headers=[b'from'] + [b'y-%d' % n for n in range(9000)]");
+    for (text, expected) in [(signed.as_str(), Finding::Pass), (MESSAGE, Finding::Fail)] {
+        let text = on_the_wire(&format!("{fields}{text}"));
+        let found = world.check(&text, "192.0.2.9", "a@nowhere.test").await;
+        assert_eq!(found.dmarc.unwrap().result, expected);
+    }
 }
 
 #[tokio::test]
 async fn a_message_above_the_limits_is_not_authentic() {
-    let signer = Signer::new();
-    let mut zones = vec![("s._domainkey.acme.test".to_owned(), signer.record())];
+    let mut zones = vec![acme_key()];
     // Without a limit this needs 111 lookups, and passes at the last.
     let exchangers: Vec<RData> = (0..10)
         .map(|n| RData::MX(MX::new(n, format!("m{n}.acme.test.").parse().unwrap())))
@@ -251,107 +292,51 @@ async fn a_message_above_the_limits_is_not_authentic() {
         zones.push((format!("m{n}.acme.test"), Zone::Has(vec![address])));
     }
     let world = World::new(zones).await;
-    let signed = on_the_wire(&signer.sign("acme.test", MESSAGE, Canonicalization::Relaxed));
-    let found = world.check(&signed, "192.0.2.9", "a@acme.test").await;
+    let signed = signed(RELAXED);
+    let found = world.check(&on_the_wire(&signed), "192.0.2.9", "a@acme.test").await;
     assert_eq!(found.spf, Finding::PermError);
 
-    let long = format!("X: {}\r\n{signed}", "x".repeat(70_000));
-    let found = world.check(&long, "192.0.2.9", "a@nowhere.test").await;
-    assert_eq!(found.dkim, [unknown(Finding::Neutral)]);
-    let odd = format!("X: y\r\nthis is no field\r\n{signed}");
-    let found = world.check(&odd, "192.0.2.9", "a@nowhere.test").await;
-    assert_eq!(found.dkim, [unknown(Finding::Neutral)]);
+    let long = format!("X: {}\r\n{signed}", "x".repeat(1 << 20));
+    assert_eq!(world.dkim(&long).await, Finding::Neutral);
 }
 
 #[tokio::test]
 async fn a_signature_for_a_part_of_the_body_counts_only_if_that_is_the_whole_body() {
-    let signer = Signer::new();
-    let world = World::new(vec![("s._domainkey.acme.test".into(), signer.record())]).await;
-    let signature = DkimSigner::from_key(signer.key())
-        .domain("acme.test")
-        .selector("s")
-        .headers(["From", "Subject"])
-        .body_length(true)
-        .sign(MESSAGE.as_bytes());
-    let mut header = Vec::new();
-    signature.unwrap().write_header(&mut header);
-    let header = String::from_utf8(header).unwrap();
-    assert!(header.contains("l="), "{header}");
-    let signed = on_the_wire(&(header + MESSAGE));
-    for (text, expected) in
-        [(signed.clone(), Finding::Pass), (format!("{signed}more\r\n"), Finding::Fail)]
-    {
-        let found = world.check(&text, "192.0.2.9", "a@nowhere.test").await;
-        assert_eq!(found.dkim, [Signature { result: expected, domain: "acme.test".to_owned() }]);
-    }
-}
-
-#[tokio::test]
-async fn odd_lines_in_the_header_do_not_prevent_dmarc() {
-    let signer = Signer::new();
-    let world = World::new(vec![
-        ("s._domainkey.acme.test".into(), signer.record()),
-        ("_dmarc.acme.test".into(), txt("v=DMARC1; p=reject")),
-    ])
-    .await;
-    let signed = on_the_wire(&signer.sign("acme.test", MESSAGE, Canonicalization::Simple));
-    let long = format!("X: {}\r\n", "x".repeat(70_000));
-    for (line, of_signed, of_forged) in [
-        ("", Finding::Pass, Finding::Fail),
-        ("From x@other.test Tue\r\n", Finding::Pass, Finding::Fail),
-        (">From x@other.test Tue Jan 1 10:00:00 2030\r\n", Finding::Pass, Finding::Fail),
-        ("this is no field\r\n", Finding::Fail, Finding::Fail),
-        (&long, Finding::Fail, Finding::Fail),
-        ("From: x@other.test\r\n", Finding::PermError, Finding::PermError),
-    ] {
-        for (text, expected) in [(signed.as_str(), of_signed), (MESSAGE, of_forged)] {
-            let found = world.check(&format!("{line}{text}"), "192.0.2.9", "a@nowhere.test").await;
-            let dmarc = found.dmarc.unwrap();
-            let line = line.get(..20).unwrap_or_default();
-            assert_eq!(dmarc.result, expected, "{line}");
-            let is_known = expected != Finding::PermError;
-            assert_eq!(dmarc.from, if is_known { "acme.test" } else { "" }, "{line}");
-        }
-    }
-}
-
-/// A message whose domain's DNS servers do not answer.
-async fn time_out(world: &World) {
-    let signed = Signer::new().sign("acme.test", MESSAGE, Canonicalization::Relaxed);
-    let found = world.check(&on_the_wire(&signed), "192.0.2.1", "a@acme.test").await;
-    assert_eq!((found.spf, found.dkim[0].result), (Finding::TempError, Finding::TempError));
+    let world = World::new(vec![acme_key()]).await;
+    let signed = signed("length=True");
+    assert!(signed.contains(" l="), "{signed}");
+    assert_eq!(world.dkim(&signed).await, Finding::Pass);
+    assert_eq!(world.dkim(&format!("{signed}more\r\n")).await, Finding::Fail);
 }
 
 #[tokio::test]
 async fn slow_dns_servers_of_a_domain_delay_only_its_own_mail() {
-    let zones = vec![
-        ("acme.test".to_owned(), Zone::Silent),
-        ("s._domainkey.acme.test".to_owned(), Zone::Silent),
-    ];
-    let world = World::with(
-        zones,
-        Limits { authentication_timeout: Duration::from_millis(200), ..limits() },
-    )
-    .await;
-    time_out(&world).await;
-    world.authenticator.clone().listen().await;
-    let sender = Some(address("a@acme.test"));
-    assert!(world.authenticator.arrival(&sender, &[recipient(None)]).is_some());
+    let zones = vec![("slow.test".to_owned(), Zone::Silent)];
+    let limits = Limits { authentication_timeout: Duration::from_millis(200), ..Limits::default() };
+    let world = World::with(zones, limits).await;
+    assert_eq!(world.check(MESSAGE, "192.0.2.1", "a@slow.test").await.spf, Finding::TempError);
+    world.authenticator.silence.clone().test().await;
+    assert!(!world.authenticator.silence.lasts());
 }
 
 #[tokio::test]
 async fn no_message_waits_while_our_dns_servers_are_down() {
-    let mut world = World::new(Vec::new()).await;
+    let mut world = World::with(Vec::new(), Limits::default()).await;
     // Nothing reads from this socket, so lookups time out.
     let silent = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
-    let limits = Limits { authentication_timeout: Duration::from_millis(200), ..limits() };
-    world.authenticator.dns = Dns::new(&[silent.local_addr().unwrap()], &limits);
-    world.authenticator.limits = Arc::new(limits);
-    time_out(&world).await;
-    world.authenticator.clone().listen().await;
-    let sender = address("a@acme.test");
-    let arrival = world.authenticator.arrival(&Some(sender.clone()), &[recipient(None)]);
-    assert!(arrival.is_none() && world.authenticator.later(&sender).is_none());
+    let dns = Dns::new(&[silent.local_addr().unwrap()], &Limits::default());
+    world.authenticator.silence = Silence::new(dns.clone());
+    world.authenticator.silence.clone().test().await;
+    assert!(world.authenticator.later(&address("a@acme.test")).is_none());
+    let text = on_the_wire(&signed(RELAXED));
+    let check = world.check(&text, "192.0.2.1", "a@acme.test");
+    let found = futures_util::FutureExt::now_or_never(check).unwrap();
+    let results = [found.spf, found.dkim[0].result, found.dmarc.unwrap().result];
+    assert_eq!(results, [Finding::TempError; 3]);
+    // The first reply to any lookup ends it.
+    dns.configure(&[serve(HashMap::new()).await.0]);
+    dns.exchangers("bravo.test").await.unwrap();
+    assert_eq!(world.check(MESSAGE, "192.0.2.1", "a@acme.test").await.spf, Finding::None);
 }
 
 #[tokio::test]

@@ -251,7 +251,7 @@ impl Notifier {
         let envelope = &message.envelope;
         let sender = envelope.mail_from.as_ref()?;
         if let Some(found) = &envelope.authentication
-            && (found.is_of(sender.domain()) || !found.is_temporary())
+            && (found.is_of(sender.domain()) || !found.is_incomplete())
         {
             return Some(found.clone());
         }
@@ -271,7 +271,7 @@ impl Notifier {
             tracing::warn!(%error, "cannot read a message to verify its signatures");
             return None;
         }
-        Some(self.authenticator.check(evidence, client, sender).await)
+        Some(self.authenticator.check(evidence, client, Some(sender)).await)
     }
 
     fn spend(&self, envelope: &Envelope) -> bool {

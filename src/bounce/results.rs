@@ -274,7 +274,7 @@ fn is_valid(view: &State, address: &str) -> bool {
 /// Whether SPF denies that the sender's domain sent the message. No result denies nothing.
 fn is_forged(found: &Authentication, domain: &str) -> bool {
     let is_denied = matches!(found.spf, Finding::Fail | Finding::SoftFail);
-    is_denied && !found.is_of(domain) && !found.is_temporary()
+    is_denied && !found.is_of(domain) && !found.is_incomplete()
 }
 
 fn report_of(attempt: &Attempt, result: &RecipientResult) -> Option<RecipientReport> {

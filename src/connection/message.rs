@@ -13,7 +13,7 @@ use crate::policy::IncomingMessage;
 use crate::session::{Incoming, OwnFields, Text};
 use crate::smtp::canned::{self, Canned};
 use crate::smtp::dots::Unstuffer;
-use crate::smtp::{Address, Authentication, Envelope, Recipient, ReversePath};
+use crate::smtp::{Authentication, Envelope, Recipient, ReversePath};
 use crate::system::clock;
 
 /// A message being received.
@@ -179,13 +179,13 @@ impl<D: Draft> Message<D> {
         &mut self,
         authenticator: Option<&Authenticator>,
     ) -> Option<Authentication> {
-        let evidence = self.evidence.take()?;
-        let client = Client { ip: self.incoming.ip(), helo: self.incoming.helo() };
-        // Without a sender, SPF checks the name of the client (RFC 7208 section 2.4).
-        let client_name = || Address::parse(&format!("postmaster@{}", client.helo), false).ok();
-        let sender = self.incoming.sender().clone().or_else(client_name)?;
+        let (authenticator, incoming) = (authenticator?, &self.incoming);
+        let Some(evidence) = self.evidence.take() else {
+            return authenticator.unchecked(incoming.recipients());
+        };
+        let client = Client { ip: incoming.ip(), helo: incoming.helo() };
         // In a box, because few sessions need this large future at the same time.
-        Some(Box::pin(authenticator?.check(evidence, client, &sender)).await)
+        Some(Box::pin(authenticator.check(evidence, client, incoming.sender().as_ref())).await)
     }
 }
 

@@ -131,7 +131,7 @@ impl Node {
         let copies = Copies::new(parts, &recovered);
         let log = delivery_log(config)?.with_observer(Arc::new(trace.clone()));
         let authenticator =
-            Authenticator::new(cluster.clone(), dns.clone(), hostname, Arc::clone(&limits))?;
+            Authenticator::new(cluster.clone(), dns.clone(), hostname, Arc::clone(&limits));
         let (mx_port, own) = (config.delivery.mx_port, own(config));
         let router = Router::new(cluster.clone(), dns.clone(), own.clone(), mx_port, &limits);
         let tls = Arc::new(TlsIdentity::load(&[])?);

@@ -186,7 +186,7 @@ mod tests {
     use mxfleet_cluster::{RecipientPolicy, TlsPolicy};
 
     use super::*;
-    use crate::smtp::authentication::{Finding, Signature};
+    use crate::smtp::authentication::{Checked, Finding, Signature};
 
     fn acme() -> Customer {
         Customer {
@@ -216,6 +216,7 @@ mod tests {
         let signature = Signature { result: Finding::Pass, domain: "acme.test".into() };
         let found = Authentication {
             by: "mx1.relay.test".into(),
+            checked: Checked::Sender,
             spf: Finding::SoftFail,
             dkim: vec![signature],
             dmarc: None,

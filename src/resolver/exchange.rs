@@ -103,8 +103,8 @@ async fn over_udp(
     let socket = UdpSocket::bind(any).await?;
     socket.connect(server).await?;
     socket.send(&bytes).await?;
-    // One byte more shows that a datagram did not fit.
-    let mut buffer = vec![0; usize::from(UDP_BYTES_MAX) + 1];
+    // Some servers send more than was requested. One byte more shows that a datagram did not fit.
+    let mut buffer = vec![0; wire::BYTES_MAX + 1];
     loop {
         let length = socket.recv(&mut buffer).await?;
         let bytes = buffer.get(..length).unwrap_or_default();

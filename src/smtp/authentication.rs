@@ -13,6 +13,9 @@ pub const RESULTS_FIELD: &str = "Authentication-Results";
 pub struct Authentication {
     /// The name of the fleet: the authserv-id of RFC 8601 section 2.2.
     pub by: String,
+    /// What the results are about.
+    #[serde(default, skip_serializing_if = "Checked::is_sender")]
+    pub checked: Checked,
     /// SPF for the sender's domain and the client's address (RFC 7208).
     pub spf: Finding,
     /// The verified DKIM signatures (RFC 6376).
@@ -21,6 +24,26 @@ pub struct Authentication {
     /// DMARC for the domain of the From field, if it was checked.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub dmarc: Option<Dmarc>,
+}
+
+/// What was checked.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Checked {
+    /// The text, and the domain of the sender.
+    #[default]
+    Sender,
+    /// The text, and for lack of a sender this name in EHLO (RFC 7208 section 2.4). It is empty if
+    /// it is no domain.
+    Helo(String),
+    /// Nothing, because of `filter.authentication`.
+    Nothing,
+}
+
+impl Checked {
+    fn is_sender(&self) -> bool {
+        *self == Self::Sender
+    }
 }
 
 /// The DMARC result of a message (RFC 9989).
@@ -111,24 +134,35 @@ impl Authentication {
         self.spf == Finding::Pass
     }
 
-    /// Whether a result is missing because of a temporary error.
-    pub fn is_temporary(&self) -> bool {
-        let mut findings = self.dkim.iter().map(|signature| signature.result);
-        self.spf == Finding::TempError || findings.any(|finding| finding == Finding::TempError)
+    /// Whether a result is missing, because of a temporary error or because it was not needed.
+    pub fn is_incomplete(&self) -> bool {
+        let mut findings = self.dkim.iter().map(|signature| signature.result).chain([self.spf]);
+        self.checked == Checked::Nothing || findings.any(|finding| finding == Finding::TempError)
     }
 
     /// The folded header field with its CRLF. `sender_domain` is the A-label of the sender's
     /// domain.
     pub fn field(&self, sender_domain: &str) -> String {
-        let mut field = format!("{RESULTS_FIELD}: {};\r\n\tspf={}", self.by, self.spf.as_str());
-        if is_plain(sender_domain) {
-            let _ = write!(field, " smtp.mailfrom={sender_domain}"); // cannot fail
-        }
+        let identity = match &self.checked {
+            // RFC 8601 section 2.2.
+            Checked::Nothing => return format!("{RESULTS_FIELD}: {}; none\r\n", self.by),
+            Checked::Sender if is_plain(sender_domain) => format!(" smtp.mailfrom={sender_domain}"),
+            // OpenDMARC ignores `smtp.helo`. It trusts a pass only if one `smtp.mailfrom` is that
+            // of the envelope, and takes the domain from the last one. The authres parser needs
+            // the comment.
+            Checked::Helo(name) if is_plain(name) && self.spf == Finding::Pass => {
+                format!(" smtp.helo={name} smtp.mailfrom=\"\" (null) smtp.mailfrom={name}")
+            }
+            Checked::Helo(name) if is_plain(name) => format!(" smtp.helo={name}"),
+            Checked::Sender | Checked::Helo(_) => String::new(),
+        };
+        let (by, spf) = (&self.by, self.spf.as_str());
+        let mut field = format!("{RESULTS_FIELD}: {by};\r\n\tspf={spf}{identity}");
         if self.dkim.is_empty() {
             field.push_str(";\r\n\tdkim=none");
         }
         for signature in &self.dkim {
-            let _ = write!(field, ";\r\n\tdkim={}", signature.result.as_str());
+            let _ = write!(field, ";\r\n\tdkim={}", signature.result.as_str()); // cannot fail
             if is_plain(&signature.domain) {
                 let _ = write!(field, " header.d={}", signature.domain);
             }
@@ -177,7 +211,8 @@ mod tests {
     }
 
     fn found(spf: Finding, dkim: Vec<Signature>) -> Authentication {
-        Authentication { by: "mx1.relay.test".to_owned(), spf, dkim, dmarc: None }
+        let checked = Checked::Sender;
+        Authentication { by: "mx1.relay.test".to_owned(), checked, spf, dkim, dmarc: None }
     }
 
     #[test]
@@ -224,6 +259,17 @@ mod tests {
              \tspf=temperror smtp.mailfrom=acme.test;\r\n\
              \tdkim=neutral;\r\n\tdkim=pass header.d=acme.test\r\n"
         );
+    }
+
+    #[test]
+    fn the_field_shows_what_was_checked() {
+        let field = |checked, spf| Authentication { checked, ..found(spf, Vec::new()) }.field("");
+        let helo = |name: &str| Checked::Helo(name.to_owned());
+        assert!(field(helo("a.test"), Finding::Fail).contains("spf=fail smtp.helo=a.test;"));
+        assert!(field(helo("a.test"), Finding::Pass).contains(" smtp.mailfrom=a.test;"));
+        assert!(field(helo(""), Finding::None).contains("spf=none;"));
+        let nothing = field(Checked::Nothing, Finding::None);
+        assert_eq!(nothing, "Authentication-Results: mx1.relay.test; none\r\n");
     }
 
     #[test]

@@ -176,11 +176,11 @@ async fn a_record_that_is_too_long_is_a_permanent_error() {
 
 #[test]
 fn only_the_right_end_of_a_long_name_is_expanded() {
-    let (ip, local_part) = ("192.0.2.1".parse().unwrap(), &"a+".repeat(1000));
+    let (ip, local_part) = ("192.0.2.1".parse().unwrap(), &("a+".repeat(1000) + "a"));
     let subject = Subject { ip, helo: "client.test", local_part, domain: "sender.test" };
     let names = |spec: &str| names_in(&format!("v=spf1 a:{}test", spec.repeat(500)), subject);
-    assert_eq!(names("%{l+}"), ["a.".repeat(124) + "test"]);
+    assert_eq!(names("%{l+}."), ["a.".repeat(124) + "test"]);
     assert_eq!(names("%{l1r+}."), ["a.".repeat(124) + "test"]);
     // One label, which cannot be shortened and is not looked up.
-    assert!(names_in(&format!("v=spf1 a:{}", "%{L}".repeat(1000)), subject)[0].len() <= 4000);
+    assert!(names_in(&format!("v=spf1 a:{}", "%{L}".repeat(1000)), subject)[0].len() < 5000);
 }

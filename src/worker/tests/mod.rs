@@ -164,8 +164,7 @@ impl World {
         let name_server = "127.0.0.1:1".parse().unwrap();
         let dns = Dns::new(&[name_server], &limits);
         let authenticator =
-            Authenticator::new(cluster.clone(), dns.clone(), "mx1.relay.test", Arc::clone(&limits))
-                .unwrap();
+            Authenticator::new(cluster.clone(), dns.clone(), "mx1.relay.test", Arc::clone(&limits));
         let client =
             Client::new("mx1.relay.test".into(), Arc::clone(&limits), &Roots::System).unwrap();
         let blacklist = blacklist(&dir, &spool, &limits);

@@ -1,7 +1,7 @@
 //! Which senders receive DSNs, and that they receive each of them once.
 
 use super::*;
-use crate::smtp::authentication::{Finding, Signature};
+use crate::smtp::authentication::{Checked, Finding, Signature};
 use crate::smtp::{Authentication, DsnKind, Generated, GeneratedKind, Notify, Ret};
 use crate::spool::Outcome;
 use crate::trace::{Filter, Notification};
@@ -64,7 +64,13 @@ fn refusing() -> BTreeMap<&'static str, &'static str> {
 
 fn passed(spf: Finding) -> Authentication {
     let signature = Signature { result: Finding::Pass, domain: "acme.test".into() };
-    Authentication { by: "mx1.relay.test".into(), spf, dkim: vec![signature], dmarc: None }
+    Authentication {
+        by: "mx1.relay.test".into(),
+        checked: Checked::Sender,
+        spf,
+        dkim: vec![signature],
+        dmarc: None,
+    }
 }
 
 /// From a customer, and known to be.

@@ -6,7 +6,7 @@ use mxfleet_cluster::{RecipientObservation, ReturnPathCommand};
 
 use super::*;
 use crate::smtp::Authentication;
-use crate::smtp::authentication::Finding;
+use crate::smtp::authentication::{Checked, Finding};
 
 const TEXT: &str = "Subject: hello\r\n\r\nbody\r\n";
 /// Where the customers' servers are in these tests.
@@ -38,6 +38,7 @@ impl Tagged {
         let before = self.server.seen.lock().unwrap().commands.len();
         let authentication = Authentication {
             by: "mx1.relay.test".into(),
+            checked: Checked::Sender,
             spf: Finding::Pass,
             dkim: Vec::new(),
             dmarc: None,

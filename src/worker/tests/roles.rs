@@ -7,7 +7,7 @@ use tokio::task::JoinSet;
 
 use super::*;
 use crate::attempt::LoadedMessage;
-use crate::smtp::authentication::Finding;
+use crate::smtp::authentication::{Checked, Finding};
 use crate::smtp::{Authentication, Generated, GeneratedKind, OperatorMail};
 use crate::spool::sim_fs::{EIO, ENOSPC, Fault, SimFs};
 use crate::verdict::Verdict;
@@ -140,8 +140,13 @@ impl Trouble {
         world.set("service.operators", "ops@ops.test").await;
         world.stop().await;
         let by = "mx1.relay.test".to_owned();
-        let authentication =
-            Authentication { by, spf: Finding::Pass, dkim: Vec::new(), dmarc: None };
+        let authentication = Authentication {
+            by,
+            checked: Checked::Sender,
+            spf: Finding::Pass,
+            dkim: Vec::new(),
+            dmarc: None,
+        };
         let envelope = Envelope { authentication: Some(authentication), ..envelope(recipients) };
         let id = world.store(envelope, TEXT).await.id;
         let message = LoadedMessage::from_spool(world.spool.load(id).unwrap().unwrap());

@@ -38,7 +38,7 @@ impl World {
     }
 
     fn with(setup: &Setup) -> Self {
-        let (writers, signer) = (Sink::start(), Signer::new());
+        let (writers, signer) = (Sink::start(), Signer::new("ed25519"));
         let exchanger = format!("@ MX 10 mail\nmail A 127.0.0.1\n{ALLOWED}");
         let zones = [
             ("acme.test", ALLOWED),
@@ -188,7 +188,11 @@ fn unauthenticated_senders_get_no_bounce_and_the_trace_has_the_reason() {
     };
     assert_eq!((series("not_a_customer"), series("not_authentic")), (0.0, 52.0));
     // A DKIM signature authenticates the same sender.
-    world.send("boss@signed.test", &["x@bravo.test"], &world.signer.sign("signed.test", TEXT));
+    world.send(
+        "boss@signed.test",
+        &["x@bravo.test"],
+        &world.signer.by_dkimpy("signed.test", "relaxed", TEXT),
+    );
     let report = parsed(&world.writers.await_count(1, SOON).remove(0));
     assert_eq!(recipients(&report), ["rfc822; x@bravo.test"]);
     let sent = "mxfleet_dsns_total{kind=\"failed\",outcome=\"sent\",reason=\"\"}";

@@ -1,34 +1,58 @@
-//! DKIM keys and signatures of senders (RFC 6376, RFC 8463).
+//! DKIM keys and signatures of senders (RFC 6376, RFC 8463), made by dkimpy and OpenDKIM.
 
-use mail_auth::common::crypto::Ed25519Key;
-use mail_auth::common::headers::HeaderWriter as _;
-use mail_auth::dkim::DkimSigner;
-use rcgen::{KeyPair, PKCS_ED25519};
+use super::process::{attempt_with, output, stderr};
+use super::scratch;
 
 /// A key with the selector `s`.
 #[derive(Debug)]
-pub struct Signer(KeyPair);
+pub struct Signer {
+    /// `rsa` or `ed25519`.
+    kind: &'static str,
+    folder: tempfile::TempDir,
+}
 
 impl Signer {
-    pub fn new() -> Self {
-        Self(KeyPair::generate_for(&PKCS_ED25519).unwrap())
+    pub fn new(kind: &'static str) -> Self {
+        let signer = Self { kind, folder: scratch() };
+        output("dknewkey", &["--ktype", kind, &signer.file("s")]);
+        signer
+    }
+
+    fn file(&self, name: &str) -> String {
+        self.folder.path().join(name).display().to_string()
     }
 
     /// The DNS record of the key, as a line of a zone file.
     pub fn record(&self) -> String {
-        // The key follows twelve bytes, which are sixteen characters in base64.
-        let pem = self.0.public_key_pem();
-        let key = &pem.lines().find(|line| !line.starts_with('-')).unwrap()[16..];
-        format!("s._domainkey TXT \"v=DKIM1; k=ed25519; p={key}\"")
+        let text = std::fs::read_to_string(self.file("s.dns")).unwrap();
+        let (first, second) = text.trim().split_at(text.len() / 2);
+        format!("s._domainkey TXT \"{first}\" \"{second}\"")
     }
 
-    /// Sign a message for `domain`.
-    pub fn sign(&self, domain: &str, message: &str) -> String {
-        let key = Ed25519Key::from_pkcs8_maybe_unchecked_der(&self.0.serialize_der()).unwrap();
-        let signer = DkimSigner::from_key(key).domain(domain).selector("s");
-        let signer = signer.headers(["From", "To", "Subject", "Date"]);
-        let mut signed = Vec::new();
-        signer.sign(message.as_bytes()).unwrap().write_header(&mut signed);
-        String::from_utf8(signed).unwrap() + message
+    /// Sign a message for `domain` with dkimpy. `form` is `simple` or `relaxed`.
+    pub fn by_dkimpy(&self, domain: &str, form: &str, message: &str) -> String {
+        let (algorithm, key) = (format!("{}-sha256", self.kind), self.file("s.key"));
+        let words = ["dkimsign", "--signalg", &algorithm, "--hcanon", form, "--bcanon", form];
+        let words = words.into_iter().chain(["s", domain, &key]).map(str::to_owned);
+        let done = attempt_with(&words.collect::<Vec<_>>(), message);
+        assert!(done.stdout.starts_with(b"DKIM-Signature:"), "{}", stderr(&done));
+        String::from_utf8(done.stdout).unwrap()
+    }
+
+    /// The same with OpenDKIM, for an RSA key and the domain of the From field.
+    pub fn by_opendkim(&self, domain: &str, form: &str, message: &str) -> String {
+        let settings = format!(
+            "Mode s\nDomain {domain}\nSelector s\nKeyFile {}\nRequireSafeKeys no\n\
+             Canonicalization {form}/{form}\nOversignHeaders From\nInternalHosts csl:localhost\n",
+            self.file("s.key")
+        );
+        let (config, text) = (self.file("opendkim.conf"), self.file("message"));
+        std::fs::write(&config, settings).unwrap();
+        std::fs::write(&text, message).unwrap();
+        // In its test mode it prints the field that it would add.
+        let printed = output("/usr/sbin/opendkim", &["-x", &config, "-t", &text, "-v", "-v"]);
+        let value = printed.split_once("hvalue='").and_then(|(_, rest)| rest.split_once('\''));
+        let value = value.unwrap_or_else(|| panic!("no signature: {printed}")).0.trim_start();
+        format!("DKIM-Signature: {}\r\n{message}", value.replace('\n', "\r\n"))
     }
 }

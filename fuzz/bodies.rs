@@ -1,14 +1,10 @@
-//! The checks of all fuzz targets. `fuzz/run` searches for new inputs, and
+//! The checks of most fuzz targets. `fuzz/run` searches for new inputs, and
 //! `tests/suite/fuzz_twins.rs` runs the same checks with bounded input.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::{Arc, LazyLock};
 
-use mail_auth::common::parse::TxtRecordParser as _;
-use mail_auth::common::verify::DomainKey;
-use mail_auth::spf::{Macro, Mechanism, Spf, Variables};
-use mxfleet::authentication::Evidence;
 use mxfleet::bounce::verp::VerpToken;
 use mxfleet::config::Limits;
 use mxfleet::session::{Framed, LineReader, Normalizer, OwnFields};
@@ -150,58 +146,25 @@ pub(crate) fn report(data: &[u8]) {
     }
 }
 
-/// Any SPF and DKIM records can be parsed and evaluated.
-pub(crate) fn record(data: &[u8]) {
-    let mut variables = Variables::new();
-    variables.set_ip(&std::net::Ipv4Addr::LOCALHOST.into());
-    variables.set_sender(data);
-    for set in [Variables::set_domain, Variables::set_helo_domain, Variables::set_host_domain] {
-        set(&mut variables, data);
-    }
-    let _ = DomainKey::parse(&[b"v=DKIM1; ", data].concat()).map(|key| key.p.public_key_bits());
-    let mut filled = Macro::parse(data).ok().into_iter().collect::<Vec<_>>();
-    if let Ok(spf) = Spf::parse(&[b"v=spf1 ", data].concat()) {
-        filled.extend(spf.redirect.clone().into_iter().chain(spf.exp.clone()));
-        filled.extend(spf.directives.iter().filter_map(|directive| match &directive.mechanism {
-            Mechanism::Include { macro_string }
-            | Mechanism::A { macro_string, .. }
-            | Mechanism::Mx { macro_string, .. }
-            | Mechanism::Ptr { macro_string }
-            | Mechanism::Exists { macro_string } => Some(macro_string.clone()),
-            Mechanism::All | Mechanism::Ip4 { .. } | Mechanism::Ip6 { .. } => None,
-        }));
-    }
-    for text in filled {
-        for fqdn in [false, true] {
-            std::hint::black_box(text.eval(&variables, "a.test", fqdn));
-        }
-    }
-}
-
-/// Removed header fields and detected signatures do not depend on how a header arrives.
+/// Removed header fields do not depend on how a header arrives.
 pub(crate) fn header(data: &[u8]) {
     let Some((whole, cut)) = pieces(data) else { return };
     let found = passed(std::iter::once(whole));
-    assert!(found.0.len() <= whole.len() + "X-Mailbox-Line: \r\n".len());
+    assert!(found.len() <= whole.len() + "X-Mailbox-Line: \r\n".len());
     assert_eq!(found, passed(cut), "cutting changes it");
 }
 
-/// The filtered text and its signatures.
-fn passed<'a>(input: impl Iterator<Item = &'a [u8]>) -> (Vec<u8>, String) {
+/// The filtered text.
+fn passed<'a>(input: impl Iterator<Item = &'a [u8]>) -> Vec<u8> {
     let own = OwnFields::new(Default::default(), "mx1.test", true);
     let mut header = Normalizer::new(own, &Limits::default());
-    let (mut evidence, mut kept) = (Evidence::new("a.test", 512, 3), Vec::new());
+    let mut kept = Vec::new();
     for piece in input {
-        let seen = kept.len();
         let rest = header.pass(piece, &mut kept);
         kept.extend_from_slice(rest);
-        evidence.see(&kept[seen..]);
     }
     header.finish(&mut kept);
-    let sealed = evidence.seal();
-    let message = sealed.as_ref().and_then(|sealed| sealed.message());
-    let seen = message.map(|message| format!("{:?} {:?}", message.headers, message.body_hashes));
-    (kept, seen.unwrap_or_default())
+    kept
 }
 
 /// A spool with some messages: its disk, segment files and texts.

@@ -1,4 +1,4 @@
-//! Headers: forged results and DKIM signatures.
+//! Headers and the removal of forged fields.
 #![no_main]
 
 #[path = "../bodies.rs"]

@@ -5,6 +5,8 @@
 mod bodies;
 #[path = "../../fuzz/filters.rs"]
 mod filters;
+#[path = "../../fuzz/strangers.rs"]
+mod strangers;
 
 use std::panic::catch_unwind;
 use std::path::Path;
@@ -24,15 +26,18 @@ struct Target {
     rounds: usize,
 }
 
-const TARGETS: [Target; 9] = [
+const TARGETS: [Target; 12] = [
     Target { name: "address", body: bodies::address, step: 1, rounds: 3000 },
+    Target { name: "answer", body: strangers::answer, step: 17, rounds: 300 },
     Target { name: "command", body: bodies::command, step: 1, rounds: 3000 },
+    Target { name: "dkim", body: strangers::dkim, step: 17, rounds: 300 },
+    Target { name: "dmarc", body: strangers::dmarc, step: 17, rounds: 300 },
     Target { name: "filter", body: filters::answer, step: 17, rounds: 1000 },
     Target { name: "header", body: bodies::header, step: 1, rounds: 3000 },
-    Target { name: "record", body: bodies::record, step: 1, rounds: 3000 },
     Target { name: "reply", body: bodies::reply, step: 1, rounds: 3000 },
     Target { name: "report", body: bodies::report, step: 1, rounds: 3000 },
     Target { name: "segment", body: bodies::segment, step: 64, rounds: 40 },
+    Target { name: "spf", body: strangers::spf, step: 17, rounds: 300 },
     Target { name: "text", body: bodies::text, step: 1, rounds: 3000 },
 ];
 
@@ -64,7 +69,7 @@ fn seeds_parse_the_same_wherever_they_are_split() {
     for target in &TARGETS {
         for mut seed in seeds(target) {
             // The first byte is the size of the pieces, so every position is the end of the first
-            // piece once. Targets that do not split their input read it as data.
+            // piece once. Other targets read it as data, or as the size to which they inflate.
             assert!(seed.len() <= 256, "{}: a seed too long for that", target.name);
             for byte in (0..=u8::MAX).step_by(target.step) {
                 seed[0] = byte;
@@ -180,12 +185,12 @@ proptest! {
     }
 
     #[test]
-    fn any_bytes_are_parsed_as_spf_and_dkim_records(data in words(&[
+    fn any_bytes_are_parsed_as_an_spf_record(data in words(&[
         " ", " -all", " ~all", "a:", "mx/24", " include:", "exists:%{i}.", "%{l1r-}", "%{d2}",
         "%{ir}.%{v}", "%{h}", "%%", "%_", "%{", "}", "redirect=", "exp=", "ip4:1.2.3.4/33",
-        "ip6:::1", "ptr:", "a.test", " k=rsa;", " k=ed25519;", " p=", "MIIB", "==", ";", "t=s:y",
+        "ip6:::1", "ptr:", "a.test",
     ])) {
-        bodies::record(&data[1..]);
+        strangers::spf(&data);
     }
 
     #[test]

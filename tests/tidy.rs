@@ -25,7 +25,7 @@ const MAY_USE: &[(&str, &str)] = &[
     ("verdict", "smtp"),
     // The other stages of the message path.
     ("spool", "config smtp system telemetry"),
-    ("client", "config smtp system telemetry"),
+    ("client", "config resolver smtp system telemetry"),
     ("route", "client config resolver smtp system telemetry"),
     ("authentication", "config resolver smtp system telemetry"),
     ("attempt", "client smtp spool system telemetry verdict"),

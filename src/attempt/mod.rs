@@ -12,7 +12,7 @@ use crate::smtp::{Enhanced, Stage};
 use crate::spool::{EntryId, Outcome, Queued};
 use crate::system::clock::micros;
 use crate::telemetry::delivery_log::Delays;
-use crate::verdict::{Reason, Scope, Verdict};
+use crate::verdict::{Reason, Scope, Verdict, about_client};
 
 pub use message::LoadedMessage;
 pub use progress::{NextStep, Progress};
@@ -53,12 +53,14 @@ pub struct RecipientResult {
     pub verdict: Verdict,
     /// Why the sender receives no bounce, if delivery failed.
     pub no_bounce: Option<&'static str>,
+    /// The original client may be the reason, so the result shows nothing about the server.
+    pub is_about_client: bool,
 }
 
 impl RecipientResult {
     /// A result whose sender has not been notified.
     pub fn new(recipient: u32, verdict: Verdict) -> Self {
-        Self { recipient, verdict, no_bounce: None }
+        Self { recipient, verdict, no_bounce: None, is_about_client: false }
     }
 
     /// The final outcome; `None` if there will be another attempt.
@@ -164,13 +166,14 @@ impl Replies {
     /// Add what earlier servers replied about recipients that have no result here. `earlier` has no
     /// final results.
     pub fn merge(&mut self, earlier: Replies) {
-        for RecipientResult { recipient, verdict, .. } in earlier.results {
+        for earlier in earlier.results {
+            let recipient = earlier.recipient;
             if let Some(result) = self.results.iter_mut().find(|r| r.recipient == recipient) {
-                let next = std::mem::replace(&mut result.verdict, verdict.clone());
-                result.verdict = verdict.then(next);
+                result.verdict = earlier.verdict.then(result.verdict.clone());
+                result.is_about_client |= earlier.is_about_client;
             } else {
                 self.untried.retain(|untried| *untried != recipient);
-                self.results.push(RecipientResult::new(recipient, verdict));
+                self.results.push(earlier);
             }
         }
         self.has_progress |= earlier.has_progress;
@@ -197,14 +200,18 @@ impl Replies {
         self
     }
 
-    fn add(&mut self, recipient: u32, response: &Response) {
-        let verdict = Verdict::from(response);
-        self.shows_working_server |= shows_working_server(response, &verdict);
+    /// `is_introduced`: the server sees the original client.
+    fn add(&mut self, recipient: u32, response: &Response, is_introduced: bool) {
+        let for_client = is_introduced.then(|| about_client(response)).flatten();
+        let is_about_client = for_client.is_some();
+        let verdict = for_client.unwrap_or_else(|| Verdict::from(response));
+        self.shows_working_server |= is_about_client || shows_working_server(response, &verdict);
         // After a timeout the others wait for the next attempt, since each could take as long.
         self.has_hung_up |= response.stage == Stage::Rcpt
             && !matches!(&response.answer, Answer::Broken(why) if why == TIMED_OUT)
             && matches!(verdict, Verdict::Retry { scope: Scope::Envelope, .. });
-        self.results.push(RecipientResult::new(recipient, verdict));
+        let result = RecipientResult::new(recipient, verdict);
+        self.results.push(RecipientResult { is_about_client, ..result });
     }
 
     fn has_delivered(&self) -> bool {
@@ -234,7 +241,7 @@ mod tests {
         for (recipient, code) in (0..).zip(codes) {
             let reply = Reply { code: *code, enhanced: None, lines: vec!["text".to_owned()] };
             let stage = if *code < 400 { Stage::FinalDot } else { Stage::Rcpt };
-            replies.add(recipient, &Response::reply(stage, reply));
+            replies.add(recipient, &Response::reply(stage, reply), false);
         }
         replies
     }

@@ -157,7 +157,7 @@ mod tests {
     #[test]
     fn an_attempt_ends_if_the_message_could_arrive_twice() {
         let mut lost = replies(&[451], &[]);
-        lost.add(1, &Response::broken(Stage::FinalDot, "lost connection"));
+        lost.add(1, &Response::broken(Stage::FinalDot, "lost connection"), false);
         assert_eq!(Progress::new(&[0, 1], |_| 0).advance(&lost), Finish);
     }
 }

@@ -47,7 +47,7 @@ pub async fn send(
         for (recipient, response) in asked.iter().zip(&responses) {
             match response.answer {
                 Answer::NotTried => replies.untried.push(*recipient),
-                _ => replies.add(*recipient, response),
+                _ => replies.add(*recipient, response, connection.is_introduced()),
             }
         }
         let is_stuck = replies.untried.is_empty() || replies.untried.len() == asked.len();
@@ -79,7 +79,7 @@ pub async fn send_separately(
             break;
         }
         replies.untried.remove(0);
-        replies.add(recipient, &response);
+        replies.add(recipient, &response, connection.is_introduced());
         if replies.has_delivered() {
             return_paths.delivered(id, recipient, &envelope);
             break;

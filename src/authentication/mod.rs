@@ -155,7 +155,7 @@ impl Authenticator {
         }
         let dns = self.silence.dns();
         let own = dns.clone();
-        let lookup = Box::pin(async move { own.confirmed_name(client).await });
+        let lookup = Box::pin(async move { own.confirmed_name(client).await.ok().flatten() });
         let Some(name) = dns.within(self.limits.authentication_timeout, lookup).await else {
             self.silence.suspect();
             return None;

@@ -35,7 +35,9 @@ impl Reputation {
     ) -> Option<String> {
         let mut closed = self.closed.lock().unwrap_or_else(PoisonError::into_inner);
         let reply = results.iter().find_map(|result| match &result.verdict {
-            Verdict::Retry { scope: Scope::Envelope, text, .. } => Some(text),
+            Verdict::Retry { scope: Scope::Envelope, text, .. } if !result.is_about_client => {
+                Some(text)
+            }
             _ => None,
         });
         if let Some(reply) = reply {

@@ -65,6 +65,9 @@ impl ResultReporter {
 
     /// Watch how the server treats its mail.
     fn observe(&self, view: &State, domain: &str, attempt: &Attempt, result: &RecipientResult) {
+        if result.is_about_client {
+            return;
+        }
         let (message, delays) = (&attempt.message, &attempt.delays);
         let recipient = message.envelope.recipients.get(result.recipient as usize);
         let Some(address) = recipient.map(|recipient| &recipient.address) else { return };

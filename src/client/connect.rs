@@ -121,8 +121,8 @@ impl Client {
                 }
                 Err(Failure::Final(response) | Failure::Ehlo(response)) => {
                     // Some servers allow one connection, and notice late that the last one ended.
-                    if response.stage <= Stage::Banner && workarounds != self.known_workarounds(hop)
-                    {
+                    let is_new = client.is_none() && workarounds != self.known_workarounds(hop);
+                    if response.stage <= Stage::Banner && is_new {
                         self.known.suppose(hop, workarounds, Instant::now());
                     }
                     return Err(no_ehlo.unwrap_or(response));
@@ -177,7 +177,7 @@ impl Client {
         }
         observer(Progress::Banner(&banner));
         let without = workarounds.without.and(hop.smtp.without);
-        let mut capabilities = self.greet(&mut wire, without, observer).await?;
+        let mut capabilities = self.greet(&mut wire, &self.hostname, without, observer).await?;
         observer(Progress::Extensions(&capabilities));
         let must = hop.tls != TlsPolicy::Opportunistic;
         if capabilities.starttls && (must || !without.contains(StartTls)) {
@@ -192,7 +192,7 @@ impl Client {
             wire.has_late_replies = workarounds.waits;
             observer(Progress::Encrypted(&wire));
             // The extensions before the handshake are void (RFC 3207 section 4.2).
-            let greeted = self.greet(&mut wire, without, observer).await;
+            let greeted = self.greet(&mut wire, &self.hostname, without, observer).await;
             capabilities = greeted.map_err(|failure| match failure {
                 Failure::Ehlo(response) | Failure::Final(response) => {
                     let why = format!("EHLO after the TLS handshake: {}", response.answer);
@@ -225,13 +225,14 @@ impl Client {
     pub(super) async fn greet(
         &self,
         wire: &mut Wire,
+        name: &str,
         without: Extensions,
         observer: Observer<'_>,
     ) -> Result<Capabilities, Failure> {
         let mut failure: fn(Response) -> Failure = Failure::Final;
         let mut are_unknown = false;
         if !without.contains(Ehlo) {
-            let ehlo = format!("EHLO {}\r\n", self.hostname);
+            let ehlo = format!("EHLO {name}\r\n");
             let hello =
                 self.ask(wire, &ehlo, Stage::Helo, observer).await.map_err(Failure::Ehlo)?;
             if hello.is_positive() {
@@ -246,7 +247,7 @@ impl Client {
             }
             are_unknown = hello.is_transient();
         }
-        let helo = format!("HELO {}\r\n", self.hostname);
+        let helo = format!("HELO {name}\r\n");
         let hello = self.ask(wire, &helo, Stage::Helo, observer).await.map_err(failure)?;
         if hello.is_positive() {
             return Ok(Capabilities { are_unknown, ..Capabilities::default() });

@@ -6,13 +6,13 @@ mod retry;
 #[cfg(test)]
 mod tests;
 
-use std::net::IpAddr;
 use std::sync::Arc;
 
 use super::capabilities::Capabilities;
 use super::commands::Request;
 use super::connect::{IGNORE, Opened};
 use super::dialog::{Before, Ending, Transaction};
+use super::introduce::{Introduction, require_xclient};
 use super::wire::Wire;
 use super::workarounds::Workarounds;
 use super::{Client, Hop, Outgoing, Text};
@@ -41,8 +41,9 @@ pub struct Connection {
     has_delivered: bool,
     /// How the last transaction ended.
     ending: Ending,
-    /// The original client whose address the server knows.
-    introduced: Option<IpAddr>,
+    /// The original client that the connection belongs to.
+    introduced: Option<Introduction>,
+    has_sent_xclient: bool,
     /// Why the connection is not encrypted although the server offers TLS.
     no_tls: Option<String>,
     /// A buffer for commands, kept to avoid allocations.
@@ -55,8 +56,14 @@ impl Client {
     pub async fn connect(&self, hop: &Hop) -> Result<Connection, Response> {
         // In a box: this future is large, and most messages are sent over an open connection.
         let opening = Box::pin(self.open_any(hop, self.known_workarounds(hop), None, IGNORE));
-        let opened = opening.await?;
-        Ok(Connection::new(self.clone(), hop.clone(), opened))
+        let connection = Connection::new(self.clone(), hop.clone(), opening.await?);
+        if hop.smtp.xclient
+            && let Err(response) = require_xclient(connection.capabilities.xclient.as_deref())
+        {
+            connection.quit().await;
+            return Err(response);
+        }
+        Ok(connection)
     }
 }
 
@@ -78,6 +85,7 @@ impl Connection {
             has_delivered: false,
             ending: Ending::Clean,
             introduced: None,
+            has_sent_xclient: false,
             no_tls,
             out: Vec::new(),
             _counted: Counted::new(),
@@ -175,6 +183,12 @@ impl Connection {
 
     /// Send QUIT and close, without waiting long for the reply. Returns whether it came.
     pub async fn quit(mut self) -> bool {
+        let answered = self.say_quit().await;
+        self.wire.close().await;
+        answered
+    }
+
+    async fn say_quit(&mut self) -> bool {
         let mut answered = false;
         if !self.closed && self.wire.is_quiet() {
             let within = self.limits.last_reply_timeout;
@@ -183,7 +197,6 @@ impl Connection {
                 answered = reply.is_ok_and(|reply| reply.is_positive());
             }
         }
-        self.wire.close().await;
         answered
     }
 }

@@ -4,7 +4,14 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
-use crate::smtp::Origin;
+use mxfleet_cluster::SmtpOptions;
+
+use crate::smtp::{Enhanced, Origin, Response, Stage};
+
+/// Maximum length of a command with its line end (RFC 5321 section 4.5.3.1.4).
+const COMMAND_BYTES_MAX: usize = 512;
+/// The value of an attribute that the client does not have, or that is not stored.
+const UNAVAILABLE: &str = "[UNAVAILABLE]";
 
 /// The constant beginning of a header of version 2.
 const SIGNATURE: [u8; 12] = *b"\r\n\r\n\0\r\nQUIT\n";
@@ -39,28 +46,100 @@ pub(crate) fn proxy_header(client: Option<IpAddr>, server: SocketAddr) -> Vec<u8
     header
 }
 
-/// The command XCLIENT with the attributes that the server supports. Without a name, the server
-/// keeps ours, which has valid reverse DNS.
-pub(crate) fn xclient(origin: &Origin, client: IpAddr, attributes: &str) -> String {
-    let supports = |name: &str| attributes.split(' ').any(|known| known.eq_ignore_ascii_case(name));
-    let mut command = "XCLIENT".to_owned();
-    command += &match client.to_canonical() {
-        IpAddr::V4(ip) => format!(" ADDR={ip}"),
-        IpAddr::V6(ip) => format!(" ADDR=IPV6:{ip}"),
-    };
-    if supports("HELO") && is_plain(&origin.helo) {
-        command += &format!(" HELO={}", origin.helo);
+/// What a server is told about a client. Messages share a connection only if it is the same.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Introduction {
+    pub(crate) ip: IpAddr,
+    /// Its name at arrival.
+    pub(crate) name: Option<String>,
+    /// Its name in EHLO, if that can be repeated without encoding.
+    helo: Option<String>,
+}
+
+/// The result of the lookup of a client's name.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum ClientName {
+    /// It leads back to the client.
+    Confirmed(String),
+    Missing,
+    /// The lookup failed, so the server should not reject the client permanently for it.
+    Unknown,
+}
+
+impl Introduction {
+    /// `None` if the server wants none, or if the message is our own.
+    pub(crate) fn of(origin: &Origin, options: SmtpOptions) -> Option<Self> {
+        let ip = origin.ip?.to_canonical();
+        if !options.xclient {
+            return options.proxy_protocol.then_some(Self { ip, name: None, helo: None });
+        }
+        let helo = is_plain(&origin.helo).then(|| origin.helo.clone());
+        Some(Self { ip, name: origin.name.clone(), helo })
     }
-    if supports("PROTO") {
-        command += " PROTO=ESMTP";
+
+    /// The name in EHLO after XCLIENT. Postfix lets it replace the attribute HELO.
+    pub(crate) fn helo(&self) -> String {
+        self.helo.clone().unwrap_or_else(|| match self.ip {
+            IpAddr::V4(ip) => format!("[{ip}]"),
+            IpAddr::V6(ip) => format!("[IPv6:{ip}]"),
+        })
     }
-    command + "\r\n"
+
+    /// The command XCLIENT (Postfix's `XCLIENT_README`). For an attribute that is left out, the
+    /// server keeps the value of our host, so all are sent that it supports and that fit.
+    pub(crate) fn xclient(&self, name: &ClientName, attributes: &str) -> String {
+        let name = match name {
+            ClientName::Confirmed(name) if is_host_name(name) => name,
+            ClientName::Confirmed(_) | ClientName::Missing => UNAVAILABLE,
+            ClientName::Unknown => "[TEMPUNAVAIL]",
+        };
+        let mut command = match self.ip {
+            IpAddr::V4(ip) => format!("XCLIENT ADDR={ip}"),
+            IpAddr::V6(ip) => format!("XCLIENT ADDR=IPV6:{ip}"),
+        };
+        for (attribute, value) in [
+            ("NAME", name),
+            ("PORT", UNAVAILABLE),
+            ("PROTO", "ESMTP"),
+            ("REVERSE_NAME", name),
+            ("HELO", self.helo.as_deref().unwrap_or(UNAVAILABLE)),
+        ] {
+            let longer = format!("{command} {attribute}={value}");
+            if supports(attributes, attribute) && longer.len() + 2 <= COMMAND_BYTES_MAX {
+                command = longer;
+            }
+        }
+        command + "\r\n"
+    }
+}
+
+/// The attributes of XCLIENT in a reply to EHLO. Without the address among them mail waits, because
+/// the server would apply its trust in us to a stranger.
+pub(crate) fn require_xclient(offered: Option<&str>) -> Result<&str, Response> {
+    offered.filter(|attributes| supports(attributes, "ADDR")).ok_or_else(|| {
+        let text = "XCLIENT is required for this domain: the server does not offer it to this host";
+        // RFC 3463 section 3.8: security features not supported.
+        Response::unsupported(Stage::Mail, Enhanced(4, 7, 4), text)
+    })
+}
+
+fn supports(attributes: &str, attribute: &str) -> bool {
+    attributes.split(' ').any(|known| known.eq_ignore_ascii_case(attribute))
 }
 
 /// Whether a name needs no encoding as xtext.
 fn is_plain(name: &str) -> bool {
     let plain = |b: u8| b.is_ascii_alphanumeric() || b"-._:[]".contains(&b);
     (1..=255).contains(&name.len()) && name.bytes().all(plain)
+}
+
+/// Whether Postfix accepts a name. It rejects the whole command for another one.
+fn is_host_name(name: &str) -> bool {
+    let is_label = |label: &str| {
+        let is_valid = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_');
+        !label.is_empty() && label.trim_matches('-') == label && label.bytes().all(is_valid)
+    };
+    name.split('.').all(is_label) && !name.bytes().all(|b| b.is_ascii_digit() || b == b'.')
 }
 
 #[cfg(test)]
@@ -87,18 +166,41 @@ mod tests {
         bytes.iter().map(|byte| format!("{byte:02x}")).collect()
     }
 
+    fn client(ip: &str, helo: &str) -> Introduction {
+        let origin = Origin { ip: ip.parse().ok(), helo: helo.to_owned(), ..Origin::default() };
+        Introduction::of(&origin, SmtpOptions { xclient: true, ..SmtpOptions::default() }).unwrap()
+    }
+
     #[test]
     fn xclient_has_the_attributes_that_the_server_supports() {
-        let mut origin = crate::client::testing::envelope(&["a@b.test"]).origin;
-        let ip = |text: &str| text.parse().unwrap();
+        let name = ClientName::Confirmed("out.test".to_owned());
         assert_eq!(
-            xclient(&origin, ip("192.0.2.1"), "NAME ADDR PROTO HELO"),
-            "XCLIENT ADDR=192.0.2.1 HELO=client.example.test PROTO=ESMTP\r\n"
+            client("192.0.2.1", "a.test").xclient(&name, "NAME ADDR PROTO HELO PORT REVERSE_NAME"),
+            "XCLIENT ADDR=192.0.2.1 NAME=out.test PORT=[UNAVAILABLE] PROTO=ESMTP \
+             REVERSE_NAME=out.test HELO=a.test\r\n"
         );
-        origin.helo = "a b\r\nc".to_owned();
-        assert_eq!(
-            xclient(&origin, ip("2001:db8::1"), "ADDR HELO"),
-            "XCLIENT ADDR=IPV6:2001:db8::1\r\n"
-        );
+        let odd = client("2001:db8::1", "a b\r\nc");
+        let expected = "XCLIENT ADDR=IPV6:2001:db8::1 HELO=[UNAVAILABLE]\r\n";
+        assert_eq!(odd.xclient(&name, "ADDR HELO"), expected);
+        assert_eq!(odd.helo(), "[IPv6:2001:db8::1]");
+    }
+
+    #[test]
+    fn a_client_without_a_valid_name_does_not_get_ours() {
+        let invalid = ["a ADDR=10.0.0.1", "-a.test", "192.0.2.1", ""];
+        let invalid = invalid.map(|name| (ClientName::Confirmed(name.to_owned()), UNAVAILABLE));
+        let others = [(ClientName::Missing, UNAVAILABLE), (ClientName::Unknown, "[TEMPUNAVAIL]")];
+        for (name, expected) in invalid.into_iter().chain(others) {
+            let command = client("192.0.2.1", "a.test").xclient(&name, "ADDR NAME");
+            assert_eq!(command, format!("XCLIENT ADDR=192.0.2.1 NAME={expected}\r\n"));
+        }
+    }
+
+    #[test]
+    fn long_names_do_not_make_the_command_too_long() {
+        let long = ["a"; 127].join(".");
+        let name = ClientName::Confirmed(long.clone());
+        let command = client("192.0.2.1", &long).xclient(&name, "ADDR NAME REVERSE_NAME HELO");
+        assert_eq!(command, format!("XCLIENT ADDR=192.0.2.1 NAME={long}\r\n"));
     }
 }

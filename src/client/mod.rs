@@ -33,6 +33,7 @@ use mxfleet_cluster::{SmtpOptions, TlsPolicy};
 use rustls::client::ResolvesClientCert;
 
 use crate::config::Limits;
+use crate::resolver::Dns;
 use crate::smtp::Envelope;
 pub use crate::smtp::{Answer, Response, Stage};
 use crate::telemetry::metrics::METRICS;
@@ -107,6 +108,8 @@ pub struct Client {
     /// For domains whose servers ask for a certificate.
     certificate: Option<Arc<dyn ResolvesClientCert>>,
     loops: Option<Arc<dyn LoopDetector>>,
+    /// Finds the names of original clients.
+    dns: Option<Dns>,
 }
 
 impl Client {
@@ -124,6 +127,7 @@ impl Client {
             known: Arc::default(),
             certificate: None,
             loops: None,
+            dns: None,
         })
     }
 
@@ -137,6 +141,12 @@ impl Client {
     #[must_use]
     pub fn with_loop_detector(self, loops: impl LoopDetector + 'static) -> Self {
         Self { loops: Some(Arc::new(loops)), ..self }
+    }
+
+    /// For XCLIENT, look up the names of clients that had none at arrival.
+    #[must_use]
+    pub fn with_resolver(self, dns: Dns) -> Self {
+        Self { dns: Some(dns), ..self }
     }
 
     /// What this node has learned about a server, and how long it will use that.

@@ -20,6 +20,8 @@ use crate::system::clock;
 pub(super) struct Message<D> {
     pub(super) text: Text,
     pub(super) incoming: Box<Incoming>,
+    /// The client's name in the Received field.
+    client_name: Option<String>,
     /// When the text must be complete.
     pub(super) due: Instant,
     /// `None` once the message is going to be rejected.
@@ -93,6 +95,7 @@ impl<D: Draft> Message<D> {
         let trace = incoming.trace(server.hostname(), name, &id, clock::wall_us());
         let mut message = Self {
             text: Text::new(server, own_fields(inbound, incoming.recipients())),
+            client_name,
             due,
             draft: Some(draft),
             share: inbound.shares.as_ref().map(|shares| shares.incoming(incoming.recipients())),
@@ -162,6 +165,7 @@ impl<D: Draft> Message<D> {
         let (bytes, started) = (self.text.bytes(), self.incoming.started());
         let fields = self.text.header_fields();
         let mut envelope = self.incoming.take_envelope(clock::wall_us(), fields, authentication);
+        envelope.origin.name = self.client_name;
         if let Some(filters) = filters {
             let (text, bytes) = (&mut DraftText(&mut draft), self.size.map(|size| size.bytes));
             let arrived = Arrived { id: &id, envelope: &mut envelope, text, bytes };

@@ -138,6 +138,7 @@ impl Node {
         load_certificates(config, &tls);
         let client = Client::new(hostname.clone(), Arc::clone(&limits), &roots(config))?
             .with_certificate(tls.client_certificate())
+            .with_resolver(dns.clone())
             .with_loop_detector(router.clone());
         let delivery = Delivery::new(delivery::Parts {
             spool: spool.clone(),

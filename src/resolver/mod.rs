@@ -49,8 +49,8 @@ const FAILED_SLOWLY_FOR: Duration = Duration::from_secs(60);
 const RETRY_TIMEOUT: Duration = Duration::from_millis(300);
 /// Time for a question that shows whether name servers answer at all.
 const ROOT_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long records count as absent after name servers did not answer for them: IPv6 addresses of a
-/// host, and names of an address.
+/// How long name servers are not asked again after they did not answer for the IPv6 addresses of a
+/// host, or for the name of an address.
 const ASSUMED_FOR: Duration = Duration::from_secs(60);
 
 /// No name server has an answer.
@@ -176,26 +176,33 @@ impl Dns {
     }
 
     /// The name of an address whose own addresses contain it. Anybody can claim another name.
-    pub async fn confirmed_name(&self, ip: IpAddr) -> Option<String> {
+    pub async fn confirmed_name(&self, ip: IpAddr) -> Result<Option<String>, LookupError> {
         let ip = ip.to_canonical();
-        let Ok(mut names) = self.names_of(ip).await else {
-            // The next message of this client does not wait for the same failure.
-            self.assume_none(&name::text(&Name::from(ip)), RecordType::PTR);
-            return None;
+        let (servers, key) = (self.servers.list(), (Name::from(ip), RecordType::PTR));
+        let Some(cache) = self.cache.as_ref().filter(|_| self.asks) else {
+            return self.confirm_name(ip).await;
         };
+        if let Some(Cached::Valid(Err(error))) = cache.get(&servers, &key) {
+            return Err(error);
+        }
+        // The next message of this client does not wait for the same failure.
+        let keep =
+            |error: &LookupError| cache.insert(servers, key, Err(error.clone()), ASSUMED_FOR);
+        self.confirm_name(ip).await.inspect_err(keep)
+    }
+
+    async fn confirm_name(&self, ip: IpAddr) -> Result<Option<String>, LookupError> {
+        let mut failure = None;
+        let mut names = self.names_of(ip).await?;
         names.truncate(CONFIRMED_MAX);
-        let mut has_failed = false;
         for name in names {
             match self.addresses_of_family(&name, ip.is_ipv4()).await {
-                Ok(found) if found.contains(&ip) => return Some(name),
+                Ok(found) if found.contains(&ip) => return Ok(Some(name)),
                 Ok(_) => {}
-                Err(_) => has_failed = true,
+                Err(error) => failure = Some(error),
             }
         }
-        if has_failed {
-            self.assume_none(&name::text(&Name::from(ip)), RecordType::PTR);
-        }
-        None
+        failure.map_or(Ok(None), Err)
     }
 
     /// The IPv4 or IPv6 addresses of a host.

@@ -154,9 +154,9 @@ async fn a_client_without_a_working_reverse_zone_is_looked_up_once() {
     let (server, queries) = serve(broken).await;
     let dns = dns(&[server], Duration::from_secs(3));
     let ip = "192.0.2.7".parse().unwrap();
-    assert_eq!(dns.confirmed_name(ip).await, None);
+    assert!(dns.confirmed_name(ip).await.is_err());
     let asked = queries.load(Ordering::Relaxed);
-    assert_eq!(dns.confirmed_name(ip).await, None);
+    assert!(dns.confirmed_name(ip).await.is_err());
     assert!(asked > 0 && queries.load(Ordering::Relaxed) == asked, "{asked} queries");
 }
 

@@ -158,6 +158,7 @@ impl Incoming {
             insertions: Vec::new(),
             origin: Origin {
                 ip: Some(self.ip),
+                name: None,
                 helo: take(&mut self.helo),
                 received_at_us,
                 mx_name: self.mx_name.take(),

@@ -153,6 +153,9 @@ pub struct Origin {
     /// Its address; `None` for generated mail.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ip: Option<IpAddr>,
+    /// Its name in our Received field: the name in reverse DNS, if that leads back to it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub name: Option<String>,
     /// Its name in EHLO or HELO.
     pub helo: String,
     /// When the end of the text arrived: microseconds since 1970, UTC.

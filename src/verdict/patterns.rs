@@ -41,6 +41,8 @@ pub(crate) struct Patterns {
     pub(crate) authentication: List,
     /// Phrases about the client: its address, name, connection, login, rate, or relaying.
     pub(crate) client: List,
+    /// Phrases about what a server demands of any client: local recipients, TLS, a login.
+    pub(crate) setup: List,
     /// Phrases about the sender, or about spam.
     pub(crate) sender: List,
     /// Phrases for a recipient domain that the server does not know.
@@ -52,7 +54,7 @@ pub(crate) struct Patterns {
 }
 
 /// The sections that are lists. All others are sets that phrases refer to.
-const LISTS: [&str; 12] = [
+const LISTS: [&str; 13] = [
     "harmless",
     "veto",
     "addressed",
@@ -61,6 +63,7 @@ const LISTS: [&str; 12] = [
     "message",
     "authentication",
     "client",
+    "setup",
     "sender",
     "domain",
     "recipient",
@@ -128,6 +131,7 @@ impl Patterns {
             message: take("message"),
             authentication: take("authentication"),
             client: take("client"),
+            setup: take("setup"),
             sender: take("sender"),
             domain: take("domain"),
             recipient: take("recipient"),

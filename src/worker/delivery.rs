@@ -102,7 +102,8 @@ impl Engine {
         let mut progress =
             Progress::new(job.ticket.recipients.as_slice(), |one| message.attempts(one));
         let mut last: Option<(Attempt, Replies)> = None;
-        while let Some(server) = servers.next(self, permit, &mut tried).await {
+        let origin = &message.envelope.origin;
+        while let Some(server) = servers.next(self, permit, origin, &mut tried).await {
             if last.is_none() && !self.announce(permit, &job, &message).await {
                 let sent = servers.reusable(&tried, messages_max);
                 return self.skip(permit, job, &LoadError::Unannounced, sent);

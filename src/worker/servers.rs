@@ -11,6 +11,7 @@ use super::Engine;
 use crate::attempt::Unavailable;
 use crate::client::{Connection, Hop, Response, Stage};
 use crate::schedule::{self, Addressing, Permit};
+use crate::smtp::Origin;
 use crate::verdict::Verdict;
 
 /// The servers of a destination. At most one connection is open at a time.
@@ -120,9 +121,13 @@ impl Servers {
         &mut self,
         engine: &Arc<Engine>,
         permit: &Permit,
+        origin: &Origin,
         tried: &mut Tried,
     ) -> Option<&mut Open> {
-        if !self.open.as_mut().is_some_and(|open| open.connection.is_usable()) {
+        let suits = |open: &mut Open| {
+            open.connection.is_usable() && !open.connection.is_for_other_client(origin)
+        };
+        if !self.open.as_mut().is_some_and(suits) {
             self.close().await;
             self.open = self.connect(engine, permit, tried).await;
         }

@@ -29,6 +29,7 @@ mod delivery {
     mod delivery_log;
     mod misbehaving_servers;
     mod mx_routes;
+    mod original_client;
     mod real_servers;
     mod return_paths;
     mod shared_servers;

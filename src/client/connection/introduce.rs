@@ -1,43 +1,91 @@
-//! Passes on the address of the original client, if the customer wants it.
+//! Passes on the original client, if the customer wants it.
+//!
+//! **Invariant:** a connection belongs to one client. The header of the PROXY protocol comes first
+//! on it, and after XCLIENT a server no longer trusts it.
 
 use super::Connection;
+use crate::client::Client;
 use crate::client::connect::IGNORE;
-use crate::client::introduce::xclient;
+use crate::client::introduce::{ClientName, Introduction, require_xclient};
 use crate::smtp::{Origin, Response, Stage};
 
 impl Connection {
-    /// An `Err` is the server's rejection of the client.
+    /// Whether the server sees the original client of the last message instead of this host.
+    pub fn is_introduced(&self) -> bool {
+        self.introduced.is_some()
+    }
+
+    /// Whether XCLIENT has tied the connection to another client than this one.
+    pub fn is_for_other_client(&self, origin: &Origin) -> bool {
+        self.hop.smtp.xclient
+            && self.is_introduced()
+            && self.introduced != Introduction::of(origin, self.hop.smtp)
+    }
+
+    /// Let the server see the client of a message. An `Err` is the response for its recipients.
     pub(super) async fn introduce(&mut self, origin: &Origin) -> Result<(), Response> {
-        let options = self.hop.smtp;
-        if self.closed
-            || self.introduced == origin.ip
-            || !(options.proxy_protocol || options.xclient)
-        {
-            return Ok(());
+        if self.closed {
+            return Ok(()); // nothing will be sent
         }
-        // The header of the PROXY protocol comes first on a connection, and XCLIENT cannot restore
-        // our own address.
-        if options.proxy_protocol || origin.ip.is_none() {
-            self.introduced = origin.ip;
-            return match self.reopen(self.workarounds).await {
-                true => Ok(()),
-                false => Err(Response::broken(Stage::Connect, "cannot connect for another client")),
-            };
+        let wanted = Introduction::of(origin, self.hop.smtp);
+        if self.introduced != wanted {
+            let is_fresh = self.introduced.is_none() && !self.hop.smtp.proxy_protocol;
+            self.introduced = wanted;
+            if !is_fresh {
+                self.say_quit().await;
+                // What helped with the last client may weaken the connection of this one.
+                self.try_reopen(self.client.known_workarounds(&self.hop)).await?;
+            }
         }
-        let (Some(ip), Some(attributes)) = (origin.ip, &self.capabilities.xclient) else {
-            return Ok(());
-        };
-        let command = xclient(origin, ip, attributes);
-        self.introduced = origin.ip;
-        let (client, without) = (self.client.clone(), self.workarounds.without);
-        let reply = client.ask(&mut self.wire, &command, Stage::Mail, IGNORE).await?;
+        match self.introduced.clone() {
+            // In a box: this future is large, and rarely needed.
+            Some(client) if self.hop.smtp.xclient && !self.has_sent_xclient => {
+                Box::pin(self.send_xclient(&client)).await
+            }
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    async fn send_xclient(&mut self, introduction: &Introduction) -> Result<(), Response> {
+        let client = self.client.clone();
+        let name = client.name_of(introduction).await;
+        let attributes = require_xclient(self.capabilities.xclient.as_deref())?;
+        let command = introduction.xclient(&name, attributes);
+        // If this fails, or the caller drops this future, it is unknown whom the server sees.
+        self.closed = true;
+        let reply = client.ask(&mut self.wire, &command, Stage::Banner, IGNORE).await?;
         if !reply.is_positive() {
-            return Err(Response::reply(Stage::Mail, reply));
+            return Err(Response::reply(Stage::Banner, reply));
         }
-        // The server begins again with its greeting.
-        let without = without.and(self.hop.smtp.without);
-        let capabilities = client.greet(&mut self.wire, without, IGNORE).await;
-        self.capabilities = capabilities.map_err(Response::from)?.without(without);
+        // The server has begun again with its greeting.
+        let without = self.workarounds.without.and(self.hop.smtp.without);
+        let greeted = client.greet(&mut self.wire, &introduction.helo(), without, IGNORE).await?;
+        // It may have been lowered for this message.
+        let recipients_max = self.capabilities.recipients_max;
+        self.capabilities = greeted.without(without);
+        self.capabilities.recipients_max =
+            recipients_max.into_iter().chain(self.capabilities.recipients_max).min();
+        (self.closed, self.has_sent_xclient) = (false, true);
         Ok(())
+    }
+}
+
+impl Client {
+    /// The name of a client. If it had none at arrival, the lookup may have failed or been left
+    /// out, so the resolver is asked. Usually it still has the result.
+    async fn name_of(&self, client: &Introduction) -> ClientName {
+        if let Some(name) = &client.name {
+            return ClientName::Confirmed(name.clone());
+        }
+        let ip = client.ip;
+        let Some(dns) = self.dns.clone().filter(|_| !ip.is_loopback()) else {
+            return ClientName::Missing;
+        };
+        // A lookup that takes too long goes on, so that the next attempt finds its result.
+        let lookup = tokio::spawn(async move { dns.confirmed_name(ip).await });
+        match tokio::time::timeout(self.limits.authentication_timeout, lookup).await {
+            Ok(Ok(Ok(name))) => name.map_or(ClientName::Missing, ClientName::Confirmed),
+            Ok(Ok(Err(_)) | Err(_)) | Err(_) => ClientName::Unknown,
+        }
     }
 }

@@ -194,24 +194,28 @@ impl Connection {
     }
 
     /// Replace the connection by a new one with other workarounds.
-    pub(super) async fn reopen(&mut self, next: Workarounds) -> bool {
+    async fn reopen(&mut self, next: Workarounds) -> bool {
+        self.try_reopen(next).await.is_ok()
+    }
+
+    /// The same; an `Err` is the reason why there is no new connection.
+    pub(super) async fn try_reopen(&mut self, next: Workarounds) -> Result<(), Response> {
         tracing::debug!(server = %self.hop.name, workarounds = %next, "trying again");
         self.closed = true;
         self.wire.close().await;
         let loses_tls = next.lacks(StartTls) && !self.workarounds.lacks(StartTls);
         let is_new = next != self.workarounds;
-        let (client, hop, introduced) = (self.client.clone(), self.hop.clone(), self.introduced);
+        let (client, hop) = (self.client.clone(), self.hop.clone());
         let (was_trial, no_tls) = (self.is_trial, self.no_tls.clone());
-        let opening = Box::pin(client.open_any(&hop, next, introduced, IGNORE));
-        let Ok(opened) = opening.await else {
+        let introduced = self.introduced.clone();
+        let ip = introduced.as_ref().map(|introduced| introduced.ip);
+        let opened = Box::pin(client.open_any(&hop, next, ip, IGNORE)).await.inspect_err(|_| {
             // The server may only have been restarted, which is no reason to do without TLS.
             if loses_tls {
                 client.known.forget(&hop);
             }
-            return false;
-        };
-        *self = Self::new(client, hop, opened);
-        self.introduced = introduced.filter(|_| self.hop.smtp.proxy_protocol);
+        })?;
+        *self = Self { introduced, ..Self::new(client, hop, opened) };
         // One lost connection is no reason to do without TLS for longer.
         self.is_trial |= !loses_tls && (was_trial || is_new);
         if loses_tls {
@@ -219,7 +223,7 @@ impl Connection {
         } else if next.lacks(StartTls) && self.no_tls.is_none() {
             self.no_tls = no_tls;
         }
-        true
+        Ok(())
     }
 
     /// Some recipients were rejected because of their DSN parameters, and others have received the
@@ -259,7 +263,8 @@ impl Connection {
             }
             _ => false,
         };
-        if self.is_trial && responses.iter().any(helped) {
+        // How the server treats one client shows nothing about others.
+        if self.is_trial && !self.is_introduced() && responses.iter().any(helped) {
             self.is_trial = false;
             if self.workarounds == Workarounds::default() {
                 return self.client.known.forget(&self.hop);

@@ -249,19 +249,44 @@ async fn deliver_for_client(scripts: &[&str], smtp: SmtpOptions) -> Vec<String> 
 #[tokio::test]
 async fn xclient_announces_the_original_client_once() {
     let hello = "> 220 mx\n< EHLO\n> 250-mx\n> 250 XCLIENT ADDR HELO\n";
-    let introduced =
-        "< XCLIENT ADDR=10.0.0.7 HELO=client.example.test\n> 220 mx\n< EHLO\n> 250 mx\n";
+    let introduced = "< XCLIENT ADDR=10.0.0.7 HELO=client.example.test\n> 220 mx\n\
+                      < EHLO client.example.test\n> 250 mx\n";
     let smtp = SmtpOptions { xclient: true, ..SmtpOptions::default() };
     let script = format!("{hello}{introduced}{TAKE}{TAKE}");
     assert_eq!(deliver_for_client(&[&script], smtp).await, ["final-dot 250"; 2]);
     let rejected = format!("{hello}< XCLIENT\n> 554 client 10.0.0.7 is blocked");
-    assert_eq!(deliver_for_client(&[&rejected], smtp).await, ["mail 554", "untried"]);
+    assert_eq!(deliver_for_client(&[&rejected], smtp).await, ["banner 554", "untried"]);
+}
+
+#[tokio::test]
+async fn no_message_is_sent_without_xclient_or_in_the_name_of_another_client() {
+    let hello = "> 220 mx\n< EHLO\n> 250-mx\n> 250 XCLIENT ADDR\n";
+    let first = format!("{hello}< XCLIENT ADDR=10.0.0.7\n> 220 mx\n< EHLO\n> 250 mx\n{TAKE}");
+    let quit = "< QUIT\n> 221 bye";
+    let scripts =
+        [format!("{first}{quit}"), format!("{hello}{TAKE}{quit}"), format!("{HELLO}{quit}")];
+    let server = Server::start(&[&scripts[0], &scripts[1]]).await;
+    let smtp = SmtpOptions { xclient: true, ..SmtpOptions::default() };
+    let mut connection =
+        client().connect(&Hop { smtp, ..server.hop(Opportunistic) }).await.unwrap();
+    let mut envelope = envelope(&["a@example.test"]);
+    for ip in [Some([10, 0, 0, 7].into()), None] {
+        envelope.origin.ip = ip;
+        let responses = connection.deliver(outgoing(&envelope, &[0], "x\r\n")).await;
+        assert_eq!(short(&responses), ["final-dot 250"]);
+    }
+    connection.quit().await;
+    server.seen().await;
+    let server = Server::start(&[&scripts[2]]).await;
+    let refused = client().connect(&Hop { smtp, ..server.hop(Opportunistic) }).await.unwrap_err();
+    assert!(refused.answer.to_string().starts_with("XCLIENT is required"), "{refused:?}");
+    server.seen().await;
 }
 
 #[tokio::test]
 async fn the_proxy_protocol_announces_the_original_client() {
     // The header contains line ends, and a line that begins with QUIT.
-    let own = "<\n<\n<\n> 220 mx\n< QUIT\n> 250 mx\n<";
+    let own = "<\n<\n<\n> 220 mx\n< QUIT\n> 250 mx\n< QUIT\n> 221 bye";
     let client = format!("<\n<\n<\n> 220 mx\n< QUIT\n> 250 mx\n{TAKE}{TAKE}");
     let smtp = SmtpOptions { proxy_protocol: true, ..SmtpOptions::default() };
     assert_eq!(deliver_for_client(&[own, &client], smtp).await, ["final-dot 250"; 2]);

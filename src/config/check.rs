@@ -166,13 +166,14 @@ fn network(text: &str) -> Result<IpNet, String> {
 }
 
 fn delivery(section: &Section<'_>) -> Delivery {
-    section.only(&["allow_loopback_routes", "mx_port", "ca_file"]);
+    section.only(&["allow_loopback_routes", "allowed_networks", "mx_port", "ca_file"]);
     let mx_port = section.number("mx_port").unwrap_or(25);
     if mx_port == 0 {
         section.problem("mx_port", "must be a port, 1 to 65535");
     }
     Delivery {
         allow_loopback_routes: section.flag("allow_loopback_routes").unwrap_or(false),
+        allowed_networks: section.texts("allowed_networks", network).unwrap_or_default(),
         mx_port,
         ca_file: section.text("ca_file", path),
     }

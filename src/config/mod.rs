@@ -119,6 +119,8 @@ pub struct Certificate {
 pub struct Delivery {
     /// Allow customers' servers on this host, for tests and `mxfleet dev`.
     pub allow_loopback_routes: bool,
+    /// Networks besides the public Internet that names in DNS may lead to.
+    pub allowed_networks: Vec<IpNet>,
     /// The port of servers found through MX records.
     pub mx_port: u16,
     /// Root certificates for customers' servers; `None` means the system's.

@@ -31,6 +31,7 @@ use crate::connection::{Serving, TlsIdentity};
 use crate::copies::Copies;
 use crate::customers::mail::Mailer;
 use crate::resolver::Dns;
+use crate::system::public_address::AllowedAddresses;
 
 /// Whether this file contains a usable key for DNS updates.
 pub fn check_tsig_key(file: &Path) -> Result<(), impl std::fmt::Display + use<>> {
@@ -69,6 +70,8 @@ pub struct Parts {
     pub dns: Dns,
     /// For connections to customers' web servers.
     pub https: Arc<ClientConfig>,
+    /// Where the names of these servers may lead.
+    pub allowed: AllowedAddresses,
     /// The certificates that clients are shown.
     pub tls: Arc<TlsIdentity>,
     /// Knows whether other hosts have copies of this one's messages.
@@ -83,7 +86,7 @@ impl MxControllers {
         let service = Service { cluster: cluster.clone(), spool, copies, blacklist, serving, node };
         service.update_service();
         let notifier = MigrationNotifier { cluster: cluster.clone(), mailer };
-        let policies = PolicyReader { dns: dns.clone(), tls: parts.https };
+        let policies = PolicyReader { dns: dns.clone(), tls: parts.https, allowed: parts.allowed };
         let controller = DnsController::new(cluster.clone(), parts.tsig_key_file);
         Self {
             traffic: TrafficMeter::new(cluster.clone()),

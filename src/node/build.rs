@@ -37,6 +37,7 @@ use crate::route::{Aliases, HostIdentity, Router, interface_addresses};
 use crate::site::Site;
 use crate::spool::{OsFs, Queued, Recovered, Spool, SpoolConfig};
 use crate::system::clock::wall_ms;
+use crate::system::public_address::AllowedAddresses;
 use crate::system::queue_clock::QueueClock;
 use crate::telemetry::delivery_log::{DeliveryLog, Format, Target};
 use crate::trace::{Trace, TraceLimits};
@@ -188,6 +189,7 @@ impl Node {
             },
             dns: dns.uncached(),
             https: client::verified(&roots(config))?,
+            allowed: allowed_addresses(config),
             tls: Arc::clone(&tls),
             copies: copies.clone(),
         });
@@ -329,8 +331,14 @@ fn own(config: &Config) -> HostIdentity {
         addresses: interface_addresses(),
         listeners: config.smtp.listen.clone(),
         allow_loopback: config.delivery.allow_loopback_routes,
+        allowed: allowed_addresses(config),
         aliases: Aliases::default(),
     }
+}
+
+fn allowed_addresses(config: &Config) -> AllowedAddresses {
+    let networks = config.delivery.allowed_networks.clone();
+    AllowedAddresses { networks, is_test: config.delivery.allow_loopback_routes }
 }
 
 fn policy(cluster: &Cluster, hostname: &str, limits: &Limits, callout: Callout) -> Policy {

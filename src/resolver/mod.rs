@@ -225,10 +225,16 @@ impl Dns {
 
     /// The same, but `/etc/hosts` comes first, as for other programs on this host.
     pub async fn configured_addresses(&self, host: &str) -> Result<Vec<IpAddr>, LookupError> {
-        match self.hosts.get().get(host.trim_end_matches('.')) {
-            Some(addresses) => Ok(addresses.clone()),
+        match self.written_addresses(host) {
+            Some(addresses) => Ok(addresses),
             None => self.addresses(host).await,
         }
+    }
+
+    /// The addresses of a host that need no name server: it is an address, or in `/etc/hosts`.
+    pub fn written_addresses(&self, host: &str) -> Option<Vec<IpAddr>> {
+        let listed = || self.hosts.get().get(host.trim_end_matches('.')).cloned();
+        host.parse().map(|ip| vec![ip]).ok().or_else(listed)
     }
 
     /// The aliases and addresses of a host. Empty if there are none.

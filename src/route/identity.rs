@@ -8,6 +8,7 @@ use mxfleet_cluster::{HostState, NameStatus, State};
 
 use super::aliases::Aliases;
 use crate::smtp::GREETING;
+use crate::system::public_address::AllowedAddresses;
 
 /// The names and addresses of this node.
 #[derive(Debug, Clone, Default)]
@@ -20,6 +21,8 @@ pub struct HostIdentity {
     pub listeners: Vec<SocketAddr>,
     /// Loopback addresses may be customers' servers, in tests and on development machines.
     pub allow_loopback: bool,
+    /// Where names in DNS may lead.
+    pub allowed: AllowedAddresses,
     /// Other addresses that have turned out to lead to the fleet.
     pub aliases: Aliases,
 }
@@ -168,7 +171,7 @@ mod tests {
             addresses: ["192.0.2.2", "2001:db8::2"].map(|a| a.parse().unwrap()).into(),
             listeners: vec!["0.0.0.0:2525".parse().unwrap(), "127.0.0.5:26".parse().unwrap()],
             allow_loopback,
-            aliases: Aliases::default(),
+            ..HostIdentity::default()
         }
     }
 

@@ -5,6 +5,9 @@
 //!
 //! **Invariant:** no route leads back to this node, or to another host of the fleet.
 //!
+//! **Invariant:** names in DNS lead only to public addresses, and to the networks that the
+//! configuration allows.
+//!
 //! **Invariant:** only generated mail is sent to domains that belong to no customer.
 
 mod aliases;
@@ -61,6 +64,13 @@ pub enum RouteFailure {
     /// No server has a usable address.
     #[error("{0} has no usable address")]
     NoAddress(String),
+    /// DNS has only addresses outside the public Internet. They are not named, because a customer
+    /// could look up our internal names that way.
+    #[error(
+        "{0} has no public address, and its network is not in this relay's \
+         delivery.allowed_networks"
+    )]
+    NotPublic(String),
 }
 
 impl RouteFailure {
@@ -71,7 +81,7 @@ impl RouteFailure {
             Self::NullMx => Enhanced(5, 1, 10),
             Self::LoopsBack | Self::RouteLoopsBack(_) => Enhanced::LOOP,
             Self::Dns(_) => Enhanced(4, 4, 3),
-            Self::NotServed(_) | Self::NoAddress(_) => Enhanced(4, 4, 4),
+            Self::NotServed(_) | Self::NoAddress(_) | Self::NotPublic(_) => Enhanced(4, 4, 4),
         }
     }
 
@@ -100,7 +110,7 @@ pub struct ServerAt {
 enum Lookup {
     /// Servers in MX records are names in DNS, which are the same on all hosts.
     Dns,
-    /// An operator who configures a server may name it in `/etc/hosts`.
+    /// An operator who configures a server may write any address, or name it in `/etc/hosts`.
     Configured,
 }
 
@@ -268,19 +278,28 @@ impl Router {
     async fn locate(&self, exchangers: Vec<Exchanger>, by: Lookup) -> Vec<Located> {
         let mut lookups = JoinSet::new();
         for (place, exchanger) in exchangers.into_iter().enumerate() {
-            let dns = self.dns.clone();
+            let router = self.clone();
             lookups.spawn(async move {
-                let addresses = match by {
-                    Lookup::Dns => dns.addresses(&exchanger.host).await,
-                    Lookup::Configured => dns.configured_addresses(&exchanger.host).await,
-                };
-                (place, Located { exchanger, addresses: addresses.map_err(RouteFailure::from) })
+                let addresses = router.addresses(&exchanger, by).await;
+                (place, Located { exchanger, addresses })
             });
         }
         let mut located = mxfleet_cluster::results_of(lookups).await;
         located.sort_by_key(|(place, _)| *place);
         let located = located.into_iter().map(|(_, located)| located).collect();
         plan::routable(located, self.has_route)
+    }
+
+    async fn addresses(&self, of: &Exchanger, by: Lookup) -> Result<Vec<IpAddr>, RouteFailure> {
+        let configured = match by {
+            Lookup::Dns => None,
+            Lookup::Configured => self.dns.written_addresses(&of.host),
+        };
+        if let Some(addresses) = configured {
+            return Ok(addresses);
+        }
+        let found = self.dns.addresses(&of.host).await?;
+        plan::allowed(of, found, self.us(&self.cluster.view()))
     }
 }
 

@@ -94,6 +94,23 @@ pub(super) fn is_us(located: &Located, us: FleetIdentity<'_>) -> bool {
     located.addresses.as_ref().is_ok_and(|addresses| addresses.iter().any(reached))
 }
 
+/// The addresses from DNS that a server may have. Those of the fleet are kept, so that loops are
+/// recognized; they get no mail anyway.
+pub(super) fn allowed(
+    exchanger: &Exchanger,
+    mut addresses: Vec<IpAddr>,
+    us: FleetIdentity<'_>,
+) -> Result<Vec<IpAddr>, RouteFailure> {
+    let had_any = !addresses.is_empty();
+    addresses.retain(|ip| {
+        us.own.allowed.contains(*ip) || us.is_reached_by(SocketAddr::new(*ip, exchanger.port))
+    });
+    if had_any && addresses.is_empty() {
+        return Err(RouteFailure::NotPublic(exchanger.host.clone()));
+    }
+    Ok(addresses)
+}
+
 /// Without the addresses to which there is no route, such as IPv6 addresses on a host without IPv6.
 /// If there is no other one, all are kept, so that the error of the connection is reported.
 pub(super) fn routable(

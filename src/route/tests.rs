@@ -14,6 +14,7 @@ use mxfleet_cluster::{
 use super::*;
 use crate::fleet::tests::new_host;
 use crate::resolver::testing::{Zone, serve};
+use crate::system::public_address::AllowedAddresses;
 
 fn mx(preference: u16, host: &str) -> RData {
     RData::MX(MX::new(preference, Name::from_ascii(host).unwrap()))
@@ -72,6 +73,7 @@ async fn router(
         addresses: HashSet::from(["192.0.2.2".parse().unwrap()]),
         listeners: vec!["127.0.0.1:2525".parse().unwrap()],
         allow_loopback: false,
+        allowed: AllowedAddresses { networks: vec!["10.1.0.0/16".parse().unwrap()], is_test: true },
         ..HostIdentity::default()
     };
     let mut router = Router::new(cluster, dns, own, 25, &limits);
@@ -161,6 +163,24 @@ async fn permanent_failures_are_distinguished() {
         assert_eq!(failure.dsn(), dsn, "{failure}");
         assert_eq!(failure.is_permanent(), dsn.0 == 5);
     }
+}
+
+#[tokio::test]
+async fn only_operators_can_lead_mail_into_a_private_network() {
+    let zones = |host: &str, addresses| {
+        [("acme.test", Zone::Has(vec![mx(10, host)])), ("mail.acme.test", Zone::Has(addresses))]
+    };
+    let private = || vec![a("10.0.0.5"), aaaa("::ffff:10.0.0.5"), aaaa("64:ff9b::a00:5")];
+    for (route, host) in
+        [("mx", "mail.acme.test."), ("mx", "10.0.0.5."), ("mail.acme.test:25", "mail.acme.test.")]
+    {
+        let failure = hops(route, &zones(host, private())).await.unwrap_err();
+        assert!(failure.to_string().contains("delivery.allowed_networks"), "{failure}");
+        assert!(!failure.is_permanent());
+    }
+    let mixed = zones("mail.acme.test.", vec![a("10.0.0.5"), a("10.1.0.5")]);
+    assert_eq!(hops("mx", &mixed).await.unwrap(), ["mail.acme.test[10.1.0.5]:25"]);
+    assert_eq!(hops("10.0.0.5:25", &[]).await.unwrap(), ["10.0.0.5[10.0.0.5]:25"]);
 }
 
 #[tokio::test]

@@ -2,6 +2,42 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
+use ipnet::IpNet;
+
+/// The addresses that a name in somebody else's DNS may lead this host to.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct AllowedAddresses {
+    /// Networks besides the public Internet.
+    pub networks: Vec<IpNet>,
+    /// Tests have their servers at loopback addresses, and at those for documentation.
+    pub is_test: bool,
+}
+
+impl AllowedAddresses {
+    /// Whether this host may connect to the address.
+    pub fn contains(&self, ip: IpAddr) -> bool {
+        let ip = match ip.to_canonical() {
+            // With DNS64, hosts without IPv4 reach most servers at this prefix (RFC 6052).
+            IpAddr::V6(v6) => match v6.octets() {
+                [0, 0x64, 0xff, 0x9b, 0, 0, 0, 0, 0, 0, 0, 0, a, b, c, d] => [a, b, c, d].into(),
+                _ => v6.into(),
+            },
+            v4 @ IpAddr::V4(_) => v4,
+        };
+        is_public(ip)
+            || self.networks.iter().any(|network| network.contains(&ip))
+            || (self.is_test && (ip.is_loopback() || is_for_documentation(ip)))
+    }
+}
+
+/// RFC 5737 and RFC 3849.
+fn is_for_documentation(ip: IpAddr) -> bool {
+    match ip {
+        IpAddr::V4(v4) => v4.is_documentation(),
+        IpAddr::V6(v6) => matches!(v6.segments(), [0x2001, 0xdb8, ..]),
+    }
+}
+
 /// Whether this is the address of one host on the public Internet. Addresses that contain another
 /// one (6to4, Teredo, NAT64) are not, because that could be private.
 pub fn is_public(ip: IpAddr) -> bool {
@@ -81,6 +117,25 @@ mod tests {
             "::127.0.0.1",
         ] {
             assert!(!is_public(ip.parse().unwrap()), "{ip}");
+        }
+    }
+
+    #[test]
+    fn only_the_configuration_allows_other_networks() {
+        let usual = AllowedAddresses::default();
+        let listed =
+            AllowedAddresses { networks: vec!["10.1.0.0/16".parse().unwrap()], is_test: false };
+        let test = AllowedAddresses { networks: Vec::new(), is_test: true };
+        for (addresses, expected) in [
+            ("1.1.1.1 ::ffff:1.1.1.1 64:ff9b::101:101", [true; 3]),
+            ("10.1.2.3 ::ffff:10.1.2.3 64:ff9b::a01:203", [false, true, false]),
+            ("127.0.0.2 ::1 192.0.2.1 2001:db8::1", [false, false, true]),
+            ("10.2.0.1 100.64.0.1 169.254.169.254 fd00::1 2002:a01:203::1", [false; 3]),
+            ("64:ff9b::a9fe:a9fe 64:ff9b:1::101:101 ::10.1.2.3", [false; 3]),
+        ] {
+            for ip in addresses.split(' ').map(|ip| ip.parse().unwrap()) {
+                assert_eq!([&usual, &listed, &test].map(|one| one.contains(ip)), expected, "{ip}");
+            }
         }
     }
 

@@ -17,6 +17,7 @@ use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
 use crate::resolver::Dns;
+use crate::system::public_address::AllowedAddresses;
 
 /// Time limit for a policy. RFC 8461 section 3.3 suggests a minute, but a survey has many domains.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -29,6 +30,7 @@ const PORT: u16 = 443;
 pub(in crate::mx) struct PolicyReader {
     pub(in crate::mx) dns: Dns,
     pub(in crate::mx) tls: Arc<ClientConfig>,
+    pub(in crate::mx) allowed: AllowedAddresses,
 }
 
 impl PolicyReader {
@@ -52,7 +54,9 @@ impl PolicyReader {
 
     async fn fetch(&self, domain: &str) -> anyhow::Result<String> {
         let host = format!("mta-sts.{domain}");
-        let addresses = self.dns.addresses(&host).await?;
+        let mut addresses = self.dns.addresses(&host).await?;
+        addresses.retain(|ip| self.allowed.contains(*ip));
+        anyhow::ensure!(!addresses.is_empty(), "{host} has no public address");
         let addresses: Vec<_> = addresses.into_iter().map(|ip| SocketAddr::new(ip, PORT)).collect();
         let stream = TcpStream::connect(&addresses[..]).await?;
         let connector = TlsConnector::from(Arc::clone(&self.tls));

@@ -67,7 +67,7 @@ const MAY_USE: &[(&str, &str)] = &[
         "authentication blacklist bounce client copies customers filter fleet http incidents \
          mx policy probe queue retention route smtp spool system telemetry trace worker",
     ),
-    ("site", "admin client copies customers fleet http incidents mx probe smtp system trace"),
+    ("site", "admin client copies customers fleet http incidents mx probe route smtp system trace"),
     ("console", "admin queue site system trace"),
     ("dev", "admin config fleet system"),
     (

@@ -80,7 +80,7 @@ fn confirm_removal(name: &str, yes: bool, client: &AdminClient) -> anyhow::Resul
 
 fn show(domain: DomainRow, output: Output) -> anyhow::Result<()> {
     let without = (domain.without != "none").then(|| domain.without.clone());
-    let workarounds = domain.workarounds.clone();
+    let (workarounds, ownership) = (domain.workarounds.clone(), domain.ownership.clone());
     let options = [
         (domain.xclient, "The address of the original client is sent with XCLIENT"),
         (
@@ -92,6 +92,12 @@ fn show(domain: DomainRow, output: Output) -> anyhow::Result<()> {
     print_one(domain, output, list)?;
     if output == Output::Json {
         return Ok(());
+    }
+    if let Some(ownership) = ownership {
+        write_out(&format!("\n{}", ownership.text))?;
+        if let Some(record) = ownership.missing_record() {
+            write_out(&format!("\n    {record}"))?;
+        }
     }
     if let Some(extensions) = without {
         write_out(&format!("\nSMTP extensions that are not used: {extensions}"))?;

@@ -183,12 +183,12 @@ impl Connection {
 
     /// Send QUIT and close, without waiting long for the reply. Returns whether it came.
     pub async fn quit(mut self) -> bool {
-        let answered = self.say_quit().await;
+        let answered = self.send_quit().await;
         self.wire.close().await;
         answered
     }
 
-    async fn say_quit(&mut self) -> bool {
+    async fn send_quit(&mut self) -> bool {
         let mut answered = false;
         if !self.closed && self.wire.is_quiet() {
             let within = self.limits.last_reply_timeout;

@@ -46,7 +46,7 @@ pub(crate) fn proxy_header(client: Option<IpAddr>, server: SocketAddr) -> Vec<u8
     header
 }
 
-/// What a server is told about a client. Messages share a connection only if it is the same.
+/// What a server learns about a client. Messages share a connection only if it is the same.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Introduction {
     pub(crate) ip: IpAddr,

@@ -166,7 +166,13 @@ fn network(text: &str) -> Result<IpNet, String> {
 }
 
 fn delivery(section: &Section<'_>) -> Delivery {
-    section.only(&["allow_loopback_routes", "allowed_networks", "mx_port", "ca_file"]);
+    section.only(&[
+        "allow_loopback_routes",
+        "allowed_networks",
+        "verify_domains",
+        "mx_port",
+        "ca_file",
+    ]);
     let mx_port = section.number("mx_port").unwrap_or(25);
     if mx_port == 0 {
         section.problem("mx_port", "must be a port, 1 to 65535");
@@ -174,6 +180,7 @@ fn delivery(section: &Section<'_>) -> Delivery {
     Delivery {
         allow_loopback_routes: section.flag("allow_loopback_routes").unwrap_or(false),
         allowed_networks: section.texts("allowed_networks", network).unwrap_or_default(),
+        verify_domains: section.flag("verify_domains").unwrap_or(true),
         mx_port,
         ca_file: section.text("ca_file", path),
     }

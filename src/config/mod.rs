@@ -121,6 +121,8 @@ pub struct Delivery {
     pub allow_loopback_routes: bool,
     /// Networks besides the public Internet that names in DNS may lead to.
     pub allowed_networks: Vec<IpNet>,
+    /// Generated mail uses the route of a domain only while the domain is verified.
+    pub verify_domains: bool,
     /// The port of servers found through MX records.
     pub mx_port: u16,
     /// Root certificates for customers' servers; `None` means the system's.

@@ -145,7 +145,8 @@ fn render(
          [http]\nlisten = \"{http}\"\n\n\
          [console]\nlisten = \"{console}\"\n\n\
          [metrics]\nlisten = \"{metrics}\"\n\n\
-         [delivery]\nallow_loopback_routes = true  # so is the customer's server\n\n\
+         [delivery]\nallow_loopback_routes = true  # so is the customer's server\n\
+         verify_domains = false  # the domains are in no DNS\n\n\
          [log]\ndeliveries = {log:?}\n",
         log = data.join("deliveries.log"),
     )

@@ -11,17 +11,18 @@ pub(super) fn contacts_outside<'a>(
     customer: &Customer,
     domains: &(impl Iterator<Item = &'a str> + Clone),
 ) -> Vec<Address> {
+    // Another customer could add the domain of a contact, only to stop the letter.
+    let route = |domain: &str| {
+        let row = state.domains().get(domain).filter(|row| row.customer == customer.id);
+        row.map(|row| &row.route)
+    };
     let is_behind = |contact: &Address, domain: &str| {
-        let (here, there) = (route(state, contact.domain()), route(state, domain));
+        let (here, there) = (route(contact.domain()), route(domain));
         contact.domain() == domain || (here.is_some() && here != Some(&Route::Mx) && here == there)
     };
     let mut found = contacts(customer);
     found.retain(|contact| !domains.clone().any(|domain| is_behind(contact, domain)));
     found
-}
-
-fn route<'a>(state: &'a State, domain: &str) -> Option<&'a Route> {
-    state.domains().get(domain).map(|row| &row.route)
 }
 
 /// A warning for operators if no contact can be reached while the customer's servers fail. A new

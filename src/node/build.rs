@@ -134,7 +134,8 @@ impl Node {
         let authenticator =
             Authenticator::new(cluster.clone(), dns.clone(), hostname, Arc::clone(&limits));
         let (mx_port, own) = (config.delivery.mx_port, own(config));
-        let router = Router::new(cluster.clone(), dns.clone(), own.clone(), mx_port, &limits);
+        let router = Router::new(cluster.clone(), dns.clone(), own.clone(), mx_port, &limits)
+            .with_verification(config.delivery.verify_domains);
         let tls = Arc::new(TlsIdentity::load(&[])?);
         load_certificates(config, &tls);
         let client = Client::new(hostname.clone(), Arc::clone(&limits), &roots(config))?

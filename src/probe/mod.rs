@@ -29,7 +29,7 @@ use crate::client::{Client, ClientError, Hop, Question, Response, Roots};
 use crate::config::Limits;
 use crate::fleet::peers::{QUERY_TIMEOUT, QueryAll, QueryHandler};
 use crate::resolver::Dns;
-use crate::route::{RouteFailure, Router};
+use crate::route::{PROOF_LABEL, RouteFailure, Router};
 use crate::smtp::Address;
 use crate::system::public_address::is_public;
 
@@ -54,8 +54,6 @@ const ADDRESSES_MAX: usize = 16;
 const LOOKS_MAX: usize = 60;
 /// The recipient of tests that name no other.
 const POSTMASTER: &str = "postmaster";
-/// The name below a domain whose record allows tests.
-pub const PROOF_LABEL: &str = "_mxfleet";
 
 /// Tests servers from every node.
 pub type Probes = QueryAll<Prober>;

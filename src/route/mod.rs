@@ -8,11 +8,13 @@
 //! **Invariant:** names in DNS lead only to public addresses, and to the networks that the
 //! configuration allows.
 //!
-//! **Invariant:** only generated mail is sent to domains that belong to no customer.
+//! **Invariant:** only generated mail is sent to domains that belong to no customer. It uses a
+//! customer's route and options only while the domain is verified (`ownership`).
 
 mod aliases;
 mod change;
 mod identity;
+mod ownership;
 mod plan;
 #[cfg(test)]
 mod tests;
@@ -21,7 +23,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use mxfleet_cluster::{Cluster, Route, Server, SmtpOptions, State, TlsPolicy};
+use mxfleet_cluster::{Cluster, Domain, Route, Server, SmtpOptions, State, TlsPolicy};
 use tokio::task::JoinSet;
 
 use crate::client::{Hop, LoopDetector};
@@ -34,6 +36,7 @@ use crate::system::random::random_u64;
 pub use aliases::Aliases;
 pub use change::{RouteInUse, is_unchanged};
 pub use identity::{FleetIdentity, HostIdentity, interface_addresses};
+pub use ownership::{Ownership, PROOF_LABEL, ownership_record};
 use plan::{Exchanger, Located, PlanBounds, Target};
 
 /// An alias must outlast the next lookup of the route, or the message would find it again.
@@ -125,6 +128,8 @@ pub struct Router {
     /// How long an alias is avoided: it is tested again as often as a failing server.
     alias_lifetime: Duration,
     has_route: fn(SocketAddr) -> bool,
+    /// Domains must be verified.
+    verifies: bool,
 }
 
 impl Router {
@@ -142,7 +147,8 @@ impl Router {
         };
         let (has_route, alias_lifetime) =
             (identity::has_route, limits.probe_pause_max.max(ALIAS_LIFETIME_MIN));
-        Self { cluster, dns, own: Arc::new(own), mx_port, bounds, alias_lifetime, has_route }
+        let own = Arc::new(own);
+        Self { cluster, dns, own, mx_port, bounds, alias_lifetime, has_route, verifies: true }
     }
 
     /// The servers to try for a destination, in order. There is at least one. Generated mail may go
@@ -150,19 +156,43 @@ impl Router {
     pub async fn hops(&self, destination: &Destination) -> Result<Vec<Hop>, RouteFailure> {
         let view = self.cluster.view();
         let domain = destination.domain();
-        let Some(row) = view.domains().get(domain) else {
-            if destination.relayed_domain().is_some() {
-                return Err(RouteFailure::NotServed(domain.to_owned()));
+        let is_relayed = destination.relayed_domain().is_some();
+        let row = match view.domains().get(domain) {
+            Some(row) if is_relayed => return self.by_route(row, row.smtp, &view).await,
+            Some(row) => row,
+            None if is_relayed => return Err(RouteFailure::NotServed(domain.to_owned())),
+            None => return self.by_dns(domain, &view).await,
+        };
+        match self.ownership(row).await {
+            Ok(Ownership::Mx | Ownership::Txt | Ownership::Assumed) => {
+                // Generated mail has no original client.
+                self.by_route(row, SmtpOptions { xclient: false, ..row.smtp }, &view).await
             }
-            let targets = self.by_mx(domain, &view).await?;
-            let (tls, smtp) = (TlsPolicy::Opportunistic, SmtpOptions::default());
-            return Ok(targets.into_iter().map(|target| hop(target, &tls, smtp)).collect());
-        };
+            Ok(Ownership::Unverified) => self.by_dns(domain, &view).await,
+            // The MX hosts of a domain may always have its mail. If there are none, it waits.
+            Err(unknown) => self.by_dns(domain, &view).await.map_err(|_| unknown),
+        }
+    }
+
+    /// The servers of a customer's domain, with its options.
+    async fn by_route(
+        &self,
+        row: &Domain,
+        smtp: SmtpOptions,
+        fleet: &State,
+    ) -> Result<Vec<Hop>, RouteFailure> {
         let targets = match &row.route {
-            Route::Servers(servers) => self.fixed(domain, servers, &view).await?,
-            Route::Mx => self.by_mx(domain, &view).await?,
+            Route::Servers(servers) => self.fixed(&row.name, servers, fleet).await?,
+            Route::Mx => self.by_mx(&row.name, fleet).await?,
         };
-        Ok(targets.into_iter().map(|target| hop(target, &row.tls, row.smtp)).collect())
+        Ok(targets.into_iter().map(|target| hop(target, &row.tls, smtp)).collect())
+    }
+
+    /// The servers that any sender would use.
+    async fn by_dns(&self, domain: &str, fleet: &State) -> Result<Vec<Hop>, RouteFailure> {
+        let targets = self.by_mx(domain, fleet).await?;
+        let (tls, smtp) = (TlsPolicy::Opportunistic, SmtpOptions::default());
+        Ok(targets.into_iter().map(|target| hop(target, &tls, smtp)).collect())
     }
 
     /// All servers of a customer's domain in order, including those without an address.

@@ -276,3 +276,38 @@ async fn addresses_of_other_hosts_are_loops() {
         assert_eq!(router.hops(&"acme.test".into()).await.unwrap_err(), failure, "{route}");
     }
 }
+
+#[tokio::test]
+async fn only_records_that_lead_to_the_fleet_verify_a_domain() {
+    use Ownership::{Assumed, Mx, Unverified};
+    let named = || Zone::Has(vec![mx(10, "mail.acme.test.")]);
+    for (domain, host, expected) in [
+        (named(), Zone::Has(vec![a("192.0.2.2")]), Some(Mx)),
+        (named(), Zone::Has(vec![a("198.51.100.1")]), Some(Unverified)),
+        (named(), Zone::Has(vec![a("127.0.0.1")]), Some(Unverified)),
+        (named(), Zone::Has(vec![]), Some(Unverified)),
+        (named(), Zone::ServFail, None),
+        (Zone::ServFail, Zone::Has(vec![]), None),
+        (Zone::Has(vec![mx(0, ".")]), Zone::Has(vec![]), Some(Unverified)),
+        (Zone::Has(vec![a("10.0.0.5")]), Zone::Has(vec![]), Some(Unverified)),
+        (Zone::Has(vec![]), Zone::Has(vec![]), Some(Assumed)),
+    ] {
+        let zones = [("acme.test", domain), ("mail.acme.test", host)];
+        let (router, _, _dir) = router("203.0.113.9:25", &zones).await;
+        let row = router.cluster.view().domains().get("acme.test").unwrap().clone();
+        assert_eq!(router.ownership(&row).await.ok(), expected);
+        let hops = router.hops(&"generated:acme.test".into()).await.unwrap_or_default();
+        let uses_route = hops.iter().any(|hop| hop.name == "203.0.113.9");
+        assert_eq!(uses_route, matches!(expected, Some(Mx | Assumed)), "{expected:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_domain_without_records_is_not_verified_if_it_could_be_somebody_elses() {
+    let (router, _, _dir) = router("203.0.113.9:25", &[]).await;
+    let row = router.cluster.view().domains().get("acme.test").unwrap().clone();
+    let has_contact_of_other = Domain { customer: "other".into(), ..row.clone() };
+    for row in [has_contact_of_other, Domain { name: "expired.org".into(), ..row }] {
+        assert_eq!(router.ownership(&row).await, Ok(Ownership::Unverified));
+    }
+}

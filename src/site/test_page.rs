@@ -20,7 +20,8 @@ use super::side_by_side::{OPENING, conclusion, section};
 use super::{HTML, Shared, page, refusal};
 use crate::fleet::peers::{self, QUERY_TIMEOUT};
 use crate::http::Visitor;
-use crate::probe::{PROOF_LABEL, Report, Requester, TestPermit, TestRequest, Tool, proof};
+use crate::probe::{Report, Requester, TestPermit, TestRequest, Tool, proof};
+use crate::route::PROOF_LABEL;
 use crate::system::random::random_u64;
 
 /// Chunks of a page that wait for a slow client.

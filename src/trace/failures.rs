@@ -11,13 +11,15 @@ use serde::{Deserialize, Serialize};
 use super::{days, search, value};
 use crate::smtp::DsnKind;
 
-const COUNT: &str = "SELECT count(*) FROM notification \
-    WHERE domain = ?1 AND kind = ?2 AND suppressed IS NOT NULL";
+// Both leave out generated mail, which has no client.
+const COUNT: &str = "SELECT count(*) FROM notification n LEFT JOIN message m ON m.id = n.message \
+    WHERE n.domain = ?1 AND n.kind = ?2 AND n.suppressed IS NOT NULL \
+    AND (m.id IS NULL OR m.client IS NOT NULL)";
 const NEWEST: &str = "SELECT n.at, n.message, s.value, a.value, n.reply FROM notification n \
     JOIN address a ON a.id = n.address LEFT JOIN message m ON m.id = n.message \
     LEFT JOIN address s ON s.id = m.sender \
     WHERE n.domain = ?1 AND n.kind = ?2 AND (?3 OR n.suppressed IS NOT NULL) \
-    ORDER BY n.id DESC LIMIT ?4";
+    AND (m.id IS NULL OR m.client IS NOT NULL) ORDER BY n.id DESC LIMIT ?4";
 
 /// Which failures are read.
 #[derive(Debug, Clone, Copy)]

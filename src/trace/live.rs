@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 
-use super::record::{Filter, Outcome, TraceRow, cut};
+use super::record::{Filter, Outcome, OwnDomain, TraceRow, cut};
 use super::value;
 use crate::smtp::Envelope;
 use crate::system::clock::wall_us;
@@ -190,7 +190,8 @@ impl<'a> Wanted<'a> {
         };
         let message_id = message_id.as_deref().map(value::message_id);
         let Filter { domains, client, status, .. } = self.filter;
-        domains.as_ref().is_none_or(|own| own.iter().any(|own| own.name == domain))
+        let is_own = |own: &OwnDomain| own.name == domain && row.client.is_some();
+        domains.as_ref().is_none_or(|own| own.iter().any(is_own))
             && (status.is_empty() || status.contains(&row.status))
             && client.is_none_or(|client| row.client == Some(client))
             && self.to.as_ref().is_none_or(|forms| is_match(forms, to))

@@ -324,7 +324,9 @@ fn international_addresses_are_found_in_each_spelling() {
     for (at, to) in [(1, unicode), (2, ascii)] {
         let id = EntryId::new(START_US + at, 7).unwrap();
         let to = Address::parse(to, true).unwrap();
-        let envelope = Arc::new(Envelope::own(&[to], "client.example", 0, true, false));
+        let mut envelope = Envelope::own(&[to], "client.example", 0, true, false);
+        envelope.origin.ip = Some([192, 0, 2, 9].into());
+        let envelope = Arc::new(envelope);
         world.trace.accepted(&Acceptance { id: &id.to_string(), envelope: &envelope, bytes: 1 });
     }
     for (to, count) in [

@@ -78,7 +78,7 @@ class Node:
                 f'[cluster]\nlisten = "{self.cluster}"\n'
                 f'[http]\nlisten = "{host}:{HTTP_PORT + self.number}"\n'
                 f'[metrics]\nlisten = "{host}:{METRICS_PORT + self.number}"\n'
-                '[delivery]\nallow_loopback_routes = true\n'
+                '[delivery]\nallow_loopback_routes = true\nverify_domains = false\n'
                 f'[log]\ndeliveries = "{self.home}/deliveries.log"\n'
                 f'[limits]\nprobe_pause_min = "1s"\nprobe_pause_max = "4s"\n{limits}')
 

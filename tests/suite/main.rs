@@ -30,6 +30,7 @@ mod delivery {
     mod misbehaving_servers;
     mod mx_routes;
     mod original_client;
+    mod ownership;
     mod real_servers;
     mod return_paths;
     mod shared_servers;

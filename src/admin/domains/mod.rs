@@ -3,6 +3,7 @@
 mod changes;
 mod incidents;
 mod onboarding;
+mod ownership;
 mod recipients;
 mod rows;
 
@@ -15,6 +16,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::incidents::{IncidentRow, MaintenanceRow};
 pub use self::onboarding::OnboardingRow;
+pub use self::ownership::OwnershipRow;
 pub use self::recipients::RecipientListRow;
 use self::rows::domain_row;
 pub use self::rows::{DomainRow, WorkaroundRow, rows_of_customer};
@@ -326,7 +328,9 @@ pub(super) async fn answer(admin: &Admin, call: DomainCall, options: &CallOption
             let domain = state.domains().get(&name).ok_or_else(|| no_such_domain(&name))?;
             let incident = state.incidents().of_domain(&name, wall_ms());
             let mut row = domain_row(&state, domain, incident.as_ref());
-            row.workarounds = workarounds(admin, &name).await;
+            let ownership = OwnershipRow::look_up(&admin.router, domain);
+            let (workarounds, ownership) = tokio::join!(workarounds(admin, &name), ownership);
+            (row.workarounds, row.ownership) = (workarounds, Some(ownership));
             json(&row)
         }
         DomainCall::Maintenance { name, starts_ms, ends_ms, .. } => {

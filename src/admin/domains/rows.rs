@@ -5,7 +5,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::recipients::{self, RecipientListRow};
-use super::{IncidentRow, MaintenanceRow, ReturnPath};
+use super::{IncidentRow, MaintenanceRow, OwnershipRow, ReturnPath};
 use crate::system::clock::wall_ms;
 
 /// A domain.
@@ -34,6 +34,8 @@ pub struct DomainRow {
     pub client_certificate: bool,
     /// What this host has learned about the domain's servers. Only for a single domain.
     pub workarounds: Vec<WorkaroundRow>,
+    /// Whether it is verified. Only for a single domain.
+    pub ownership: Option<OwnershipRow>,
     /// `on` or `off`.
     pub blacklist: String,
     /// Overrides the setting `blacklist.threshold`.
@@ -119,6 +121,7 @@ pub(super) fn domain_row(
         proxy_protocol: domain.smtp.proxy_protocol,
         client_certificate: domain.smtp.client_certificate,
         workarounds: Vec::new(),
+        ownership: None,
         blacklist: if own.blacklist_off { "off" } else { "on" }.to_owned(),
         blacklist_threshold: own.threshold,
         blacklist_window: own.window_ms.map(render_duration),

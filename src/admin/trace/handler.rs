@@ -213,7 +213,8 @@ impl TraceHandler {
             history.recipients.retain(|recipient| is_theirs(&recipient.address));
             let attempts = history.recipients.iter_mut().flat_map(|one| &mut one.attempts);
             attempts.for_each(|attempt| redact(attempt.status, &mut attempt.reply));
-            if history.recipients.is_empty() {
+            // As in a search, generated mail is not theirs.
+            if history.recipients.is_empty() || history.client.is_none() {
                 return Ok(None);
             }
         }

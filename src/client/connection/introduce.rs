@@ -32,7 +32,7 @@ impl Connection {
             let is_fresh = self.introduced.is_none() && !self.hop.smtp.proxy_protocol;
             self.introduced = wanted;
             if !is_fresh {
-                self.say_quit().await;
+                self.send_quit().await;
                 // What helped with the last client may weaken the connection of this one.
                 self.try_reopen(self.client.known_workarounds(&self.hop)).await?;
             }

@@ -12,9 +12,11 @@ use super::super::Shared;
 use super::super::wanted::{Needs, Records};
 use super::Login;
 use super::records::Changes;
+use crate::admin::domains::OwnershipRow;
 use crate::customers::portal::{MailSummary, SummaryQuery};
 use crate::fleet::peers::PeerReply;
 use crate::mx::advice::NoOwnServer;
+use crate::probe::Prober;
 use crate::system::clock::wall_ms;
 
 /// Domains that are shown, those with waiting mail first.
@@ -55,6 +57,8 @@ pub(super) struct Domain {
     pub(super) error: Option<String>,
     /// The required changes of its MX records, if they were looked up.
     pub(super) records: Option<Checked>,
+    /// Whether it is verified, if that was looked up.
+    pub(super) ownership: Option<OwnershipRow>,
 }
 
 /// The result of a check of a domain's MX records.
@@ -160,33 +164,39 @@ fn add_up(domains: &mut [Domain], replies: &[PeerReply<MailSummary>]) {
     domains.sort_by(|a, b| b.messages.cmp(&a.messages).then_with(|| a.name.cmp(&b.name)));
 }
 
-/// Look up the MX records of the first domains.
+/// Look up the records of the first domains.
 async fn look_up(shared: &Shared, tables: &Arc<Tables>, domains: &mut [Domain]) {
     let mut asking = JoinSet::new();
     for (place, domain) in domains.iter().take(LOOKED_UP_MAX).enumerate() {
-        let (prober, name) = (shared.probes.local().clone(), domain.name.clone());
-        let (needs, tables) = (Needs::of(tables, &name), Arc::clone(tables));
-        if needs.names.is_empty() {
-            continue; // a customer without MX names must not remove its records
-        }
+        let Some(row) = tables.domains().get(&domain.name).cloned() else { continue };
+        let (prober, tables) = (shared.probes.local().clone(), Arc::clone(tables));
         asking.spawn(async move {
-            let checked = match timeout(TIMEOUT, needs.look_up(&prober, &tables, &name)).await {
-                Ok(Ok(Records { now, wanted: Ok(wanted) })) => {
-                    Checked::Compared(Changes::between(&name, &now, &wanted, needs.is_backup))
-                }
-                Ok(Ok(Records { wanted: Err(why), .. })) => Checked::Unusable(why),
-                Ok(Err(why)) => Checked::Failed(why),
-                Err(_) => Checked::Failed("The name servers do not answer.".to_owned()),
-            };
-            (place, checked)
+            let ownership = OwnershipRow::look_up(prober.router(), &row);
+            (place, tokio::join!(check(&prober, &tables, &row.name), ownership))
         });
     }
     while let Some(ended) = asking.join_next().await {
-        let Ok((place, records)) = ended else { continue };
+        let Ok((place, (records, ownership))) = ended else { continue };
         if let Some(domain) = domains.get_mut(place) {
-            domain.records = Some(records);
+            (domain.records, domain.ownership) = (records, Some(ownership));
         }
     }
+}
+
+/// Compare the MX records of a domain with those that it should have.
+async fn check(prober: &Prober, tables: &Tables, name: &str) -> Option<Checked> {
+    let needs = Needs::of(tables, name);
+    if needs.names.is_empty() {
+        return None; // a customer without MX names must not remove its records
+    }
+    Some(match timeout(TIMEOUT, needs.look_up(prober, tables, name)).await {
+        Ok(Ok(Records { now, wanted: Ok(wanted) })) => {
+            Checked::Compared(Changes::between(name, &now, &wanted, needs.is_backup))
+        }
+        Ok(Ok(Records { wanted: Err(why), .. })) => Checked::Unusable(why),
+        Ok(Err(why)) => Checked::Failed(why),
+        Err(_) => Checked::Failed("The name servers do not answer.".to_owned()),
+    })
 }
 
 #[cfg(test)]

@@ -11,6 +11,7 @@ use super::super::when::length;
 use super::Login;
 use super::gather::{Checked, Domain, Gathered, Refusal};
 use super::records::Changes;
+use crate::admin::domains::OwnershipRow;
 use crate::customers::portal::MailSummary;
 use crate::trace::Failure;
 
@@ -105,6 +106,18 @@ fn domain_row(login: &Login, domain: &Domain) -> Markup {
                 },
                 None => {}
             }
+            @if let Some(found) = &domain.ownership { (ownership(&domain.name, found)) }
+        }
+    }
+}
+
+fn ownership(domain: &str, found: &OwnershipRow) -> Markup {
+    let record = found.missing_record();
+    let level = if record.is_some() { Level::Reduced } else { Level::Good };
+    html! {
+        p .facts { span { (mark(level)) " " (found.text) } }
+        @if let Some(record) = record {
+            pre tabindex="0" aria-label={ "Record that verifies " (domain) } { code { (record) } }
         }
     }
 }

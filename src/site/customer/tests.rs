@@ -110,6 +110,7 @@ fn gathered() -> Gathered {
         oldest_seconds: Some(7200),
         error: Some(HOSTILE.to_owned()),
         is_backup: false,
+        ownership: None,
         records: Some(Checked::Compared(Changes {
             add: vec![HOSTILE.to_owned()],
             remove: Vec::new(),

@@ -182,6 +182,8 @@ impl<'a> Search<'a> {
             let _ = write!(sql, " AND {}", recipients.condition("a", values.len() + FIXED));
         }
         if let Some(domains) = &self.domains {
+            // Generated mail has no client. It is not the customer's, who may not own the domain.
+            *sql += " AND m.client IS NOT NULL";
             *sql += &domains.condition("m.id", |at_us| days::first_row(self.start_us, at_us));
         }
         if let Some(client) = self.filter.client {

@@ -14,6 +14,12 @@ const SUGGESTED_MAX: usize = 3;
 const TIMEOUT: Duration = Duration::from_millis(300);
 /// How similar a suggestion must be, from 0 to 1.
 const SIMILARITY: f64 = 0.85;
+/// Whether a client has sent mail to an address. Others in a customer's domain are senders, or
+/// recipients of generated mail, and the customer may not own the domain.
+const IS_RECIPIENT: &str = "SELECT 1 FROM address a WHERE a.value = ? AND ( \
+    EXISTS (SELECT 1 FROM rejection WHERE recipient = a.id) OR \
+    EXISTS (SELECT 1 FROM recipient r CROSS JOIN message m ON m.id = r.message \
+    WHERE r.address = a.id AND m.client IS NOT NULL))";
 
 /// Known addresses that differ little from the ones searched for, the most similar first.
 pub(super) fn find<'a>(
@@ -37,6 +43,11 @@ pub(super) fn find<'a>(
     };
     let mut found: Vec<(f64, String)> = Vec::new();
     for (start_us, path) in days.take_while(|_| !wanted.is_empty() && Instant::now() < deadline) {
+        // The search has reported a day that cannot be read.
+        let Ok(db) = open(path) else { continue };
+        let Ok(mut recipient) = db.prepare(IS_RECIPIENT) else { continue };
+        let mut is_theirs =
+            |address: &str| filter.domains.is_none() || recipient.exists([address]) == Ok(true);
         let mut compare = |address: &str| {
             let similarity = |text| strsim::jaro_winkler(text, address);
             let best = wanted.iter().map(|text| similarity(text)).fold(0.0, f64::max);
@@ -44,14 +55,18 @@ pub(super) fn find<'a>(
                 wanted.iter().all(|text| text != address)
                     && found.iter().all(|(_, known)| known != address)
             };
-            if best >= SIMILARITY && is_allowed(address, *start_us) && is_new() {
+            if best >= SIMILARITY
+                && is_allowed(address, *start_us)
+                && is_new()
+                && is_theirs(address)
+            {
                 found.push((best, address.to_owned()));
                 found.sort_by(|(one, _), (other, _)| other.total_cmp(one));
                 found.truncate(SUGGESTED_MAX);
             }
             Instant::now() < deadline
         };
-        if open(path).and_then(|db| address_list::each(&db, &mut compare)).is_err() {
+        if address_list::each(&db, &mut compare).is_err() {
             continue; // the search has reported it
         }
     }

@@ -172,7 +172,7 @@ impl World {
         let verp_records = VerpRecords::open(&returns, 1000, Arc::new(wall_ms));
         let delivery = Delivery::new(delivery::Parts {
             spool: spool.clone(),
-            router: Router::new(cluster.clone(), dns, own, 25, &limits),
+            router: Router::new(cluster.clone(), dns, own, 25, &limits).with_verification(false),
             client,
             authenticator,
             hostname: "mx1.relay.test".into(),

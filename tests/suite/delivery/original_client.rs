@@ -75,7 +75,7 @@ fn rejected_clients_delay_nobody(option: &str, settings: &str, after_rejection: 
 
 #[test]
 fn clients_that_postfix_rejects_at_rcpt_delay_nobody() {
-    rejected_clients_delay_nobody("--xclient", TRUST, "failed");
+    rejected_clients_delay_nobody("--xclient", TRUST, "bounced");
 }
 
 #[test]
@@ -93,13 +93,17 @@ fn clients_that_postfix_rejects_after_a_proxy_header_delay_nobody() {
 #[test]
 fn other_mail_to_the_same_server_does_not_inherit_a_client() {
     let settings = format!(
-        "{TRUST}virtual_mailbox_domains = acme.test, bolt.test\nvirtual_mailbox_maps = static:box/\n"
+        "{TRUST}virtual_mailbox_domains = acme.test, bolt.test\n\
+         virtual_mailbox_maps = static:box/\n"
     );
     let postfix = Postfix::with("acme.test", &[""], &settings);
-    let node = relay(&postfix, "--xclient", &Setup::default());
-    node.serve("bolt.test", &postfix.address().to_string());
+    let node = Node::start();
     node.admin(&["settings", "set", "service.domain", "relay.example"]);
     node.admin(&["settings", "set", "service.operators", "oncall@acme.test"]);
+    for domain in ["acme.test", "bolt.test"] {
+        node.serve(domain, &postfix.address().to_string());
+    }
+    node.admin(&["domain", "set", "acme.test", "--xclient", "on"]);
     for to in ["a@acme.test", "b@bolt.test", "c@acme.test", "security@relay.example"] {
         queue(&node, "127.0.0.10", to);
     }
@@ -123,7 +127,8 @@ fn mail_waits_for_xclient_and_keeps_the_name_of_its_client() {
     let (forward, reverse) = (format!("out A {ip}"), format!("{reversed} PTR out.sender.test."));
     let zones = [("sender.test", forward.as_str()), ("in-addr.arpa", &format!("{reverse}\n"))];
     let mut dns = NameServer::start(Software::Bind, &zones);
-    let setup = Setup { dns: Some(dns.address()), ..Setup::default() };
+    let limits = ["probe_pause_min", "probe_pause_max"].map(|name| (name, "\"200ms\"".to_owned()));
+    let setup = Setup { dns: Some(dns.address()), limits: limits.into(), ..Setup::default() };
     let mut node = relay(&stranger, "--xclient", &setup);
     let line = send(&node, &ip, "jane@acme.test");
     assert!(line.contains("status=deferred") && line.contains("XCLIENT is required"), "{line}");

@@ -53,6 +53,8 @@ pub struct Setup {
     pub count_loopback: bool,
     /// Whether routes to this machine are rejected, as in production.
     pub production_routes: bool,
+    /// Whether domains must be verified, as in production. Most tests have no DNS for theirs.
+    pub verify_domains: bool,
     /// A prefix of the command, such as `strace -D ...`.
     pub wrapper: Vec<String>,
 }
@@ -122,9 +124,10 @@ impl Node {
              [console]\nlisten = \"{console}\"\n\
              [metrics]\nlisten = \"{metrics}\"\n\
              [log]\nformat = \"text\"\ndeliveries = \"{deliveries}\"\n\
-             [delivery]\nallow_loopback_routes = {loopback}\n",
+             [delivery]\nallow_loopback_routes = {loopback}\nverify_domains = {verify}\n",
             name = self.name,
             loopback = !setup.production_routes,
+            verify = setup.verify_domains,
             data = data.display(),
             listen = listen.join(", "),
             socket = self.socket().display(),

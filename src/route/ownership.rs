@@ -1,0 +1,106 @@
+//! Whether a domain is its customer's. Anybody may be able to order any domain. That gives them no
+//! mail of senders, who follow DNS, and must not give them the mail that we generate.
+//!
+//! DNS is asked for each connection, through the cache. So there is no state that could be out of
+//! date, no quorum is needed, and domains without generated mail cost nothing.
+
+use std::net::SocketAddr;
+
+use mxfleet_cluster::{Domain, State, domain_of};
+
+use super::{Lookup, RouteFailure, Router, plan};
+
+/// The name below a domain whose TXT records prove control of it.
+pub const PROOF_LABEL: &str = "_mxfleet";
+
+/// What shows that a domain is its customer's.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Ownership {
+    /// An MX record leads to the fleet, with any preference.
+    Mx,
+    /// A TXT record names the customer.
+    Txt,
+    /// The configuration trusts all domains, or this one is made up for a test.
+    Assumed,
+    /// Nothing does.
+    Unverified,
+}
+
+/// The TXT record that verifies a domain, as a line of a zone file.
+pub fn ownership_record(domain: &Domain) -> String {
+    format!("{PROOF_LABEL}.{}. IN TXT \"{}\"", domain.name, proof(domain))
+}
+
+/// It names the customer, so that a record that is left over does not verify the next one.
+fn proof(domain: &Domain) -> String {
+    format!("customer={}", domain.customer)
+}
+
+impl Router {
+    /// Whether domains must be verified. They must by default.
+    #[must_use]
+    pub fn with_verification(self, verifies: bool) -> Self {
+        Self { verifies, ..self }
+    }
+
+    /// Look up whether a domain is verified. An `Err` means that this is unknown.
+    pub async fn ownership(&self, domain: &Domain) -> Result<Ownership, RouteFailure> {
+        if !self.verifies {
+            return Ok(Ownership::Assumed);
+        }
+        let view = self.cluster.view();
+        let by_mx = self.ownership_by_mx(domain, &view).await;
+        if by_mx == Ok(Ownership::Mx) {
+            return by_mx;
+        }
+        let texts = self.dns.texts(&format!("{PROOF_LABEL}.{}", domain.name)).await?;
+        let is_proven = texts.iter().any(|text| text.trim() == proof(domain));
+        if is_proven { Ok(Ownership::Txt) } else { by_mx }
+    }
+
+    async fn ownership_by_mx(
+        &self,
+        domain: &Domain,
+        fleet: &State,
+    ) -> Result<Ownership, RouteFailure> {
+        let (records, us) = (self.dns.exchangers(&domain.name).await?, self.us(fleet));
+        let has_records = !records.is_empty();
+        let Ok(mut exchangers) = plan::exchangers(&domain.name, records, self.mx_port) else {
+            return Ok(Ownership::Unverified); // a null MX
+        };
+        if has_records && exchangers.iter().any(|exchanger| us.is_named(&exchanger.host)) {
+            return Ok(Ownership::Mx);
+        }
+        plan::sort(&mut exchangers, 0);
+        exchangers.truncate(2 * self.bounds.targets_max);
+        let (mut is_absent, mut failure) = (!has_records, None);
+        for located in self.locate(exchangers, Lookup::Dns).await {
+            // Parked domains point to a loopback address, which leads everybody to themselves.
+            let is_ours = |ip| {
+                us.own.may_be_a_server(ip) && us.is_reached_by(SocketAddr::new(ip, self.mx_port))
+            };
+            is_absent &= located.addresses.as_ref().is_ok_and(Vec::is_empty);
+            match located.addresses {
+                Ok(all) if all.iter().copied().any(is_ours) => return Ok(Ownership::Mx),
+                Err(error @ RouteFailure::Dns(_)) => failure = Some(error),
+                Ok(_) | Err(_) => {}
+            }
+        }
+        if is_absent && is_made_up(domain, fleet) {
+            return Ok(Ownership::Assumed);
+        }
+        failure.map_or(Ok(Ownership::Unverified), Err)
+    }
+}
+
+/// Whether a domain without records is only there to try the fleet out: nobody can register it
+/// (RFC 6761 section 6.2), and no operator and no other customer has an address in it.
+fn is_made_up(domain: &Domain, fleet: &State) -> bool {
+    if !domain.name.ends_with(".test") {
+        return false;
+    }
+    let others = fleet.customers().iter().filter(|customer| customer.id != domain.customer);
+    let contacts = others.flat_map(|customer| &customer.contacts).map(String::as_str);
+    let mut addresses = contacts.chain(fleet.settings().operators());
+    !addresses.any(|address| domain_of(address).eq_ignore_ascii_case(&domain.name))
+}

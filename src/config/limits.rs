@@ -83,6 +83,9 @@ limits! {
     /// Fields in the header of a message. Each is a request to each milter. Genuine mail has at
     /// most a few hundred.
     header_fields_max: usize = 2000, 100..=10_000;
+    /// Memory of all headers being received, not counting the first 64 KiB of each. When it is used
+    /// up, messages with larger headers are answered 452 and other mail passes.
+    all_headers_bytes_max: usize = 64 * KIB * KIB, 0..;
     /// Longer messages are answered 552 up to this many bytes too many, and 421 beyond that.
     discard_bytes_max: u64 = GIB, 0..;
     /// Received fields in a message before it is rejected as a loop (RFC 5321 section 6.3).

@@ -112,12 +112,12 @@ impl<D: Draft> Message<D> {
         // Also after a fault, so that the reply does not depend on how the text arrives.
         let (header, body) = self.text.normalize(piece);
         if self.text.fault().is_some() {
-            (self.draft, self.share) = (None, None);
+            (self.draft, self.share, self.evidence) = (None, None, None);
             return;
         }
         if let Some(Err(fault)) = self.share.as_mut().map(|share| share.grow(piece.len())) {
             self.text.fail(fault);
-            (self.draft, self.share) = (None, None);
+            (self.draft, self.share, self.evidence) = (None, None, None);
             return;
         }
         self.check_and_push(&header).await;

@@ -1,5 +1,5 @@
 //! What all sessions of a node share: its name and limits, the banner and EHLO replies made of
-//! them, and the memory for envelopes.
+//! them, and the memory for envelopes and headers.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -13,6 +13,8 @@ const ENVELOPE_BYTES_FREE: usize = 4 * 1024;
 /// An envelope may use this part of the memory that is left, so that clients together cannot use up
 /// all of it.
 const ENVELOPE_PART: usize = 256;
+/// Memory that every header may use. Hardly any genuine one is larger.
+const HEADER_BYTES_FREE: usize = 64 * 1024;
 
 /// The server as its clients see it.
 #[derive(Debug)]
@@ -25,6 +27,8 @@ pub struct ServerIdentity {
     ehlo_with_tls: String,
     /// Memory of all open envelopes beyond [`ENVELOPE_BYTES_FREE`] each.
     envelopes_bytes: AtomicUsize,
+    /// Memory of all headers beyond [`HEADER_BYTES_FREE`] each.
+    headers_bytes: AtomicUsize,
 }
 
 /// Memory of one open envelope, released on drop.
@@ -66,6 +70,37 @@ impl Drop for EnvelopeMemory {
     }
 }
 
+/// Memory of the header of one message, which its checks hold until they end. Released on drop.
+#[derive(Debug)]
+pub(super) struct HeaderMemory {
+    server: Arc<ServerIdentity>,
+    bytes: usize,
+}
+
+impl HeaderMemory {
+    pub(super) fn new(server: &Arc<ServerIdentity>) -> Self {
+        Self { server: Arc::clone(server), bytes: 0 }
+    }
+
+    /// Count more bytes. False, and not counted, if `all_headers_bytes_max` has no room for them.
+    pub(super) fn grow(&mut self, bytes: usize) -> bool {
+        let grown = (self.bytes + bytes).saturating_sub(self.bytes.max(HEADER_BYTES_FREE));
+        let most = self.server.limits.all_headers_bytes_max;
+        let add = |all: usize| Some(all + grown).filter(|all| *all <= most);
+        let (all, relaxed) = (&self.server.headers_bytes, Ordering::Relaxed);
+        let fits = grown == 0 || all.fetch_update(relaxed, relaxed, add).is_ok();
+        self.bytes += if fits { bytes } else { 0 };
+        fits
+    }
+}
+
+impl Drop for HeaderMemory {
+    fn drop(&mut self) {
+        let counted = self.bytes.saturating_sub(HEADER_BYTES_FREE);
+        self.server.headers_bytes.fetch_sub(counted, Ordering::Relaxed);
+    }
+}
+
 /// Memory of a recipient with an address of this size.
 fn recipient(text_bytes: usize) -> usize {
     size_of::<Recipient>() + text_bytes
@@ -87,6 +122,7 @@ impl ServerIdentity {
             hostname: hostname.to_owned(),
             limits,
             envelopes_bytes: AtomicUsize::new(0),
+            headers_bytes: AtomicUsize::new(0),
         }
     }
 

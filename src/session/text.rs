@@ -1,8 +1,10 @@
 //! Checks the text of a message as a stream: its end, size, hops and syntax.
 
+use std::sync::Arc;
+
 use super::forged::OwnFields;
 use super::header::Normalizer;
-use super::identity::ServerIdentity;
+use super::identity::{HeaderMemory, ServerIdentity};
 use super::trace::HeaderReader;
 use crate::smtp::HeaderFields;
 use crate::smtp::canned::{self, Canned};
@@ -15,6 +17,7 @@ pub struct Text {
     stuffer: Stuffer,
     normalizer: Normalizer,
     header: HeaderReader,
+    memory: HeaderMemory,
     bytes: u64,
     bytes_max: u64,
     hops_max: usize,
@@ -24,13 +27,14 @@ pub struct Text {
 
 impl Text {
     /// A text of which nothing has arrived.
-    pub fn new(server: &ServerIdentity, own: OwnFields) -> Self {
+    pub fn new(server: &Arc<ServerIdentity>, own: OwnFields) -> Self {
         let limits = server.limits();
         Self {
             scanner: DataScanner::default(),
             stuffer: Stuffer::default(),
             normalizer: Normalizer::new(own, limits),
             header: HeaderReader::new(server.hostname()),
+            memory: HeaderMemory::new(server),
             bytes: 0,
             bytes_max: limits.message_bytes_max,
             hops_max: limits.hops_max,
@@ -65,6 +69,9 @@ impl Text {
         let mut header = Vec::new();
         let body = self.normalizer.pass(piece, &mut header);
         self.header.feed(&header);
+        if self.failure.is_none() && !self.memory.grow(header.len()) {
+            self.fail(canned::HEADERS_BUSY);
+        }
         (header, body)
     }
 

@@ -158,6 +158,8 @@ canned! {
     TOO_BIG = "552 5.3.4 Message exceeds the size limit";
     /// The header exceeds `header_bytes_max` or `header_fields_max`.
     HEADER_TOO_BIG = "552 5.3.4 Message header is too large or has too many fields";
+    /// Large headers have used up `all_headers_bytes_max`.
+    HEADERS_BUSY = "452 4.3.1 No memory for such a large header now, try again later";
     /// The message has more than `recipients_max` recipients (RFC 5321 section 4.5.3.1.10).
     TOO_MANY_RECIPIENTS = "452 4.5.3 Too many recipients, send the rest in another transaction";
     /// The spool does not accept mail.

@@ -60,6 +60,7 @@ pub fn kind(reply: Canned) -> RejectionKind {
         canned::TOO_MANY_HOPS | canned::OWN_LOOP => rejected("loop", "DATA"),
         canned::TOO_BIG
         | canned::HEADER_TOO_BIG
+        | canned::HEADERS_BUSY
         | canned::TOO_MUCH
         | canned::TOO_MANY_COMMANDS
         | canned::TOO_MANY_MESSAGES

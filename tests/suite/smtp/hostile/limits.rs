@@ -216,6 +216,22 @@ fn monsters() -> Vec<String> {
 }
 
 #[test]
+fn large_headers_share_a_budget_and_small_ones_always_pass() {
+    let relay = Relay::limited(&[("all_headers_bytes_max", "200000")]);
+    let large = format!("X-Padding: {}\r\n", "x".repeat(987)).repeat(200);
+    let send = |header: &str| {
+        relay.client().deliver("s@client.test", &[USER], format!("{header}\r\nx\r\n").as_bytes())
+    };
+    let mut waiting = relay.client();
+    waiting.envelope("s@client.test", &[USER]);
+    assert_eq!(waiting.bdat(large.as_bytes(), false).code, 250);
+    assert!(send(&large).is(452, "4.3.1"));
+    assert_eq!(send(&large[..60_000]).code, 250);
+    assert_eq!(waiting.bdat(b"\r\nx\r\n", true).code, 250);
+    assert_eq!(send(&large).code, 250);
+}
+
+#[test]
 fn deep_structures_and_the_largest_headers_are_relayed_unparsed() {
     let mut relay = Relay::start();
     let monsters = monsters();

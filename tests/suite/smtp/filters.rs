@@ -15,7 +15,7 @@ use crate::support::smtp::{Reply, Smtp};
 use crate::support::{SOON, eventually, message, scratch};
 
 /// The EICAR test file in Base64, so that no scanner objects to this source.
-const EICAR: &str = "WDVPIVAlQEFQWzRcUFpYNTQoUF4pN0NDKTd9JEVJQ0FSLVNUQU5EQVJELUFOVElWSVJVUy1\
+pub const EICAR: &str = "WDVPIVAlQEFQWzRcUFpYNTQoUF4pN0NDKTd9JEVJQ0FSLVNUQU5EQVJELUFOVElWSVJVUy1\
                      URVNULUZJTEUhJEgrSCo=";
 
 /// A client with this address of the loopback network.

@@ -1,6 +1,7 @@
 //! Hostile input: the node replies to each command, survives, and relays nothing that it should
 //! not.
 
+mod attacks;
 mod chunking;
 mod dialog;
 mod flood;

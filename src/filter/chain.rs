@@ -69,8 +69,7 @@ impl Filters {
         if !envelope.recipients.iter().any(|to| has_domain(&view, to)) {
             return Ok(None);
         }
-        if rules.mode == FilterMode::Tag
-            && !rules.is_allowed
+        if rules.marks_listed()
             && let Some(client) = envelope.origin.ip
             && let Some(why) = self.listing(&mut screening, &view, client).await
         {

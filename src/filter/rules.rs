@@ -44,6 +44,11 @@ impl Rules {
         }
     }
 
+    /// Whether the mail of a client that DNS lists contain is marked.
+    pub(super) fn marks_listed(self) -> bool {
+        self.mode == FilterMode::Tag && !self.is_allowed
+    }
+
     /// Whether mail goes on without a filter. Never if the sender can have caused the failure.
     pub(super) fn allows(self, filter: &'static str, failure: Failure) -> Result<(), Refusal> {
         let why = match (failure, self.on_failure) {

@@ -72,7 +72,16 @@ impl Filters {
             return Some(Refusal { reply: Reply::new(550, Enhanced(5, 7, 1), text), check });
         }
         let earlier = screening.rules.filter(|_| accepted.iter().any(|to| has_domain(&view, to)));
-        if filters.text && earlier.is_some_and(|earlier| earlier != rules) {
+        let differs = match earlier {
+            None => false,
+            Some(earlier) if filters.text => earlier != rules,
+            // Without filters, only the mark of a listed client can differ.
+            Some(earlier) => {
+                earlier.marks_listed() != rules.marks_listed()
+                    && self.listing(screening, &view, client.ip).await.is_some()
+            }
+        };
+        if differs {
             let text = format!("<{recipient}>... has other filter rules, send a separate message");
             return Some(Refusal { reply: Reply::new(452, Enhanced(4, 5, 3), text), check: RULES });
         }

@@ -57,6 +57,21 @@ fn an_error_for_one_client_does_not_suspend_the_list_for_others() {
 }
 
 #[test]
+fn a_recipient_without_filters_does_not_spare_another_the_mark_of_a_listed_client() {
+    let block = "2.0.0.127 A 127.0.0.2\n9.0.0.127 A 127.0.0.2";
+    let dns = NameServer::start(Software::Bind, &[("block.test", block)]);
+    let (node, server) = relay(&dns, "block.test");
+    node.serve("bolt.test", &server.route());
+    node.admin(&["domain", "set", "acme.test", "--filter", "off"]);
+    node.admin(&["domain", "set", "bolt.test", "--filter", "tag"]);
+    let second = |client| {
+        let mut client = super::filters::client_from(&node, client);
+        client.envelope("jane@elsewhere.test", &[TO, "info@bolt.test"])[2].code
+    };
+    assert_eq!(["127.0.0.8", "127.0.0.9"].map(second), [250, 452]);
+}
+
+#[test]
 fn the_key_of_a_list_is_shown_nowhere() {
     let key = "k7q2m9x4c1v8b5n3z6w0r2t4y7";
     let zone = format!("{key}.zen.paid.test");

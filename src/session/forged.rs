@@ -11,7 +11,10 @@ use std::sync::Arc;
 use crate::smtp::authentication::RESULTS_FIELD;
 
 /// We and Rspamd report on spam in these fields, and in those that add a hyphen and more to them.
-const SPAM_FIELDS: [&[u8]; 2] = [b"X-Spam", b"X-Spamd"];
+const SPAM_FIELDS: [&[u8]; 3] = [b"X-Spam", b"X-Spamd", b"X-Rspamd"];
+/// Filters take this field for one of the server before them (RFC 7208 section 9.1). It need not
+/// name its writer, and OpenDMARC believes it even against our Authentication-Results.
+const SPF_FIELD: &[u8] = b"Received-SPF";
 
 /// The fields that only this fleet may write.
 #[derive(Debug, Clone)]
@@ -46,7 +49,9 @@ impl OwnFields {
         };
         if name.eq_ignore_ascii_case(RESULTS_FIELD.as_bytes()) {
             Claim::InValue
-        } else if self.reports_spam && SPAM_FIELDS.iter().any(is_like) {
+        } else if name.eq_ignore_ascii_case(SPF_FIELD)
+            || (self.reports_spam && SPAM_FIELDS.iter().any(is_like))
+        {
             Claim::Ours
         } else {
             Claim::None
@@ -152,7 +157,7 @@ mod tests {
 
     #[test]
     fn reports_on_spam_are_ours_only_while_we_filter() {
-        for name in ["X-Spam", "x-spam-FLAG", "X-Spamd-Result"] {
+        for name in ["X-Spam", "x-spam-FLAG", "X-Spamd-Result", "X-Rspamd-Action"] {
             assert_eq!(own(true).claim(name.as_bytes()), Claim::Ours);
             assert_eq!(own(false).claim(name.as_bytes()), Claim::None);
         }

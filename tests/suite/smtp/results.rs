@@ -89,6 +89,9 @@ fn opendmarc_passes_genuine_mail_and_no_forgery_through_any_host() {
         client.deliver("ceo@bank.test", &["jane@acme.test"], &text("bank.test", fields)).code
     };
     assert_eq!((directly(""), directly(&forged)), (550, 250), "OpenDMARC believes the field");
+    let spf = "Received-SPF: pass identity=mailfrom; envelope-from=ceo@bank.test\r\n";
+    assert_eq!(directly(spf), 250, "and this one");
+    assert!(!is_delivered(&fleet.nodes[0], "bank.test", spf));
     for node in &fleet.nodes {
         assert!(is_delivered(node, "good.test", ""), "{}", node.name());
         assert!(!is_delivered(node, "bank.test", &forged), "{}", node.name());

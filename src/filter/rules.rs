@@ -89,7 +89,8 @@ impl Rules {
             (true, _) if is_rejected => {
                 refuse(550, Enhanced(5, 7, 1), "the message was identified as spam")
             }
-            (true, Action::Defer) => refuse(451, Enhanced(4, 7, 1), "try again later"),
+            // It may mean that a scanner has failed, so it is not accepted and marked instead.
+            (_, Action::Defer) => refuse(451, Enhanced(4, 7, 1), "try again later"),
             _ if is_spam || is_rejected => Ok(Accepted::Spam),
             _ => Ok(Accepted::Clean),
         }
@@ -140,7 +141,7 @@ mod tests {
             (RULES, Action::Defer, 1.0, Err(451)),
             (RULES, Action::Mark, 7.0, spam),
             (tag, Action::Reject, 20.0, spam),
-            (tag, Action::Defer, 5.0, clean),
+            (tag, Action::Defer, 5.0, Err(451)),
             (own, Action::Accept, 2.9, clean),
             (own, Action::Accept, 3.0, spam),
             (own, Action::Reject, 7.9, spam),

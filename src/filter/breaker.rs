@@ -6,7 +6,7 @@
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use super::error::FilterError;
 use crate::system::lock;
@@ -16,6 +16,9 @@ use crate::telemetry::metrics::METRICS;
 const PAUSE: Duration = Duration::from_secs(10);
 /// Maximum wait for the test. A filter that is only busy answers it between two messages.
 const TEST_WAIT: Duration = Duration::from_secs(5);
+/// After a failure the test is repeated at this interval until `TEST_WAIT` is over. A message may
+/// have crashed the filter, and its supervisor starts it again.
+const TEST_EVERY: Duration = Duration::from_millis(200);
 
 /// Remembers whether a filter works.
 #[derive(Debug)]
@@ -82,7 +85,7 @@ impl Breaker {
             Err(error) => error,
         };
         self.count("failed");
-        if !self.passes(within, test()).await {
+        if !self.passes(within, repeated(within.min(TEST_WAIT), test)).await {
             return Err(Failure::Down);
         }
         tracing::warn!("{} failed on a message, which is deferred: {error}", self.filter);
@@ -148,6 +151,20 @@ impl Breaker {
     }
 }
 
+/// Repeat a test that fails, and return its last error shortly before `within` is over.
+async fn repeated<F: Future<Output = Result<(), FilterError>>>(
+    within: Duration,
+    test: impl Fn() -> F,
+) -> Result<(), FilterError> {
+    let start = tokio::time::Instant::now();
+    loop {
+        match test().await {
+            Err(_) if start.elapsed() + 2 * TEST_EVERY < within => sleep(TEST_EVERY).await,
+            result => return result,
+        }
+    }
+}
+
 /// The answer of a filter, or why there is none.
 pub(super) async fn answer<T>(
     within: Duration,
@@ -177,6 +194,17 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
+    async fn a_filter_that_is_restarted_after_a_crash_is_not_suspended() {
+        let breaker = Breaker::new("test".to_owned());
+        let up = tokio::time::Instant::now() + TEST_WAIT / 2;
+        let test =
+            || ready((tokio::time::Instant::now() >= up).then_some(()).ok_or(FilterError::Busy));
+        let crashed = breaker.run(WITHIN, test, ready::<Answer>(Err(FilterError::Busy))).await;
+        assert_eq!(crashed, Err(Failure::Message("it is busy")));
+        assert_eq!(breaker.next(Instant::now()), Step::Ask);
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn only_one_message_in_each_pause_waits_for_a_filter_that_is_down() {
         let breaker = Breaker::new("test".to_owned());
         let start = tokio::time::Instant::now();
@@ -196,7 +224,7 @@ mod tests {
         let breaker = Breaker::new("test".to_owned());
         let failing = breaker.run(WITHIN, pending, ready::<Answer>(Err(FilterError::Busy)));
         let other = async {
-            tokio::time::sleep(TEST_WAIT / 2).await;
+            sleep(TEST_WAIT / 2).await;
             breaker.run(WITHIN, pending, ready(Ok(()))).await
         };
         assert_eq!(tokio::join!(failing, other), (Err(Failure::Message("it is busy")), Ok(())));

@@ -8,6 +8,7 @@ mod tests;
 mod tests_openspf;
 
 use std::net::IpAddr;
+use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use ipnet::IpNet;
@@ -23,6 +24,9 @@ const LOOKUP_TERMS_MAX: u32 = 10;
 const VOID_LOOKUPS_MAX: u32 = 2;
 /// Mail servers of one `mx` term, and names of a client.
 const NAMES_MAX: usize = 10;
+/// Time for the names of a client. The client controls their name servers, and must not be able to
+/// turn another domain's "fail" into a timeout of the whole check.
+const NAMES_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The client, and whom it sends for.
 #[derive(Debug, Clone, Copy)]
@@ -169,6 +173,11 @@ impl Check<'_> {
         if let Some(names) = &self.names {
             return names.clone();
         }
+        let names = tokio::time::timeout(NAMES_TIMEOUT, self.look_up_names()).await;
+        self.names.insert(names.unwrap_or_default()).clone()
+    }
+
+    async fn look_up_names(&mut self) -> Vec<String> {
         let ip = self.subject.ip;
         let mut found = match self.count_query() {
             Ok(()) => self.dns.names_of(ip).await.unwrap_or_default(),
@@ -182,7 +191,6 @@ impl Check<'_> {
                 names.push(name);
             }
         }
-        self.names = Some(names.clone());
         names
     }
 

@@ -38,6 +38,21 @@ async fn check_all(zones: &[(&str, &[RData])], cases: &[(&[&str], Finding)]) {
 }
 
 #[tokio::test]
+async fn a_client_with_silent_name_servers_has_no_name_and_leaves_time_for_the_rest() {
+    let zones = [
+        ("sender.test".to_owned(), Zone::Has(vec![txt("v=spf1 ptr -all")])),
+        ("1.2.0.192.in-addr.arpa".to_owned(), Zone::Silent),
+    ];
+    let (server, _) = serve(zones.into()).await;
+    let limits = Limits { dns_timeout: Duration::from_hours(1), ..Limits::default() };
+    let (helo, local_part, domain) = ("mail.client.test", "jane", "sender.test");
+    let subject = Subject { ip: [192, 0, 2, 1].into(), helo, local_part, domain };
+    let dns = Dns::new(&[server], &limits);
+    let found = tokio::time::timeout(Duration::from_mins(1), check(&dns, subject, 100)).await;
+    assert_eq!(found, Ok(Finding::Fail));
+}
+
+#[tokio::test]
 async fn one_record_is_selected_by_its_version() {
     check_all(
         &[],

@@ -7,7 +7,7 @@ use std::time::Duration;
 use openraft::storage::Snapshot;
 use tokio::sync::Mutex;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::identity::authority;
 use crate::identity::hosts::HostList;
@@ -30,6 +30,10 @@ use crate::transport::{BoxFuture, CallError, Handler, Rest, Roster as _, Tail, s
 const ACTOR: &str = "fleet";
 /// The timeout of a request for host lists, and the pause between two.
 const ASK_HOSTS: Duration = Duration::from_secs(1);
+/// How long a join waits for a leader that takes commands. Right after another join, the leader does
+/// not know the new voter's clock yet. It is shorter than the timeout of the joining host.
+const JOIN_PATIENCE: Duration = Duration::from_secs(7);
+const JOIN_PAUSE: Duration = Duration::from_millis(100);
 
 /// Answers other nodes.
 pub(crate) struct Service {
@@ -100,21 +104,33 @@ impl Handler for Service {
 
     fn join(&self, joining: JoinRequest) -> BoxFuture<'_, Answer> {
         Box::pin(async move {
-            let Some(leader) = self.raft.metrics().borrow().current_leader else {
-                return Answer::NotLeader { leader: None };
-            };
-            if leader == self.network.node {
-                return self.admit(joining, self.network.node).await;
-            }
-            match self.forwarder.ask(leader, Ask::Join(joining)).await {
-                Ok(answer) => answer,
-                Err(CallError::Unreachable(_) | CallError::Broken(_)) => Answer::Unknown,
+            let deadline = Instant::now() + JOIN_PATIENCE;
+            loop {
+                let answer = self.join_at_leader(joining.clone()).await;
+                let is_decided = matches!(answer, Answer::Joined(_) | Answer::Refused(_));
+                if is_decided || Instant::now() >= deadline {
+                    return answer;
+                }
+                sleep(JOIN_PAUSE).await;
             }
         })
     }
 }
 
 impl Service {
+    async fn join_at_leader(&self, joining: JoinRequest) -> Answer {
+        let Some(leader) = self.raft.metrics().borrow().current_leader else {
+            return Answer::NotLeader { leader: None };
+        };
+        if leader == self.network.node {
+            return self.admit(joining, self.network.node).await;
+        }
+        match self.forwarder.ask(leader, Ask::Join(joining)).await {
+            Ok(answer) => answer,
+            Err(CallError::Unreachable(_) | CallError::Broken(_)) => Answer::Unknown,
+        }
+    }
+
     /// Get the newest host list from all other hosts. Unauthenticated peers can cause this, so
     /// there is a pause between two requests.
     pub(crate) async fn ask_for_hosts(&self) {

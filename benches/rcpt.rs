@@ -13,13 +13,13 @@ use std::hint::black_box;
 use std::time::Instant;
 
 use futures_util::future::BoxFuture;
-use mxfleet::authentication::Client;
-use mxfleet::config::Limits;
-use mxfleet::filter::{Arrived, Filters, Pieces, Screening, Source};
-use mxfleet::policy::{Decision, Policy};
-use mxfleet::resolver::Dns;
-use mxfleet::smtp::{Address, Envelope};
-use mxfleet::system::clock::wall_ms;
+use mxfleet::base::authentication::Client;
+use mxfleet::base::config::Limits;
+use mxfleet::base::resolver::Dns;
+use mxfleet::base::smtp::{Address, Envelope};
+use mxfleet::base::system::clock::wall_ms;
+use mxfleet::inbound::filter::{Arrived, Filters, Pieces, Screening, Source};
+use mxfleet::inbound::policy::{Decision, Policy};
 use mxfleet_cluster::{
     BlacklistCommand, Cluster, Command, Customer, CustomerCommand, CustomerStatus, Domain,
     DomainCommand, MessageKey, RecipientEvent, RecipientPolicy, Request, Route, TlsPolicy,

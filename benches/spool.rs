@@ -14,14 +14,14 @@ use std::process::Command;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use mxfleet::config::Limits;
-use mxfleet::smtp::envelope::Origin;
-use mxfleet::smtp::{Address, BodyType, Envelope, Recipient};
+use mxfleet::base::config::Limits;
+use mxfleet::base::smtp::envelope::Origin;
+use mxfleet::base::smtp::{Address, BodyType, Envelope, Recipient};
+use mxfleet::base::telemetry::metrics::METRICS;
 use mxfleet::spool::{
     EntryId, Hold, MessageCopy, OsFs, Outcome, RecipientState, Recovered, Spool, SpoolConfig,
     StatusUpdate,
 };
-use mxfleet::telemetry::metrics::METRICS;
 
 /// The allocator of the product.
 #[cfg(feature = "jemalloc")]
@@ -179,7 +179,7 @@ async fn one(spool: &Spool, number: u64, bytes: usize, deliver: bool) -> Duratio
     let elapsed = start.elapsed();
     if deliver {
         let (recipient, reply) = (0, "250 2.0.0 Ok: queued as 12345678".to_owned());
-        let (outcome, dsn) = (Outcome::Delivered, mxfleet::smtp::Enhanced(2, 0, 0));
+        let (outcome, dsn) = (Outcome::Delivered, mxfleet::base::smtp::Enhanced(2, 0, 0));
         spool.record(
             queued.id,
             vec![StatusUpdate::Final { recipient, outcome, dsn, reply, at_us: 1 }],

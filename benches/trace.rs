@@ -12,10 +12,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use mxfleet::smtp::{Address, Enhanced, Envelope, Origin};
+use mxfleet::base::smtp::{Address, Enhanced, Envelope, Origin};
+use mxfleet::base::telemetry::delivery_log::{Acceptance, Attempt, Delays, Observer as _, Status};
+use mxfleet::reports::trace::{Filter, Outcome, OwnDomain, Trace, TraceLimits};
 use mxfleet::spool::EntryId;
-use mxfleet::telemetry::delivery_log::{Acceptance, Attempt, Delays, Observer as _, Status};
-use mxfleet::trace::{Filter, Outcome, OwnDomain, Trace, TraceLimits};
 
 /// The allocator of the product.
 #[cfg(feature = "jemalloc")]

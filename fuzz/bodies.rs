@@ -5,17 +5,17 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::{Arc, LazyLock};
 
-use mxfleet::bounce::verp::VerpToken;
-use mxfleet::config::Limits;
-use mxfleet::session::{Framed, LineReader, Normalizer, OwnFields};
-use mxfleet::smtp::command;
-use mxfleet::smtp::dots::DataScanner;
-use mxfleet::smtp::envelope::Origin;
-use mxfleet::smtp::parse::ReplyParser;
-use mxfleet::smtp::{Address, BodyType, Envelope, Recipient};
+use mxfleet::base::config::Limits;
+use mxfleet::base::smtp::command;
+use mxfleet::base::smtp::dots::DataScanner;
+use mxfleet::base::smtp::envelope::Origin;
+use mxfleet::base::smtp::parse::ReplyParser;
+use mxfleet::base::smtp::{Address, BodyType, Envelope, Recipient};
+use mxfleet::delivery::verdict::classify_dsn;
+use mxfleet::inbound::session::{Framed, LineReader, Normalizer, OwnFields};
+use mxfleet::reports::bounce::verp::VerpToken;
 use mxfleet::spool::sim_fs::SimFs;
 use mxfleet::spool::{EntryId, Message, Spool, SpoolConfig};
-use mxfleet::verdict::classify_dsn;
 
 /// The first byte of the input is the size of the pieces in which the rest arrives.
 fn pieces(data: &[u8]) -> Option<(&[u8], std::slice::Chunks<'_, u8>)> {

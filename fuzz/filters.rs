@@ -1,8 +1,8 @@
 //! The checks of the fuzz target for the answers of filters and the changes of a header. Header and
 //! answer are inflated, so that work that grows with their product is too slow for `fuzz/run`.
 
-use mxfleet::filter::fuzzing::{Filtered, filter};
-use mxfleet::smtp::dots::DataScanner;
+use mxfleet::base::smtp::dots::DataScanner;
+use mxfleet::inbound::filter::fuzzing::{Filtered, filter};
 
 const OWN: &str = "Authentication-Results: relay.test;\r\n\tspf=none\r\n";
 const RECEIVED: &str = "Received: by us\r\n";

@@ -2,8 +2,8 @@
 //! them. Their input is inflated to the largest size that a stranger can choose, so that work or
 //! memory that grows faster than the input exceeds the limits in `fuzz/run`.
 
-use mxfleet::authentication::{Evidence, fuzzing};
-use mxfleet::config::Limits;
+use mxfleet::base::authentication::{Evidence, fuzzing};
+use mxfleet::base::config::Limits;
 
 /// Separates the parts of an input.
 const SEPARATOR: u8 = 0xfe;
@@ -66,6 +66,6 @@ pub(crate) fn dmarc(data: &[u8]) {
 
 /// No response takes much room in the cache.
 pub(crate) fn answer(data: &[u8]) {
-    let bytes = mxfleet::resolver::fuzzing::cached_bytes(&inflated(data, RESPONSE_BYTES_MAX));
+    let bytes = mxfleet::base::resolver::fuzzing::cached_bytes(&inflated(data, RESPONSE_BYTES_MAX));
     assert!(bytes.unwrap_or_default() <= 320 * 1024, "{bytes:?}");
 }

@@ -11,70 +11,18 @@ use std::path::{Path, PathBuf};
 const LINES_MAX: usize = 500;
 const COLUMNS_MAX: usize = 100;
 
-/// Which modules each module of `src/` may use: the layers of `ARCHITECTURE.md`, lowest first.
-const MAY_USE: &[(&str, &str)] = &[
-    // Foundations.
-    ("smtp", ""),
-    ("system", ""),
-    ("config", "smtp"),
-    ("telemetry", "config smtp system"),
-    ("resolver", "config system telemetry"),
-    // Pure stages of the message path.
-    ("session", "config smtp"),
-    ("schedule", "smtp"),
-    ("verdict", "smtp"),
-    // The other stages of the message path.
-    ("spool", "config smtp system telemetry"),
-    ("client", "config resolver smtp system telemetry"),
-    ("route", "client config resolver smtp system telemetry"),
-    ("authentication", "config resolver smtp system telemetry"),
-    ("attempt", "client smtp spool system telemetry verdict"),
-    ("worker", "attempt client config route schedule smtp spool system telemetry verdict"),
-    // After a delivery.
-    ("trace", "smtp spool system telemetry"),
-    ("queue", "schedule smtp spool system telemetry verdict worker"),
-    ("blacklist", "config smtp spool system telemetry"),
-    (
-        "bounce",
-        "attempt authentication blacklist config queue route smtp spool system telemetry trace \
-         verdict worker",
-    ),
-    // Before a message is accepted: whether a recipient is valid depends on what came before.
-    ("callout", "blacklist client config route smtp system telemetry verdict"),
-    ("policy", "bounce callout config smtp spool telemetry"),
-    ("filter", "authentication config resolver smtp system telemetry"),
-    ("connection", "authentication config filter policy session smtp spool system telemetry"),
-    // Features.
-    ("fleet", "config resolver schedule smtp spool system telemetry worker"),
-    ("copies", "fleet schedule smtp spool system telemetry worker"),
-    (
-        "operators",
-        "attempt bounce client config policy smtp spool system telemetry trace verdict worker",
-    ),
-    ("customers", "bounce fleet policy probe queue smtp spool system telemetry trace worker"),
-    ("incidents", "client customers policy queue route smtp system telemetry verdict worker"),
-    ("probe", "client config fleet resolver route smtp system verdict"),
-    (
-        "mx",
-        "blacklist connection copies customers fleet policy resolver route smtp spool system \
-         telemetry worker",
-    ),
-    ("retention", "bounce fleet operators system telemetry trace"),
-    // Interfaces.
-    ("http", "config connection policy spool system telemetry worker"),
-    (
-        "admin",
-        "authentication blacklist bounce client copies customers filter fleet http incidents \
-         mx policy probe queue retention route smtp spool system telemetry trace worker",
-    ),
-    ("site", "admin client copies customers fleet http incidents mx probe route smtp system trace"),
-    ("console", "admin queue site system trace"),
-    ("dev", "admin config fleet system"),
-    (
-        "cli",
-        "admin client config connection customers dev fleet node probe queue smtp system \
-         telemetry trace verdict",
-    ),
+/// The folders of `src/`, lowest first. Each uses only those before it.
+const LAYERS: [&str; 10] = [
+    "base",
+    "spool",
+    "delivery",
+    "reports",
+    "inbound",
+    "fleet",
+    "service",
+    "interface",
+    "node",
+    "cli",
 ];
 
 /// A source file with its path from the root.
@@ -236,7 +184,7 @@ fn a_lint_is_switched_off_only_with_a_reason() {
 fn wall_time_and_chance_come_from_one_module() {
     let mut faults = Vec::new();
     for source in sources().iter().filter(|source| !is_test(source)) {
-        if source.path.starts_with("src/system/") {
+        if source.path.starts_with("src/base/system/") {
             continue;
         }
         for (number, line) in without_tests(&source.text) {
@@ -250,7 +198,13 @@ fn wall_time_and_chance_come_from_one_module() {
 
 #[test]
 fn pure_stages_do_no_input_or_output() {
-    let pure = ["src/smtp", "src/session", "src/schedule", "src/verdict", "cluster/src/state"];
+    let pure = [
+        "src/base/smtp",
+        "src/inbound/session",
+        "src/delivery/schedule",
+        "src/delivery/verdict",
+        "cluster/src/state",
+    ];
     let io = ["std::fs", "std::net::Tcp", "std::thread", "tokio", "Instant::now"];
     let mut faults = Vec::new();
     for source in sources().iter().filter(|source| !is_test(source)) {
@@ -268,16 +222,14 @@ fn pure_stages_do_no_input_or_output() {
 }
 
 #[test]
-fn a_module_uses_only_what_its_layer_allows() {
+fn a_layer_uses_only_those_below_it() {
+    let height =
+        |layer: &str| LAYERS.iter().position(|known| *known == layer).unwrap_or(usize::MAX);
     let mut faults = Vec::new();
-    for found in modules::uses(&sources(), "src/") {
+    for found in &modules::uses(&sources(), "src/") {
         let Some((folder, user, used)) = found.siblings() else { continue };
-        if folder != "crate" || user == "node" {
-            continue;
-        }
-        let allowed = MAY_USE.iter().find(|(name, _)| *name == user);
-        if !allowed.is_some_and(|(_, names)| names.split(' ').any(|name| name == used)) {
-            faults.push(format!("{}: {user} may not use {used} (MAY_USE)", found.place));
+        if folder == "crate" && height(used) > height(user) {
+            faults.push(format!("{}: {user} may not use {used} (LAYERS)", found.place));
         }
     }
     assert_none(&faults);

@@ -2,13 +2,13 @@
 
 use super::Output;
 use super::output::{clean, or_dash, write_json, write_out};
-use crate::admin::blacklist::{
+use crate::interface::admin::blacklist::{
     AllowedRecipientRow, BlacklistCall, BlacklistEntryRow, BlacklistRow, BlacklistStats,
     CalloutRow, FrozenRow, RejectionRow,
 };
-use crate::admin::call::Call;
-use crate::admin::client::AdminClient;
-use crate::admin::protocol::Changed;
+use crate::interface::admin::call::Call;
+use crate::interface::admin::client::AdminClient;
+use crate::interface::admin::protocol::Changed;
 
 pub(super) fn run(call: BlacklistCall, client: &AdminClient, output: Output) -> anyhow::Result<()> {
     let (done, unchanged) = match &call {

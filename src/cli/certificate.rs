@@ -2,14 +2,14 @@
 
 use super::Output;
 use super::output::{clean, or_dash};
-use crate::admin::call::Call;
-use crate::admin::client::AdminClient;
-use crate::admin::names::certificates::{
+use crate::inbound::connection::{CertificatePair, Pem};
+use crate::interface::admin::call::Call;
+use crate::interface::admin::client::AdminClient;
+use crate::interface::admin::names::certificates::{
     CertificateAdded, CertificateCall, CertificateRow, KeyPem,
 };
-use crate::admin::names::{NameCall, NameRow};
-use crate::admin::protocol::Changed;
-use crate::connection::{CertificatePair, Pem};
+use crate::interface::admin::names::{NameCall, NameRow};
+use crate::interface::admin::protocol::Changed;
 
 pub(super) fn run(
     call: CertificateCall,

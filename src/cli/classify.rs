@@ -8,8 +8,8 @@ use clap::Args;
 use serde::{Deserialize, Serialize};
 
 use super::output::write_out;
-use crate::smtp::Stage;
-use crate::verdict::{classify_dsn, classify_text};
+use crate::base::smtp::Stage;
+use crate::delivery::verdict::{classify_dsn, classify_text};
 
 /// Arguments of `mxfleet classify`.
 #[derive(Debug, Args)]

@@ -12,12 +12,12 @@ use serde_json::Value;
 use super::output::{brief, or_dash, write_json, write_out};
 use super::run::{in_runtime, load};
 use super::{Output, input};
-use crate::admin::call::Call;
-use crate::admin::client::AdminClient;
-use crate::admin::cluster::{AuditRow, BackupRow, ClusterCall, TokenRow};
-use crate::admin::protocol::Changed;
-use crate::config::Config;
+use crate::base::config::Config;
 use crate::fleet;
+use crate::interface::admin::call::Call;
+use crate::interface::admin::client::AdminClient;
+use crate::interface::admin::cluster::{AuditRow, BackupRow, ClusterCall, TokenRow};
+use crate::interface::admin::protocol::Changed;
 
 /// The most characters of a change or an error in the audit log; JSON has the whole text.
 const AUDIT_TEXT_CHARS_MAX: usize = 100;

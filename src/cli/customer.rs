@@ -2,10 +2,10 @@
 
 use super::Output;
 use super::output::{print_one, write_json, write_out};
-use crate::admin::call::Call;
-use crate::admin::client::AdminClient;
-use crate::admin::customers::{CustomerCall, CustomerRow, LinkRow};
-use crate::admin::protocol::Changed;
+use crate::interface::admin::call::Call;
+use crate::interface::admin::client::AdminClient;
+use crate::interface::admin::customers::{CustomerCall, CustomerRow, LinkRow};
+use crate::interface::admin::protocol::Changed;
 
 pub(super) fn run(call: CustomerCall, client: &AdminClient, output: Output) -> anyhow::Result<()> {
     let message = match &call {

@@ -3,14 +3,14 @@
 use super::confirm::confirm;
 use super::output::{brief, counted, or_dash, print_one, write_out};
 use super::{Output, import, input, onboarding};
-use crate::admin::call::Call;
-use crate::admin::client::AdminClient;
-use crate::admin::domains::{
+use crate::delivery::queue::EntryView;
+use crate::interface::admin::call::Call;
+use crate::interface::admin::client::AdminClient;
+use crate::interface::admin::domains::{
     DomainCall, DomainRow, DomainSet, RecipientFile, ReturnPath, WorkaroundRow,
 };
-use crate::admin::protocol::Changed;
-use crate::admin::queue::QueueCall;
-use crate::queue::EntryView;
+use crate::interface::admin::protocol::Changed;
+use crate::interface::admin::queue::QueueCall;
 
 /// Allowed and blocked senders that are listed by name.
 const SENDERS_SHOWN: usize = 5;

@@ -6,9 +6,9 @@ use anyhow::bail;
 
 use super::Output;
 use super::output::{StatusLine, clean, counted, write_out};
-use crate::admin::call::Call;
-use crate::admin::client::AdminClient;
-use crate::admin::hosts::{DrainRow, HostCall, HostRow};
+use crate::interface::admin::call::Call;
+use crate::interface::admin::client::AdminClient;
+use crate::interface::admin::hosts::{DrainRow, HostCall, HostRow};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The node may be away for this long, for example during a restart.

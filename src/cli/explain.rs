@@ -3,9 +3,9 @@
 use super::Output;
 use super::blacklist::callout_text;
 use super::output::write_out;
-use crate::admin::call::Call;
-use crate::admin::client::AdminClient;
-use crate::admin::explain::{ExplainCall, Explanation};
+use crate::interface::admin::call::Call;
+use crate::interface::admin::client::AdminClient;
+use crate::interface::admin::explain::{ExplainCall, Explanation};
 
 pub(super) fn run(call: ExplainCall, client: &AdminClient, output: Output) -> anyhow::Result<()> {
     let explanation: Explanation = client.call(&Call::Explain(call))?;

@@ -3,9 +3,9 @@
 use super::Output;
 use super::confirm::confirm;
 use super::output::{clean, counted};
-use crate::admin::call::Call;
-use crate::admin::client::AdminClient;
-use crate::admin::forget::{ForgetCall, ForgetNodeRow, ForgetRow, NOT_ERASED};
+use crate::interface::admin::call::Call;
+use crate::interface::admin::client::AdminClient;
+use crate::interface::admin::forget::{ForgetCall, ForgetNodeRow, ForgetRow, NOT_ERASED};
 
 pub(super) fn run(call: ForgetCall, client: &AdminClient, output: Output) -> anyhow::Result<()> {
     confirm(

@@ -7,10 +7,10 @@ use anyhow::bail;
 
 use super::output::{clean, counted, or_dash, print_one, write_out};
 use super::{Output, drain};
-use crate::admin::call::Call;
-use crate::admin::client::AdminClient;
-use crate::admin::hosts::{HostCall, HostRow, StopRow, TakeoverRow};
-use crate::admin::protocol::Changed;
+use crate::interface::admin::call::Call;
+use crate::interface::admin::client::AdminClient;
+use crate::interface::admin::hosts::{HostCall, HostRow, StopRow, TakeoverRow};
+use crate::interface::admin::protocol::Changed;
 
 /// The pause between two checks of `ok-to-stop --wait`.
 const CHECK_EVERY: Duration = Duration::from_secs(1);

@@ -12,10 +12,10 @@ use serde::Deserialize;
 
 use super::output::StatusLine;
 use super::{Output, input};
-use crate::admin::call::Call;
-use crate::admin::client::{AdminClient, ClientError};
-use crate::admin::domains::{DomainCall, DomainOptions, NewDomain};
-use crate::admin::protocol::{ApiError, Changed, ErrorKind};
+use crate::interface::admin::call::Call;
+use crate::interface::admin::client::{AdminClient, ClientError};
+use crate::interface::admin::domains::{DomainCall, DomainOptions, NewDomain};
+use crate::interface::admin::protocol::{ApiError, Changed, ErrorKind};
 
 /// The largest part; it must fit a log entry.
 const PART_ROWS: usize = 500;

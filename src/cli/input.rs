@@ -5,7 +5,7 @@ use std::path::Path;
 use anyhow::Context as _;
 
 use super::output::clean;
-use crate::system::text_file::{Encoding, decode};
+use crate::base::system::text_file::{Encoding, decode};
 
 /// The text of a file in any common encoding.
 pub(super) fn read(path: &Path) -> anyhow::Result<String> {

@@ -3,10 +3,12 @@
 use super::Output;
 use super::name::print_loads;
 use super::output::{clean, counted, write_json, write_out};
-use crate::admin::call::Call;
-use crate::admin::client::AdminClient;
-use crate::admin::migrations::{FinishRow, MigrationCall, MigrationCustomerRow, MigrationRow};
-use crate::admin::protocol::Changed;
+use crate::interface::admin::call::Call;
+use crate::interface::admin::client::AdminClient;
+use crate::interface::admin::migrations::{
+    FinishRow, MigrationCall, MigrationCustomerRow, MigrationRow,
+};
+use crate::interface::admin::protocol::Changed;
 
 /// The most customers in a table, unless all are requested.
 const SHOWN_MAX: usize = 50;

@@ -1,5 +1,5 @@
 //! The command line. Subjects such as `customer` have a file each, which prints the answers of the
-//! admin API; their arguments are the calls of [`crate::admin`].
+//! admin API; their arguments are the calls of [`crate::interface::admin`].
 
 mod blacklist;
 mod certificate;
@@ -7,6 +7,7 @@ mod classify;
 mod cluster;
 mod confirm;
 mod customer;
+pub mod dev;
 mod domain;
 mod drain;
 mod explain;
@@ -36,11 +37,11 @@ use std::process::ExitCode;
 use clap::builder::{OsStringValueParser, TypedValueParser};
 use clap::{CommandFactory as _, Parser, Subcommand};
 
-use crate::admin::call::Call;
-use crate::admin::client::{AdminClient, ClientError};
-use crate::admin::protocol::{ApiError, CallOptions};
-use crate::admin::queue::QueuesCall;
-use crate::system::private;
+use crate::base::system::private;
+use crate::interface::admin::call::Call;
+use crate::interface::admin::client::{AdminClient, ClientError};
+use crate::interface::admin::protocol::{ApiError, CallOptions};
+use crate::interface::admin::queue::QueuesCall;
 
 pub use output::Output;
 
@@ -211,7 +212,7 @@ fn request_id(text: &str) -> Result<u128, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::admin::protocol::ErrorKind;
+    use crate::interface::admin::protocol::ErrorKind;
 
     #[test]
     fn examples_have_no_dates_that_pass() {

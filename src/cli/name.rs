@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 
 use super::output::{clean, counted, or_dash, print_one, write_json, write_out};
 use super::{Output, certificate};
-use crate::admin::call::Call;
-use crate::admin::client::AdminClient;
-use crate::admin::names::{LoadRow, MoveRow, NameCall, NameRow, RebalanceRow};
-use crate::admin::protocol::Changed;
+use crate::interface::admin::call::Call;
+use crate::interface::admin::client::AdminClient;
+use crate::interface::admin::names::{LoadRow, MoveRow, NameCall, NameRow, RebalanceRow};
+use crate::interface::admin::protocol::Changed;
 
 /// The most DNS faults below a list; `name show` has those of each name.
 const FAULTS_SHOWN_MAX: usize = 5;

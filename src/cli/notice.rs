@@ -2,10 +2,10 @@
 
 use super::Output;
 use super::output::or_dash;
-use crate::admin::call::Call;
-use crate::admin::client::AdminClient;
-use crate::admin::notices::{NoticeCall, NoticeRow};
-use crate::admin::protocol::Changed;
+use crate::interface::admin::call::Call;
+use crate::interface::admin::client::AdminClient;
+use crate::interface::admin::notices::{NoticeCall, NoticeRow};
+use crate::interface::admin::protocol::Changed;
 
 pub(super) fn run(call: NoticeCall, client: &AdminClient, output: Output) -> anyhow::Result<()> {
     let message = match &call {

@@ -3,11 +3,11 @@
 use super::Output;
 use super::confirm::ask_on_a_terminal;
 use super::output::{clean, write_json, write_out};
-use crate::admin::call::Call;
-use crate::admin::client::AdminClient;
-use crate::admin::domains::{DomainCall, OnboardingRow};
-use crate::customers::onboarding::{conclusion, render, render_guides};
-use crate::probe::TestResult;
+use crate::interface::admin::call::Call;
+use crate::interface::admin::client::AdminClient;
+use crate::interface::admin::domains::{DomainCall, OnboardingRow};
+use crate::service::customers::onboarding::{conclusion, render, render_guides};
+use crate::service::probe::TestResult;
 
 pub(super) fn run(call: DomainCall, client: &AdminClient, output: Output) -> anyhow::Result<()> {
     if let DomainCall::Onboarding { name, test: Some(recipient), .. } = &call {

@@ -2,10 +2,10 @@
 
 use super::Output;
 use super::output::{or_dash, write_json, write_out};
-use crate::admin::call::Call;
-use crate::admin::client::AdminClient;
-use crate::admin::operators::{NewOperatorRow, OperatorCall, OperatorRow};
-use crate::admin::protocol::Changed;
+use crate::interface::admin::call::Call;
+use crate::interface::admin::client::AdminClient;
+use crate::interface::admin::operators::{NewOperatorRow, OperatorCall, OperatorRow};
+use crate::interface::admin::protocol::Changed;
 
 pub(super) fn run(call: OperatorCall, client: &AdminClient, output: Output) -> anyhow::Result<()> {
     match &call {

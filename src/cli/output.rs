@@ -6,8 +6,8 @@ use std::os::fd::AsFd;
 use clap::ValueEnum;
 use serde::Serialize;
 
-use crate::admin::protocol::Changed;
-use crate::smtp::is_unprintable;
+use crate::base::smtp::is_unprintable;
+use crate::interface::admin::protocol::Changed;
 
 /// The output format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum)]

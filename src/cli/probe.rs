@@ -3,11 +3,11 @@
 use std::collections::HashMap;
 
 use super::Output;
-use crate::admin::call::Call;
-use crate::admin::client::AdminClient;
-use crate::admin::probe::{ProbeCall, ProbeRow};
-use crate::client::Grade;
-use crate::probe::{Details, Finding, SideBySide, Tool};
+use crate::delivery::client::Grade;
+use crate::interface::admin::call::Call;
+use crate::interface::admin::client::AdminClient;
+use crate::interface::admin::probe::{ProbeCall, ProbeRow};
+use crate::service::probe::{Details, Finding, SideBySide, Tool};
 
 pub(super) fn run(call: ProbeCall, client: &AdminClient, output: Output) -> anyhow::Result<()> {
     let tool = call.tool;

@@ -6,14 +6,14 @@ use serde::de::DeserializeOwned;
 use super::Output;
 use super::confirm::confirm;
 use super::output::{age, brief, clean, counted, or_dash, write_json, write_out};
-use crate::admin::call::Call;
-use crate::admin::client::AdminClient;
-use crate::admin::domain_name;
-use crate::admin::protocol::OnHost;
-use crate::admin::queue::{
+use crate::delivery::queue::{DestinationView, EntryView};
+use crate::interface::admin::call::Call;
+use crate::interface::admin::client::AdminClient;
+use crate::interface::admin::domain_name;
+use crate::interface::admin::protocol::OnHost;
+use crate::interface::admin::queue::{
     FromHosts, QueueCall, QueueChanged, QueuesCall, QueuesSummary, Selection,
 };
-use crate::queue::{DestinationView, EntryView};
 
 /// The most characters of a reply in a list; `queue show` and JSON have the whole reply.
 const REPLY_CHARS_MAX: usize = 100;

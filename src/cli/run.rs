@@ -7,12 +7,13 @@ use clap::Args;
 
 use super::output::counted;
 use super::{EXIT_CONFIG, EXIT_FAILED};
-use crate::config::{self, Config};
+use crate::base::config::{self, Config};
+use crate::base::system::supervisor::Inherited;
+use crate::base::system::text_file;
+use crate::base::telemetry::tracing as log;
+use crate::cli::dev;
 use crate::fleet::FleetError;
-use crate::system::supervisor::Inherited;
-use crate::system::text_file;
-use crate::telemetry::tracing as log;
-use crate::{dev, node};
+use crate::node;
 
 /// Arguments of `mxfleet run`.
 #[derive(Debug, Args)]

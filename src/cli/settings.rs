@@ -6,10 +6,10 @@ use mxfleet_cluster::{parse_duration_ms, settings};
 use super::Output;
 use super::confirm::ask_on_a_terminal;
 use super::output::{write_json, write_out};
-use crate::admin::call::Call;
-use crate::admin::client::AdminClient;
-use crate::admin::protocol::Changed;
-use crate::admin::settings::{SettingRow, SettingsCall};
+use crate::interface::admin::call::Call;
+use crate::interface::admin::client::AdminClient;
+use crate::interface::admin::protocol::Changed;
+use crate::interface::admin::settings::{SettingRow, SettingsCall};
 
 pub(super) fn run(
     mut call: SettingsCall,

@@ -7,10 +7,10 @@ use std::time::{Duration, Instant};
 
 use super::Output;
 use super::output::{age, brief, clean, or_dash, screen, write_json, write_out};
-use crate::admin::call::Call;
-use crate::admin::client::AdminClient;
-use crate::admin::protocol::OnHost;
-use crate::admin::top::{FleetLoad, HostLoad};
+use crate::interface::admin::call::Call;
+use crate::interface::admin::client::AdminClient;
+use crate::interface::admin::protocol::OnHost;
+use crate::interface::admin::top::{FleetLoad, HostLoad};
 
 /// Time between two answers. Rates are counted between them.
 const EVERY: Duration = Duration::from_secs(2);
@@ -140,7 +140,7 @@ fn lists(text: &mut String, now: &FleetLoad, rejected: &BTreeMap<&str, u64>, ela
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::admin::top::CustomerLoad;
+    use crate::interface::admin::top::CustomerLoad;
 
     #[test]
     fn rates_are_counted_between_two_answers() {

@@ -7,7 +7,7 @@ use mxfleet_cluster::PeerTail;
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 
-use crate::smtp::Envelope;
+use crate::base::smtp::Envelope;
 use crate::spool::{Draft, EntryId, Hold, Message, MessageCopy, Queued, RecipientState, Spool};
 
 /// Pieces of text that wait for the network.

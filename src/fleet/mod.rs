@@ -1,6 +1,8 @@
-//! Starts this node's part of the cluster.
+//! What hosts do together: copies of queued mail, the shared limit of connections, and queries to
+//! all nodes. This file starts the node's part of the cluster.
 
 pub mod connections;
+pub mod copies;
 pub mod messages;
 pub mod outbound;
 pub mod peers;
@@ -10,10 +12,10 @@ use std::sync::Arc;
 
 use mxfleet_cluster::{CLUSTER_VERSION, Cluster, ClusterConfig, JoinError, Resolver, StartError};
 
-use crate::config::Config;
-use crate::resolver::Dns;
-use crate::system::clock;
-use crate::telemetry;
+use crate::base::config::Config;
+use crate::base::resolver::Dns;
+use crate::base::system::clock;
+use crate::base::telemetry;
 
 /// Why the cluster did not start.
 #[derive(Debug, thiserror::Error)]
@@ -97,7 +99,7 @@ pub(crate) mod tests {
     use mxfleet_cluster::{CLUSTER_VERSION, ClusterCommand, Command, NewHost, Request, random_id};
 
     use super::*;
-    use crate::system::clock::wall_ms;
+    use crate::base::system::clock::wall_ms;
 
     /// The host `mx{n}` before it joins.
     pub(crate) fn new_host(n: u8) -> NewHost {

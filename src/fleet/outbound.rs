@@ -8,9 +8,9 @@ use mxfleet_cluster::{Cluster, Command, HostCommand};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-use crate::config::Config;
-use crate::system::clock::wall_ms;
-use crate::system::public_address::is_public;
+use crate::base::config::Config;
+use crate::base::system::clock::wall_ms;
+use crate::base::system::public_address::is_public;
 
 /// How often this host checks its addresses.
 const CHECK_EVERY: Duration = Duration::from_mins(1);

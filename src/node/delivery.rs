@@ -6,25 +6,25 @@ use std::sync::Arc;
 use mxfleet_cluster::Cluster;
 use tokio_util::sync::CancellationToken;
 
-use crate::authentication::Authenticator;
-use crate::blacklist::EventRecorder;
-use crate::bounce::verp::{VerpReceiver, VerpRecords, VerpSender};
-use crate::bounce::{
+use crate::base::authentication::Authenticator;
+use crate::base::config::Limits;
+use crate::base::system::queue_clock::QueueClock;
+use crate::base::telemetry::delivery_log::DeliveryLog;
+use crate::delivery::client::Client;
+use crate::delivery::queue::ServerMonitor;
+use crate::delivery::route::Router;
+use crate::delivery::worker::{self, Holders, QueueManager};
+use crate::fleet::connections::FleetConnections;
+use crate::reports::blacklist::EventRecorder;
+use crate::reports::bounce::verp::{VerpReceiver, VerpRecords, VerpSender};
+use crate::reports::bounce::{
     CrashRecovery, GeneratedMail, LocalDomains, Notifier, NotifierParts, ResultReporter,
 };
-use crate::client::Client;
-use crate::config::Limits;
-use crate::fleet::connections::FleetConnections;
-use crate::operators::inbox::Inbox;
-use crate::operators::local::LocalMail;
-use crate::operators::{Answered, Webhook};
-use crate::queue::ServerMonitor;
-use crate::route::Router;
+use crate::reports::trace::Trace;
+use crate::service::operators::inbox::Inbox;
+use crate::service::operators::local::LocalMail;
+use crate::service::operators::{Answered, Webhook};
 use crate::spool::Spool;
-use crate::system::queue_clock::QueueClock;
-use crate::telemetry::delivery_log::DeliveryLog;
-use crate::trace::Trace;
-use crate::worker::{self, Holders, QueueManager};
 
 /// What deliveries work with.
 pub(crate) struct Parts {

@@ -4,9 +4,9 @@ use std::fs::Metadata;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;
 
-use crate::config::Config;
-use crate::connection::TlsIdentity;
-use crate::mx;
+use crate::base::config::Config;
+use crate::inbound::connection::TlsIdentity;
+use crate::service::mx;
 
 use super::build::acme_account_file;
 use super::reload::certificate_files;

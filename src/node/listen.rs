@@ -7,10 +7,11 @@ use anyhow::Context as _;
 use rustix::io::Errno;
 use tokio::net::{TcpListener, UnixListener};
 
-use crate::config::Config;
-use crate::http::public::Networks;
-use crate::system::supervisor::Inherited;
-use crate::{admin, connection};
+use crate::base::config::Config;
+use crate::base::system::supervisor::Inherited;
+use crate::inbound::connection;
+use crate::interface::admin;
+use crate::interface::http::public::Networks;
 
 /// The open listeners.
 pub(super) struct Listeners {

@@ -3,14 +3,14 @@
 use std::path::{Path, PathBuf};
 
 use super::renewal::Renewal;
-use crate::config::reload::changes;
-use crate::config::{self, Config};
-use crate::connection::{CertificateFiles, TlsIdentity};
-use crate::resolver::Dns;
-use crate::system::clock::wall_ms;
-use crate::system::text_file;
-use crate::telemetry::delivery_log::{DeliveryLog, Target};
-use crate::telemetry::metrics::METRICS;
+use crate::base::config::reload::changes;
+use crate::base::config::{self, Config};
+use crate::base::resolver::Dns;
+use crate::base::system::clock::wall_ms;
+use crate::base::system::text_file;
+use crate::base::telemetry::delivery_log::{DeliveryLog, Target};
+use crate::base::telemetry::metrics::METRICS;
+use crate::inbound::connection::{CertificateFiles, TlsIdentity};
 
 /// The configuration file and its contents when it was last applied.
 pub(super) struct ConfigFile {

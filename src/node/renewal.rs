@@ -8,8 +8,8 @@ use std::time::Duration;
 use ring::digest::{Context, SHA256};
 use tokio_util::sync::CancellationToken;
 
-use crate::connection::{CertificateFiles, TlsError, TlsIdentity};
-use crate::system::lock;
+use crate::base::system::lock;
+use crate::inbound::connection::{CertificateFiles, TlsError, TlsIdentity};
 
 /// How often the files are read. A change is used when they have been the same twice, so that a
 /// certificate is not loaded before its key and its chain are written.

@@ -8,8 +8,8 @@ use super::format::{Location, RecordHeader, SEGMENT_HEADER_BYTES, SegmentHeader}
 use super::fs::SpoolFile;
 use super::segments::Segment;
 use super::shared::Shared;
-use crate::system::random::random_u64;
-use crate::telemetry::metrics::METRICS;
+use crate::base::system::random::random_u64;
+use crate::base::telemetry::metrics::METRICS;
 
 /// Memory of the buffer that is kept between rounds.
 const BUFFER_KEPT_BYTES: usize = 1024 * 1024;

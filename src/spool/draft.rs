@@ -16,7 +16,7 @@ use super::replica::{Replica, TextStream};
 use super::shared::Shared;
 use super::state::{MessageCopy, Queued, RecipientState, updates_for};
 use super::{EntryId, Hold};
-use crate::smtp::Envelope;
+use crate::base::smtp::Envelope;
 
 /// Smaller chunks would be mostly headers.
 const CHUNK_BYTES_MIN: usize = 4 * 1024;

@@ -14,7 +14,7 @@ use super::format::{CUTS_MAX, Cut};
 use super::item::UpdateItem;
 use super::record::{self, EntryChange};
 use super::writer::{RETRY_AFTER, Redo, Unsynced, Writer, discard_draft};
-use crate::telemetry::metrics::METRICS;
+use crate::base::telemetry::metrics::METRICS;
 
 impl Writer {
     /// The active segment failed.

@@ -7,7 +7,7 @@ use super::format::{Kind, RecordHeader};
 use super::record::{self, EntryMeta, Part};
 use super::state::{Outcome, StatusUpdate};
 use super::{EntryId, Hold};
-use crate::smtp::{Destination, Envelope, Generated};
+use crate::base::smtp::{Destination, Envelope, Generated};
 
 /// A record without its text.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -256,7 +256,7 @@ impl EntryItem {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::smtp::{DsnKind, GeneratedKind};
+    use crate::base::smtp::{DsnKind, GeneratedKind};
 
     #[test]
     fn items_can_be_decoded_unless_they_are_cut() {

@@ -12,7 +12,7 @@ use super::record::{self, Part};
 use super::shared::Shared;
 use super::state::{RecipientState, RecoveredDestination, RecoveredEntry};
 use super::{EntryId, Hold, quarantine};
-use crate::smtp::Envelope;
+use crate::base::smtp::Envelope;
 
 /// Compaction can move an entry while it is read. Then it is read again.
 const TRIES: usize = 4;

@@ -77,8 +77,8 @@ use self::queue::Request;
 use self::record::EntryChange;
 use self::shared::Shared;
 use self::writer::Writer;
-use crate::config::Limits;
-use crate::system::clock::wall_us;
+use crate::base::config::Limits;
+use crate::base::system::clock::wall_us;
 
 /// Directory and limits of a spool.
 #[derive(Debug, Clone)]

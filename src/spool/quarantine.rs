@@ -12,7 +12,7 @@ use super::fs::SpoolFs;
 use super::queue::Request;
 use super::record::{EntryChange, RemovalReason};
 use super::shared::{Shared, write_file};
-use crate::telemetry::metrics::METRICS;
+use crate::base::telemetry::metrics::METRICS;
 
 /// Bytes that are kept of a damaged record of unknown size.
 pub(super) const PLACE_BYTES_MAX: u32 = 1024 * 1024;

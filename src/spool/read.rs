@@ -13,7 +13,7 @@ use super::index::{Entry, Slot};
 use super::record::{self, EntryMeta, Part};
 use super::shared::Shared;
 use super::state::StatusUpdate;
-use crate::smtp::Enhanced;
+use crate::base::smtp::Enhanced;
 
 /// Bytes read in addition to the expected text. Nearly all envelopes are smaller.
 const META_GUESS_BYTES: u64 = 2048;

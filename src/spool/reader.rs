@@ -5,7 +5,7 @@ use super::format::{Kind, RECORD_HEADER_BYTES, SEGMENT_HEADER_BYTES, SegmentHead
 use super::item;
 use super::record::EntryMeta;
 use super::scan::{Depth, Found, Scan};
-use crate::smtp::Envelope;
+use crate::base::smtp::Envelope;
 
 /// The content of a segment.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]

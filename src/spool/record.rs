@@ -7,7 +7,7 @@ use super::codec::{Input, put_counted};
 use super::format::{Kind, RECORD_HEADER_BYTES, RecordHeader};
 use super::state::{Outcome, RecipientState, StatusUpdate};
 use super::{EntryId, Hold, codec};
-use crate::smtp::Enhanced;
+use crate::base::smtp::Enhanced;
 
 /// Longest reply text in an update. Longer ones are cut.
 const REPLY_BYTES_MAX: usize = 4096;

@@ -25,7 +25,7 @@ use super::scan::{Bad, Depth, Found, Scan, Tail};
 use super::segments::Segment;
 use super::shared::{read_file, segment_path, sidecar_path, write_file};
 use super::sidecar::Sidecar;
-use crate::telemetry::metrics::METRICS;
+use crate::base::telemetry::metrics::METRICS;
 
 /// The last segments, whose ends the process may not have passed on.
 const SEGMENTS_WITH_NEW_ENDS: usize = 2;

@@ -14,7 +14,7 @@ use super::recover::{RecoveryReport, stored_sidecar};
 use super::shared::Shared;
 use super::sidecar::Sidecar;
 use super::state::{RecoveredDestination, RecoveredEntry};
-use crate::smtp::Destination;
+use crate::base::smtp::Destination;
 
 /// Iterator over the recovered entries, oldest segment first. Compaction starts after it is
 /// dropped.

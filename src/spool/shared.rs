@@ -16,9 +16,9 @@ use super::queue::Queue;
 use super::replica::Replica;
 use super::space::Space;
 use super::{EntryId, SpoolConfig};
-use crate::config::Limits;
-use crate::system::lock;
-use crate::telemetry::metrics::METRICS;
+use crate::base::config::Limits;
+use crate::base::system::lock;
+use crate::base::telemetry::metrics::METRICS;
 
 /// Offsets have 32 bits, and the last record may exceed the size.
 const SEGMENT_BYTES_MAX: u64 = 2 << 30;

@@ -8,7 +8,7 @@ use std::time::Instant;
 
 use super::error::Full;
 use super::fs::SpoolFs;
-use crate::telemetry::metrics::METRICS;
+use crate::base::telemetry::metrics::METRICS;
 
 /// How long a value is used. At a gigabyte per second it is wrong by 100 MB, which the reserve
 /// covers.

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{EntryId, Hold};
-use crate::smtp::{Destination, Enhanced, Envelope, Generated};
+use crate::base::smtp::{Destination, Enhanced, Envelope, Generated};
 
 /// The final outcome of a recipient. Each accepted recipient gets exactly one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]

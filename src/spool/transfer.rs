@@ -10,7 +10,7 @@ use super::queue::Request;
 use super::record::{EntryChange, RemovalReason};
 use super::state::{RecipientState, StatusUpdate, updates_for};
 use super::{Draft, EntryId, Full, Hold, Spool, SpoolError};
-use crate::system::clock::wall_us;
+use crate::base::system::clock::wall_us;
 
 impl Spool {
     /// Begin a copy with `bytes` of text from another host.

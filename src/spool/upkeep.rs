@@ -11,8 +11,8 @@ use super::queue::Request;
 use super::scan::{Depth, Found, Scan};
 use super::shared::Shared;
 use super::sidecar::Sidecar;
-use crate::system::clock::{micros, wall_us};
-use crate::telemetry::metrics::METRICS;
+use crate::base::system::clock::{micros, wall_us};
+use crate::base::telemetry::metrics::METRICS;
 
 /// Interval between two runs without a request.
 const TICK: Duration = Duration::from_secs(1);

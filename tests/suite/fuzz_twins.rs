@@ -82,7 +82,7 @@ fn seeds_parse_the_same_wherever_they_are_split() {
 #[test]
 fn mutated_seeds_break_nothing() {
     let chosen = std::env::var("FUZZ_SEED").map(|text| text.parse().unwrap());
-    let number = chosen.unwrap_or_else(|_| mxfleet::system::clock::wall_us());
+    let number = chosen.unwrap_or_else(|_| mxfleet::base::system::clock::wall_us());
     println!("FUZZ_SEED={number} repeats this");
     for target in &TARGETS {
         let (seeds, mut dice) = (seeds(target), Dice::new(number));

@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use super::super::Output;
 use super::super::output::clean;
-use crate::admin::call::Call;
-use crate::admin::client::AdminClient;
-use crate::admin::protocol::OnHost;
-use crate::admin::trace::story::time;
-use crate::admin::trace::{FleetTrace, TraceCall};
-use crate::trace::TraceRow;
+use crate::interface::admin::call::Call;
+use crate::interface::admin::client::AdminClient;
+use crate::interface::admin::protocol::OnHost;
+use crate::interface::admin::trace::story::time;
+use crate::interface::admin::trace::{FleetTrace, TraceCall};
+use crate::reports::trace::TraceRow;
 
 /// Pause between two queries.
 const EVERY: Duration = Duration::from_secs(1);

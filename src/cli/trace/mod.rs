@@ -4,12 +4,12 @@ mod follow;
 
 use super::Output;
 use super::output::{brief, counted, or_dash, write_json, write_out};
-use crate::admin::call::Call;
-use crate::admin::client::AdminClient;
-use crate::admin::protocol::OnHost;
-use crate::admin::trace::story::{Story, time};
-use crate::admin::trace::{FleetTrace, TraceCall};
-use crate::trace::TraceRow;
+use crate::interface::admin::call::Call;
+use crate::interface::admin::client::AdminClient;
+use crate::interface::admin::protocol::OnHost;
+use crate::interface::admin::trace::story::{Story, time};
+use crate::interface::admin::trace::{FleetTrace, TraceCall};
+use crate::reports::trace::TraceRow;
 
 /// The most characters of a reply in a list.
 const REPLY_CHARS_MAX: usize = 100;
@@ -136,7 +136,7 @@ fn text(story: &Story) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::trace::Outcome;
+    use crate::reports::trace::Outcome;
 
     #[test]
     fn an_empty_result_explains_what_was_searched() {

@@ -15,9 +15,9 @@ use std::time::{Duration, Instant};
 use mxfleet_cluster::{CONNECTION_REPORTS_MAX, Cluster, Command};
 use tokio_util::sync::CancellationToken;
 
-use crate::schedule;
-use crate::system::clock::wall_ms;
-use crate::worker::{ConnectionShares, QueueManager};
+use crate::base::system::clock::wall_ms;
+use crate::delivery::schedule;
+use crate::delivery::worker::{ConnectionShares, QueueManager};
 use share::HostShares;
 
 /// Who changes the shares, for the audit log.

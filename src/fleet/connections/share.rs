@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use mxfleet_cluster::{ConnectionReport, ConnectionShare, State};
 
-use crate::schedule::ServerLoad;
+use crate::delivery::schedule::ServerLoad;
 
 /// A host asks for more connections after mail has waited for this time.
 const SHORT_FOR: Duration = Duration::from_secs(1);

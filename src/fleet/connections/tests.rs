@@ -3,8 +3,8 @@
 use mxfleet_cluster::{ClusterCommand, HostCommand, NewHost, Request};
 
 use super::*;
-use crate::schedule::ServerLoad;
-use crate::schedule::retry::mix;
+use crate::delivery::schedule::ServerLoad;
+use crate::delivery::schedule::retry::mix;
 
 const HOSTS: usize = 3;
 

@@ -38,7 +38,7 @@ fn config(dir: &std::path::Path, name: &str) -> ClusterConfig {
         resolver: mxfleet_cluster::no_resolver(),
         version: "0.1.0".to_owned(),
         protocol_version: CLUSTER_VERSION,
-        clock: Arc::new(crate::system::clock::wall_ms),
+        clock: Arc::new(crate::base::system::clock::wall_ms),
         observer: Arc::new(|_| ()),
         segmentation_offload: false,
     }

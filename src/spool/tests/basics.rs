@@ -1,7 +1,7 @@
 //! Committing, loading, updating and restarting without failures.
 
 use super::support::*;
-use crate::smtp::{DsnKind, Envelope, Generated, GeneratedKind};
+use crate::base::smtp::{DsnKind, Envelope, Generated, GeneratedKind};
 use crate::spool::sim_fs::SimFs;
 use crate::spool::{Hold, OpenError, OsFs, Outcome, RecoveredDestination, Spool, SpoolConfig};
 use std::sync::Arc;
@@ -97,7 +97,7 @@ async fn a_spool_that_was_emptied_before_a_restart_is_not_new() {
 #[tokio::test]
 async fn one_message_on_one_connection_costs_exactly_one_sync() {
     let fs = SimFs::new();
-    let (spool, _) = open_with(&fs, crate::config::Limits::default());
+    let (spool, _) = open_with(&fs, crate::base::config::Limits::default());
     let before = fs.syncs();
     for number in 0..20 {
         let queued = put(&spool, &["a@one.test"], b"text").await.unwrap();
@@ -109,7 +109,7 @@ async fn one_message_on_one_connection_costs_exactly_one_sync() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn simultaneous_messages_share_a_sync() {
     let fs = SimFs::new();
-    let (spool, _) = open_with(&fs, crate::config::Limits::default());
+    let (spool, _) = open_with(&fs, crate::base::config::Limits::default());
     let before = fs.syncs();
     let writers: Vec<_> = (0..50)
         .map(|_| {
@@ -237,7 +237,7 @@ async fn ids_increase_even_if_the_clock_is_set_back() {
     let fs = SimFs::new();
     let (spool, _) = open(&fs);
     // As if the clock had been a year ahead.
-    let ahead = crate::system::clock::wall_us() + 365 * 86_400 * 1_000_000;
+    let ahead = crate::base::system::clock::wall_us() + 365 * 86_400 * 1_000_000;
     let last = spool.handle.shared.ids.next(ahead);
     let kept = put(&spool, &["a@one.test"], b"x").await.unwrap();
     assert!(kept.id > last);

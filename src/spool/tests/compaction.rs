@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use super::support::*;
-use crate::config::Limits;
+use crate::base::config::Limits;
 use crate::spool::sim_fs::{EIO, Fault, SimFs};
 use crate::spool::{EntryId, Hold, Outcome, Spool, SpoolFs as _};
 

@@ -4,7 +4,7 @@
 use std::time::{Duration, Instant};
 
 use super::support::*;
-use crate::config::Limits;
+use crate::base::config::Limits;
 use crate::spool::sim_fs::{EIO, ENOSPC, Fault, SimFs};
 use crate::spool::{EntryId, Full, Spool, SpoolError};
 

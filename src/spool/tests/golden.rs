@@ -1,7 +1,7 @@
 //! Files in the current format stay readable, and the format does not change by accident.
 
 use super::support::*;
-use crate::smtp::Envelope;
+use crate::base::smtp::Envelope;
 use crate::spool::format::{Cut, Kind, RecordHeader, SegmentHeader};
 use crate::spool::item::{self, Item};
 use crate::spool::record::{

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::thread;
 
 use super::support::*;
-use crate::smtp::Enhanced;
+use crate::base::smtp::Enhanced;
 use crate::spool::sim_fs::{EIO, ENOSPC, Fault, Random, SimFs};
 use crate::spool::{EntryId, Hold, Outcome, RecipientState, Spool, StatusUpdate};
 

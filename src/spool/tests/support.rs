@@ -5,9 +5,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::thread;
 
-use crate::config::Limits;
-use crate::smtp::envelope::Origin;
-use crate::smtp::{Address, BodyType, Enhanced, Envelope, Recipient};
+use crate::base::config::Limits;
+use crate::base::smtp::envelope::Origin;
+use crate::base::smtp::{Address, BodyType, Enhanced, Envelope, Recipient};
 use crate::spool::sim_fs::SimFs;
 use crate::spool::{
     EntryId, Message, Outcome, Queued, Recovered, Spool, SpoolConfig, SpoolError, StatusUpdate,

@@ -3,8 +3,8 @@
 
 use std::path::PathBuf;
 
-use mxfleet::smtp::Stage;
-use mxfleet::verdict::{Class, Classification, classify_dsn, classify_text};
+use mxfleet::base::smtp::Stage;
+use mxfleet::delivery::verdict::{Class, Classification, classify_dsn, classify_text};
 
 /// Counts of true positives, false positives and misses.
 #[derive(Debug, Default)]

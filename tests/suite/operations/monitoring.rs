@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use crate::support::node::PROGRAM;
 use crate::support::process::{attempt, output, stderr};
 use crate::support::scratch;
-use mxfleet::telemetry::metrics::NAMES;
+use mxfleet::base::telemetry::metrics::NAMES;
 use serde_json::Value;
 
 fn ops(path: &str) -> PathBuf {

@@ -5,14 +5,14 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::{fmt, io};
 
-use mxfleet::config::Limits;
-use mxfleet::connection::{
+use mxfleet::base::config::Limits;
+use mxfleet::base::smtp::Envelope;
+use mxfleet::inbound::connection::{
     CertificateFiles, Draft, Full, Inbound, Intake, NotStored, Parts, Serving, TlsIdentity, listen,
     serve,
 };
-use mxfleet::filter::{Pieces, whole};
-use mxfleet::policy::Policy;
-use mxfleet::smtp::Envelope;
+use mxfleet::inbound::filter::{Pieces, whole};
+use mxfleet::inbound::policy::Policy;
 use mxfleet_cluster::{
     Cluster, Command, Customer, CustomerCommand, CustomerStatus, Domain, DomainCommand,
     RecipientPolicy, Request, TlsPolicy,

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use mxfleet::config::Limits;
+use mxfleet::base::config::Limits;
 
 use super::client::Client;
 use super::server::{Server, Setup};

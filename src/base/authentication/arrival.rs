@@ -1,0 +1,48 @@
+//! Decides whether SPF and DKIM are checked when a message arrives. Pure.
+
+use mxfleet_cluster::settings::NonCustomers;
+
+use crate::base::smtp::{Notify, Recipient};
+
+/// Most mail is delivered at once, and its result is never needed. So a sender whose domain is not
+/// a customer's is checked only when the message fails. `reports_later`: a recipient's server
+/// accepts everything and sends bounces later, to a return path that is signed at delivery and must
+/// contain the decision whether the sender is notified.
+pub(super) fn must_check(
+    is_customer: bool,
+    non_customers: NonCustomers,
+    reports_later: bool,
+    recipients: &[Recipient],
+) -> bool {
+    let wants_any = |recipient: &Recipient| recipient.notify != Some(Notify::NEVER);
+    let is_needed = is_customer || (reports_later && non_customers == NonCustomers::Verified);
+    is_needed && recipients.iter().any(wants_any)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::smtp::Address;
+
+    fn recipient(notify: Option<Notify>) -> Recipient {
+        let address = Address::parse("a@acme.test", false).unwrap();
+        Recipient { address, notify, orcpt: None }
+    }
+
+    #[test]
+    fn mail_is_checked_on_arrival_if_the_result_is_needed_before_a_failure() {
+        let (plain, never) = (recipient(None), recipient(Some(Notify::NEVER)));
+        for (is_customer, non_customers, reports_later, recipients, expected) in [
+            (true, NonCustomers::Suppress, false, vec![never.clone(), plain.clone()], true),
+            (true, NonCustomers::Suppress, true, vec![never.clone()], false),
+            (false, NonCustomers::Suppress, true, vec![plain.clone()], false),
+            (false, NonCustomers::Send, true, vec![plain.clone()], false),
+            (false, NonCustomers::Verified, false, vec![plain.clone()], false),
+            (false, NonCustomers::Verified, true, vec![plain], true),
+            (false, NonCustomers::Verified, true, vec![never], false),
+        ] {
+            let found = must_check(is_customer, non_customers, reports_later, &recipients);
+            assert_eq!(found, expected, "{is_customer} {non_customers:?} {reports_later}");
+        }
+    }
+}

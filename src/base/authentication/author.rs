@@ -1,0 +1,129 @@
+//! Finds the author's domain in the From field, for DMARC. Pure.
+//!
+//! Mail programs disagree about the author in a malformed field such as `a@one.test <b@two.test>`.
+//! So every `@` outside of quotes and comments counts, and all must be followed by the same domain.
+
+use super::header::fields;
+use crate::base::smtp::address::domain_to_ascii;
+
+/// The longest domain in UTF-8. IDNA takes quadratic time for longer texts.
+const DOMAIN_BYTES_MAX: usize = 1024;
+
+/// The domain as A-label; `None` if there is no author, or if there are several in different
+/// domains, of which mail programs may show any (RFC 9989 section 5.3.1).
+pub(super) fn domain(header: &[u8]) -> Option<String> {
+    let mut found: Option<Vec<u8>> = None;
+    for field in fields(header).filter(|field| field.is("From")) {
+        let (mut rest, mut has_address) = (field.value, false);
+        while let Some(byte) = next(&mut rest)? {
+            if byte == b'@' {
+                let domain = take_domain(&mut rest)?;
+                if *found.get_or_insert_with(|| domain.clone()) != domain {
+                    return None;
+                }
+                has_address = true;
+            }
+        }
+        if !has_address {
+            return None;
+        }
+    }
+    to_ascii(std::str::from_utf8(&found?).ok()?)
+}
+
+/// The A-label of a domain from a stranger, with or without a final dot.
+pub(super) fn to_ascii(domain: &str) -> Option<String> {
+    let domain = domain.strip_suffix('.').unwrap_or(domain);
+    let domain = Some(domain).filter(|domain| domain.len() <= DOMAIN_BYTES_MAX)?;
+    domain_to_ascii(domain).ok().map(String::from)
+}
+
+/// Take the next byte. A comment counts as a blank, and a quoted string as one quote (RFC 5322
+/// section 3.2). The outer `None` means that the text is malformed.
+fn next(rest: &mut &[u8]) -> Option<Option<u8>> {
+    let Some(&first) = rest.split_off_first() else { return Some(None) };
+    let (closing, meaning) = match first {
+        b'"' => (b'"', b'"'),
+        b'(' => (b')', b' '),
+        // Only some programs take this for an escape.
+        b'\\' if matches!(rest.first(), Some(b'"' | b'(')) => return None,
+        _ => return Some(Some(first)),
+    };
+    let mut depth = 1_usize;
+    while depth > 0 {
+        match *rest.split_off_first()? {
+            b'\\' => _ = rest.split_off_first()?,
+            byte if byte == closing => depth -= 1,
+            byte if byte == first => depth += 1,
+            _ => {}
+        }
+    }
+    Some(Some(meaning))
+}
+
+/// Take the domain after an `@`, in lower case. An old syntax allows blanks around its dots.
+fn take_domain(rest: &mut &[u8]) -> Option<Vec<u8>> {
+    let (mut domain, mut is_after_blank) = (Vec::new(), false);
+    loop {
+        let mut ahead = *rest;
+        let Some(byte) = next(&mut ahead)? else { break };
+        let is_blank = byte.is_ascii_whitespace();
+        if !is_blank {
+            let is_at_dot = byte == b'.' || domain.last().is_none_or(|last| *last == b'.');
+            if b"<>@,;:\"".contains(&byte) || (is_after_blank && !is_at_dot) {
+                break;
+            }
+            domain.push(byte.to_ascii_lowercase());
+        }
+        (*rest, is_after_blank) = (ahead, is_blank);
+    }
+    Some(domain)
+}
+
+#[cfg(test)]
+mod tests {
+    fn domain(header: &str) -> Option<String> {
+        super::domain(format!("{header}\r\n\r\n").as_bytes())
+    }
+
+    #[test]
+    fn odd_spellings_do_not_hide_the_author() {
+        let long = format!("From: ({}) jane@acme.test", "x".repeat(200_000));
+        for header in [
+            "From: jane@acme.test",
+            "fROM \t: Jane <jane@ACME.test.>",
+            "Subject: x\r\nFrom:\r\n \"x@other.test\"\r\n\t<jane@acme.test>\r\nTo: b@bravo.test",
+            "From: jane@acme.test, joe@acme.test\r\nFrom: jim@acme.test",
+            "Fromage: x@other.test\r\nX-From: x@other.test\r\n From: x\r\nFrom: jane@acme.test",
+            "From: Doe, Jane Q. [DOM\\jane] <jane@acme.test>",
+            "From: jane@acme.test <jane@acme.test>",
+            "From: jane@acme.test (a (nested\\)) x@other.test)",
+            "From: \"a \\\" x@other.test\" <\"x@other.test\"@acme.test>",
+            "From: team: jane @ (c) acme\r\n . test ;",
+            &long,
+        ] {
+            let start = header.get(..60).unwrap_or(header);
+            assert_eq!(domain(header).as_deref(), Some("acme.test"), "{start}");
+        }
+        assert_eq!(domain("From: a@Bücher.test").as_deref(), Some("xn--bcher-kva.test"));
+    }
+
+    #[test]
+    fn a_message_without_a_single_author_has_no_domain() {
+        for header in [
+            "Subject: x",
+            "From: root",
+            "From: The Bank\r\nFrom: joe@other.test",
+            "From: jane@acme.test, joe@other.test",
+            "From: jane@acme.test\r\nFrom: joe@other.test",
+            "From: <jane@acme.test> <joe@other.test>",
+            "From: jane@acme.test <joe@other.test>",
+            "From: <joe@other.test> \"<jane@acme.test>",
+            "From: \\\" <jane@acme.test> \" <joe@other.test>",
+            "From: jane@acme.test@other.test",
+            "From: jane@[192.0.2.1]",
+        ] {
+            assert_eq!(domain(header), None, "{header}");
+        }
+    }
+}

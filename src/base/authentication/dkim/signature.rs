@@ -1,0 +1,142 @@
+//! One signature and its key (RFC 6376 section 6.1). Pure.
+
+use std::collections::HashMap;
+
+use mail_auth::common::crypto::Algorithm;
+use mail_auth::common::parse::TxtRecordParser as _;
+use mail_auth::common::verify::DomainKey;
+use mail_auth::dkim::Canonicalization;
+
+use crate::base::authentication::author::to_ascii;
+use crate::base::authentication::header::{Field, fields};
+use crate::base::authentication::tags::Tags;
+use crate::base::smtp::authentication::{Finding, Signature};
+
+/// The name of the field.
+pub(super) const NAME: &str = "DKIM-Signature";
+
+/// A signature that is valid as far as its own field shows.
+#[derive(Debug)]
+pub(super) struct Claim {
+    /// As an A-label.
+    pub(super) domain: String,
+    pub(super) key_name: String,
+    pub(super) body_form: Canonicalization,
+    pub(super) body_hash: Vec<u8>,
+    /// The number of signatures above it.
+    place: usize,
+    /// Whether `i=` names a subdomain.
+    is_for_subdomain: bool,
+    header_form: Canonicalization,
+    algorithm: Algorithm,
+    bytes: Vec<u8>,
+}
+
+/// A key that may be used for mail.
+pub(super) struct Key {
+    public: DomainKey,
+    allows_subdomains: bool,
+}
+
+/// The fields of a header by their names in lower case. Without it, a long `h=` and many fields
+/// would take quadratic time.
+pub(super) struct Index<'a>(HashMap<Vec<u8>, Vec<Field<'a>>>);
+
+impl Claim {
+    /// Read the value of a field (section 6.1.1), or return its result. `now` is in seconds.
+    pub(super) fn parse(value: &[u8], place: usize, now: u64) -> Result<Self, Signature> {
+        let malformed = || Signature { result: Finding::Neutral, domain: String::new() };
+        let tags = Tags::parse_unique(value).ok_or_else(malformed)?;
+        let found = mail_auth::dkim::Signature::parse(value).map_err(|_| malformed())?;
+        let domain = to_ascii(&found.d).ok_or_else(malformed)?;
+        let agent = match found.i.rsplit_once('@') {
+            None if found.i.is_empty() => Some(domain.clone()),
+            parts => parts.and_then(|(_, agent)| to_ascii(agent)),
+        };
+        let labels = agent.as_ref().and_then(|agent| agent.strip_suffix(&domain));
+        let labels = labels.filter(|labels| labels.is_empty() || labels.ends_with('.'));
+        // SHA-1 does not count (RFC 8301 section 3.1).
+        let is_usable = found.v == 1 && found.a != Algorithm::RsaSha1 && tags.has("h", "from");
+        let Some(labels) = labels.filter(|_| is_usable) else {
+            return Err(Signature { result: Finding::PermError, domain });
+        };
+        let has_expired = found.x != 0 && found.x <= now.max(found.t);
+        if has_expired {
+            return Err(Signature { result: Finding::Neutral, domain });
+        }
+        Ok(Self {
+            key_name: format!("{}._domainkey.{domain}", found.s),
+            domain,
+            body_form: found.cb,
+            body_hash: found.bh,
+            place,
+            is_for_subdomain: !labels.is_empty(),
+            header_form: found.ch,
+            algorithm: found.a,
+            bytes: found.b,
+        })
+    }
+
+    /// Whether the key has signed the fields (section 6.1.3).
+    pub(super) fn is_signed_by(&self, key: &Key, index: &Index<'_>) -> bool {
+        let Some(own) = index.named(NAME.as_bytes()).get(self.place) else { return false };
+        let Some(tags) = Tags::parse(own.value) else { return false };
+        // A name that occurs again means the next field from the bottom (section 5.4.2).
+        let mut unused = HashMap::new();
+        let signed = tags.items("h").filter_map(|name| {
+            let (name, all) = index.0.get_key_value(&name.to_ascii_lowercase())?;
+            let left = unused.entry(name).or_insert_with(|| all.iter().rev());
+            left.find(|field| !std::ptr::eq(*field, own)).map(|field| (field.name, field.value))
+        });
+        let unsigned = without_signature(own.value);
+        let mut signed = signed.chain([(own.name, &unsigned[..])]);
+        (key.allows_subdomains || !self.is_for_subdomain)
+            && key
+                .public
+                .p
+                .verify(&mut signed, &self.bytes, self.header_form, self.algorithm)
+                .is_ok()
+    }
+}
+
+/// The value of the field as it was signed: with an empty `b=`, and without CRLF (section 3.7).
+fn without_signature(value: &[u8]) -> Vec<u8> {
+    let mut unsigned = Vec::with_capacity(value.len());
+    for tag in value.strip_suffix(b"\r\n").unwrap_or(value).split(|byte| *byte == b';') {
+        let equals = tag.iter().position(|byte| *byte == b'=');
+        let equals = equals.filter(|equals| tag[..*equals].trim_ascii() == b"b");
+        unsigned.extend_from_slice(equals.map_or(tag, |equals| &tag[..=equals]));
+        unsigned.push(b';');
+    }
+    unsigned.pop();
+    unsigned
+}
+
+impl Key {
+    /// The first usable key in these records (section 3.6.1).
+    pub(super) fn among(records: &[String]) -> Option<Self> {
+        records.iter().find_map(|record| {
+            let tags = Tags::parse_unique(record.as_bytes())?;
+            let allows = |name, word| tags.value(name).is_none() || tags.has(name, word);
+            if !(allows("h", "sha256") && (allows("s", "email") || allows("s", "*"))) {
+                return None;
+            }
+            let public = DomainKey::parse(record.as_bytes()).ok()?;
+            Some(Self { public, allows_subdomains: !tags.has("t", "s") })
+        })
+    }
+}
+
+impl<'a> Index<'a> {
+    pub(super) fn of(header: &'a [u8]) -> Self {
+        let mut index: HashMap<_, Vec<_>> = HashMap::new();
+        for field in fields(header) {
+            index.entry(field.name.trim_ascii_end().to_ascii_lowercase()).or_default().push(field);
+        }
+        Self(index)
+    }
+
+    fn named(&self, name: &[u8]) -> &[Field<'a>] {
+        self.0.get(&name.to_ascii_lowercase()).map_or(&[], Vec::as_slice)
+    }
+}

@@ -1,0 +1,138 @@
+//! DMARC (RFC 9989): whether SPF or DKIM confirms the domain in the From field.
+//!
+//! A DNS error gives `temperror` only if the result depends on it. Domains of other organizations
+//! are not looked up, so a forger cannot cause one with name servers of its own.
+
+pub(super) mod record;
+#[cfg(test)]
+mod tests;
+
+use std::collections::HashMap;
+
+use crate::base::resolver::{Dns, LookupError};
+use crate::base::smtp::authentication::{Dmarc, DmarcPolicy, Finding, Signature};
+use record::Record;
+
+/// Labels of the longest parent domain that is looked up (section 4.10).
+const PARENT_LABELS_MAX: usize = 7;
+
+/// The results of a message from `sender` (the domain that SPF has checked).
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Identity<'a> {
+    pub(super) sender: &'a str,
+    pub(super) spf: Finding,
+    pub(super) dkim: &'a [Signature],
+}
+
+/// Check a message whose From field is in the domain `author`.
+pub(super) async fn check(dns: &Dns, author: &str, identity: Identity<'_>) -> Dmarc {
+    let mut check = Check { dns, author, known: HashMap::new() };
+    let (result, policy) = match check.policy().await {
+        Err(_) => (Finding::TempError, None),
+        Ok(None) => (Finding::None, None),
+        Ok(Some((record, policy))) => match (check.result(record, identity).await, policy) {
+            (Finding::Pass, policy) => (Finding::Pass, policy),
+            (Finding::Fail, Some(policy)) => (Finding::Fail, Some(policy)),
+            // No policy may be applied (section 5.3.6).
+            _ => (Finding::TempError, None),
+        },
+    };
+    Dmarc { result, policy, from: author.to_owned() }
+}
+
+struct Check<'a> {
+    dns: &'a Dns,
+    author: &'a str,
+    /// Each name is looked up once, whatever its TTL is.
+    known: HashMap<&'a str, Result<Option<Record>, LookupError>>,
+}
+
+impl<'a> Check<'a> {
+    /// The record that applies, and its policy for the author unless a lookup for that has failed
+    /// (section 4.10.1).
+    async fn policy(&mut self) -> Result<Option<(Record, Option<DmarcPolicy>)>, LookupError> {
+        if let Some(own) = self.record(self.author).await? {
+            return Ok(Some((own, Some(own.own))));
+        }
+        let (organization, of_suffix) = self.walk(self.author).await?;
+        let Some(record) = self.record(organization).await?.or(of_suffix) else { return Ok(None) };
+        let exists = if record.existing == record.missing {
+            Some(true)
+        } else {
+            self.dns.exists(self.author).await.ok()
+        };
+        let policy = exists.map(|exists| if exists { record.existing } else { record.missing });
+        Ok(Some((record, policy)))
+    }
+
+    /// `pass`, `fail` or `temperror` (sections 5.3.5 and 5.3.6).
+    async fn result(&mut self, record: Record, identity: Identity<'a>) -> Finding {
+        let mut identifiers = vec![(identity.sender, identity.spf, record.is_spf_strict)];
+        for signature in identity.dkim {
+            identifiers.push((&signature.domain, signature.result, record.is_dkim_strict));
+        }
+        identifiers.retain(|(_, found, _)| matches!(found, Finding::Pass | Finding::TempError));
+        // What decides without lookups comes first.
+        identifiers
+            .sort_by_key(|(domain, found, _)| (*found != Finding::Pass, *domain != self.author));
+        let mut result = Finding::Fail;
+        for (domain, found, is_strict) in identifiers {
+            match self.is_aligned(domain, is_strict).await {
+                Ok(true) => return found,
+                Ok(false) => {}
+                Err(_) => result = Finding::TempError,
+            }
+        }
+        result
+    }
+
+    /// Section 4.10.2.
+    async fn is_aligned(&mut self, domain: &'a str, is_strict: bool) -> Result<bool, LookupError> {
+        let is_related = domain.rsplit('.').next() == self.author.rsplit('.').next();
+        if domain == self.author || is_strict || !is_related {
+            return Ok(domain == self.author);
+        }
+        let (organization, _) = self.walk(self.author).await?;
+        let rest = domain.strip_suffix(organization);
+        let is_inside = rest.is_some_and(|rest| rest.is_empty() || rest.ends_with('.'));
+        Ok(is_inside && self.walk(domain).await?.0 == organization)
+    }
+
+    /// The organization's domain, and the record of its public suffix if there is one.
+    async fn walk(&mut self, domain: &'a str) -> Result<(&'a str, Option<Record>), LookupError> {
+        let mut highest = domain;
+        for name in names(domain) {
+            let Some(record) = self.record(name).await? else { continue };
+            match record.is_public_suffix {
+                None => highest = name,
+                Some(true) if name != domain => return Ok((one_below(name, domain), Some(record))),
+                Some(_) => return Ok((name, None)),
+            }
+        }
+        Ok((highest, None))
+    }
+
+    async fn record(&mut self, domain: &'a str) -> Result<Option<Record>, LookupError> {
+        if let Some(known) = self.known.get(domain) {
+            return known.clone();
+        }
+        let texts = self.dns.texts(&format!("_dmarc.{domain}")).await;
+        let found = texts.map(|texts| record::parse(&texts));
+        self.known.insert(domain, found.clone());
+        found
+    }
+}
+
+/// The names to look up, from the domain to its last label.
+fn names(domain: &str) -> Vec<&str> {
+    let parents = domain.rmatch_indices('.').map(|(at, _)| &domain[at + 1..]);
+    let mut names: Vec<&str> = parents.take(PARENT_LABELS_MAX).chain([domain]).collect();
+    names.reverse();
+    names
+}
+
+/// The part of `domain` that has one label more than `parent`.
+fn one_below<'a>(parent: &str, domain: &'a str) -> &'a str {
+    let labels = &domain[..domain.len() - parent.len() - ".".len()];
+    &domain[labels.rfind('.').map_or(0, |dot| dot + 1)..]
+}

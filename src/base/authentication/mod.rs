@@ -1,0 +1,216 @@
+//! Between stages 2 and 4: is a message from its sender's domain? SPF (RFC 7208) of MAIL FROM, DKIM
+//! (RFC 6376) and DMARC.
+//!
+//! Customers' servers can rely on the result, and it decides whether a bounce would reach the real
+//! sender (stage 9a). No message is rejected for it. After an error or a timeout the result is
+//! `temperror`. An operator can restrict the checks to mail for which the bounce policy may need
+//! them (`filter.authentication`).
+//!
+//! The text is not kept: [`Evidence`] has the header and running hashes of the body.
+
+mod arrival;
+mod author;
+mod dkim;
+mod dmarc;
+mod evidence;
+pub mod fuzzing;
+mod header;
+mod silence;
+mod spf;
+mod tags;
+#[cfg(test)]
+mod tests;
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use mxfleet_cluster::{Cluster, State, settings};
+use tokio::sync::Semaphore;
+use tokio::time::{Instant, timeout, timeout_at};
+
+use crate::base::config::Limits;
+use crate::base::resolver::Dns;
+use crate::base::smtp::authentication::{Checked, Dmarc, Finding};
+use crate::base::smtp::{Address, Authentication, Recipient, ReversePath};
+use crate::base::telemetry::metrics::METRICS;
+
+use arrival::must_check;
+pub use evidence::Evidence;
+use evidence::Sealed;
+use silence::Silence;
+use spf::Subject;
+
+/// The client that sent the message.
+#[derive(Debug, Clone, Copy)]
+pub struct Client<'a> {
+    /// Its address.
+    pub ip: IpAddr,
+    /// Its name in EHLO or HELO.
+    pub helo: &'a str,
+}
+
+/// Checks messages. There is one per node.
+#[derive(Clone)]
+pub struct Authenticator {
+    silence: Silence,
+    cluster: Cluster,
+    hostname: Arc<str>,
+    limits: Arc<Limits>,
+    /// A permit for each lookup of a key that runs beside another one of the same message.
+    spare_lookups: Arc<Semaphore>,
+}
+
+impl Authenticator {
+    /// An authenticator that identifies itself as `hostname`.
+    pub fn new(cluster: Cluster, dns: Dns, hostname: &str, limits: Arc<Limits>) -> Self {
+        let spare_lookups = Arc::new(Semaphore::new(limits.authentication_parallel_keys_max));
+        let silence = Silence::new(dns);
+        Self { silence, cluster, hostname: hostname.into(), limits, spare_lookups }
+    }
+
+    /// Start checking a message that arrives, if the result is needed before it fails.
+    pub fn arrival(&self, sender: &ReversePath, recipients: &[Recipient]) -> Option<Evidence> {
+        let view = self.cluster.view();
+        let checks_all = view.filters().authentication && is_for_customer(&view, recipients);
+        let Some(sender) = sender else {
+            return checks_all.then(|| self.evidence_of(""));
+        };
+        let is_customer = view.domains().get(sender.domain()).is_some();
+        let non_customers = view.settings().get(settings::bounce::NON_CUSTOMER);
+        let reports_later = view.return_paths().is_used()
+            && recipients.iter().any(|to| view.return_paths().uses_verp(to.address.domain()));
+        let needed =
+            checks_all || must_check(is_customer, non_customers, reports_later, recipients);
+        needed.then(|| self.evidence(sender))
+    }
+
+    /// The result of a message that is not checked, if a customer gets it. Without our field, the
+    /// first one that the customer's server finds would be the sender's.
+    pub fn unchecked(&self, recipients: &[Recipient]) -> Option<Authentication> {
+        is_for_customer(&self.cluster.view(), recipients).then(|| self.no_results())
+    }
+
+    fn no_results(&self) -> Authentication {
+        let by = self.cluster.view().authserv_id().unwrap_or(&self.hostname).to_owned();
+        let (spf, dkim, dmarc) = (Finding::None, Vec::new(), None);
+        Authentication { by, checked: Checked::Nothing, spf, dkim, dmarc }
+    }
+
+    /// Start checking a message that arrived earlier; `None` while the DNS servers are down.
+    pub fn later(&self, sender: &Address) -> Option<Evidence> {
+        (!self.silence.lasts()).then(|| self.evidence(sender))
+    }
+
+    /// Start checking a message from `sender`.
+    pub fn evidence(&self, sender: &Address) -> Evidence {
+        self.evidence_of(sender.domain())
+    }
+
+    fn evidence_of(&self, domain: &str) -> Evidence {
+        // A stored header also has our Received field and the changes of filters.
+        let header_bytes_max = 2 * self.limits.header_bytes_max;
+        Evidence::new(domain, header_bytes_max, self.limits.authentication_signatures_max)
+    }
+
+    /// The result after the text is complete. SPF and DKIM together take at most
+    /// `authentication_timeout`, and then DMARC does.
+    pub async fn check(
+        &self,
+        evidence: Evidence,
+        client: Client<'_>,
+        sender: Option<&Address>,
+    ) -> Authentication {
+        let Sealed { author, signed } = evidence.seal();
+        // Without a sender, SPF checks the name of the client (RFC 7208 section 2.4). If that is no
+        // domain, the result is `none` (section 4.3).
+        let helo = || author::to_ascii(client.helo).unwrap_or_default();
+        let domain = sender.map_or_else(helo, |sender| sender.domain().to_owned());
+        let local_part = sender.map_or("postmaster", Address::local_part);
+        let subject = Subject { ip: client.ip, helo: client.helo, local_part, domain: &domain };
+        let (dns, until) = (self.silence.dns(), self.deadline());
+        let dkim = signed.verify(&dns, until, &self.spare_lookups);
+        let (spf, dkim) = tokio::join!(self.spf(&dns, subject, until), dkim);
+        if Instant::now() >= until {
+            self.silence.suspect();
+        }
+        count("spf", spf);
+        dkim.iter().for_each(|signature| count("dkim", signature.result));
+        let identity = dmarc::Identity { sender: &domain, spf, dkim: &dkim };
+        let dmarc = self.dmarc(&dns, author, identity).await;
+        let checked = if sender.is_some() { Checked::Sender } else { Checked::Helo(domain) };
+        Authentication { checked, spf, dkim, dmarc, ..self.no_results() }
+    }
+
+    /// Whether SPF confirms that `client` may send for `sender`, before there is a text.
+    pub async fn confirms(&self, client: Client<'_>, sender: &Address) -> bool {
+        let (local_part, domain) = (sender.local_part(), sender.domain());
+        let subject = Subject { ip: client.ip, helo: client.helo, local_part, domain };
+        self.spf(&self.silence.dns(), subject, self.deadline()).await == Finding::Pass
+    }
+
+    /// The name of a client in reverse DNS, if it leads back to the client.
+    pub async fn client_name(&self, client: IpAddr) -> Option<String> {
+        if client.is_loopback() {
+            return None;
+        }
+        let dns = self.silence.dns();
+        let own = dns.clone();
+        let lookup = Box::pin(async move { own.confirmed_name(client).await.ok().flatten() });
+        let Some(name) = dns.within(self.limits.authentication_timeout, lookup).await else {
+            self.silence.suspect();
+            return None;
+        };
+        // Brackets in a name could look like another address to those who read the header.
+        name.filter(|name| {
+            name.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_' | b'.'))
+        })
+    }
+
+    fn deadline(&self) -> Instant {
+        Instant::now() + self.limits.authentication_timeout
+    }
+
+    async fn spf(&self, dns: &Dns, subject: Subject<'_>, until: Instant) -> Finding {
+        let checked = spf::check(dns, subject, self.limits.authentication_lookups_max);
+        timeout_at(until, checked).await.unwrap_or(Finding::TempError)
+    }
+
+    /// DMARC for the author's domain, if all mail is checked.
+    async fn dmarc(
+        &self,
+        dns: &Dns,
+        author: Option<String>,
+        identity: dmarc::Identity<'_>,
+    ) -> Option<Dmarc> {
+        if !self.cluster.view().filters().authentication {
+            return None;
+        }
+        let without_record = |result, from| Dmarc { result, policy: None, from };
+        let dmarc = if let Some(author) = author {
+            let checked = dmarc::check(dns, &author, identity);
+            timeout(self.limits.authentication_timeout, checked).await.unwrap_or_else(|_| {
+                self.silence.suspect();
+                without_record(Finding::TempError, author.clone())
+            })
+        } else {
+            without_record(Finding::PermError, String::new())
+        };
+        count("dmarc", dmarc.result);
+        Some(dmarc)
+    }
+}
+
+impl std::fmt::Debug for Authenticator {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Authenticator").field("hostname", &self.hostname).finish_non_exhaustive()
+    }
+}
+
+/// Only customers' servers read the result.
+fn is_for_customer(view: &State, recipients: &[Recipient]) -> bool {
+    recipients.iter().any(|to| view.domains().get(to.address.domain()).is_some())
+}
+
+fn count(method: &str, finding: Finding) {
+    METRICS.authentication_checks_total.with_label_values(&[method, finding.as_str()]).inc();
+}

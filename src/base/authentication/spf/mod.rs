@@ -1,0 +1,255 @@
+//! Checks whether a client may send for a domain (SPF, RFC 7208).
+
+mod macros;
+mod record;
+#[cfg(test)]
+mod tests;
+#[cfg(test)]
+mod tests_openspf;
+
+use std::net::IpAddr;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use ipnet::IpNet;
+
+use crate::base::resolver::Dns;
+use crate::base::smtp::authentication::Finding;
+use macros::{Spec, Values};
+use record::{Mechanism, Prefixes, Record};
+
+/// Terms that need lookups, in all records together (section 4.6.4).
+const LOOKUP_TERMS_MAX: u32 = 10;
+/// Lookups without an answer (section 4.6.4).
+const VOID_LOOKUPS_MAX: u32 = 2;
+/// Mail servers of one `mx` term, and names of a client.
+const NAMES_MAX: usize = 10;
+/// Time for the names of a client. The client controls their name servers, and must not be able to
+/// turn another domain's "fail" into a timeout of the whole check.
+const NAMES_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The client, and whom it sends for.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Subject<'a> {
+    pub(super) ip: IpAddr,
+    pub(super) helo: &'a str,
+    pub(super) local_part: &'a str,
+    /// As an A-label.
+    pub(super) domain: &'a str,
+}
+
+/// The result of the sender's domain. It is a permanent error if more than `queries_max` DNS
+/// queries are necessary.
+pub(super) async fn check(dns: &Dns, subject: Subject<'_>, queries_max: usize) -> Finding {
+    let ip = subject.ip.to_canonical();
+    let subject = Subject { ip, ..subject };
+    let (terms, voids) = (0, 0);
+    let mut check = Check { dns, subject, queries_left: queries_max, terms, voids, names: None };
+    check.host(subject.domain.to_owned()).await.unwrap_or_else(|error| error)
+}
+
+/// The names that the terms of a record stand for, without lookups; for the fuzz targets.
+pub(super) fn names_in(text: &str, subject: Subject<'_>) -> Vec<String> {
+    let Some(record) = record::parse(text) else { return Vec::new() };
+    let specs = record.directives.iter().filter_map(|(_, mechanism)| match mechanism {
+        Mechanism::Include(spec) | Mechanism::Exists(spec) => Some(spec),
+        Mechanism::A(spec, _) | Mechanism::Mx(spec, _) | Mechanism::Ptr(spec) => spec.as_ref(),
+        Mechanism::All | Mechanism::Ip(..) => None,
+    });
+    let Subject { ip, helo, local_part, domain } = subject;
+    let values = Values { ip, helo, local_part, sender_domain: domain, domain, client_name: helo };
+    let specs = specs.chain(&record.redirect).take(LOOKUP_TERMS_MAX as usize);
+    specs.map(|spec| spec.expand(values)).collect()
+}
+
+struct Check<'a> {
+    dns: &'a Dns,
+    subject: Subject<'a>,
+    queries_left: usize,
+    terms: u32,
+    voids: u32,
+    /// The client's names after they were looked up.
+    names: Option<Vec<String>>,
+}
+
+/// An error ends the whole check with that result.
+type Checked<T> = Result<T, Finding>;
+
+impl Check<'_> {
+    /// The function `check_host` of section 4.
+    fn host(&mut self, domain: String) -> BoxFuture<'_, Checked<Finding>> {
+        Box::pin(async move {
+            if !is_domain(&domain) {
+                return Ok(Finding::None);
+            }
+            self.count_query()?;
+            let texts = self.dns.texts(&domain).await.map_err(|_| Finding::TempError)?;
+            let mut records = texts.iter().filter(|text| record::is_spf(text));
+            let Some(text) = records.next() else { return Ok(Finding::None) };
+            // Section 4.5: with two records it is unknown which one the domain means.
+            let None = records.next() else { return Err(Finding::PermError) };
+            let Some(record) = record::parse(text) else { return Err(Finding::PermError) };
+            drop(texts);
+            self.evaluate(&domain, record).await
+        })
+    }
+
+    async fn evaluate(&mut self, domain: &str, record: Record) -> Checked<Finding> {
+        for (finding, mechanism) in &record.directives {
+            if self.matches(domain, mechanism).await? {
+                return Ok(*finding);
+            }
+        }
+        let Some(redirect) = &record.redirect else { return Ok(Finding::Neutral) };
+        self.count_term()?;
+        let target = self.expand(redirect, domain).await;
+        match self.host(target).await? {
+            Finding::None => Err(Finding::PermError),
+            finding => Ok(finding),
+        }
+    }
+
+    async fn matches(&mut self, domain: &str, mechanism: &Mechanism) -> Checked<bool> {
+        if !matches!(mechanism, Mechanism::All | Mechanism::Ip(..)) {
+            self.count_term()?;
+        }
+        match mechanism {
+            Mechanism::All => Ok(true),
+            Mechanism::Ip(network, bits) => Ok(self.is_in([*network], Prefixes(*bits, *bits))),
+            Mechanism::Include(spec) => {
+                let included = self.expand(spec, domain).await;
+                // Section 5.2: only "pass" matches, whatever the qualifiers are.
+                match self.host(included).await? {
+                    Finding::Pass => Ok(true),
+                    Finding::None => Err(Finding::PermError),
+                    _ => Ok(false),
+                }
+            }
+            Mechanism::A(spec, prefixes) => {
+                let host = self.target(spec.as_ref(), domain).await;
+                let addresses = self.addresses(&host, self.subject.ip.is_ipv4()).await?;
+                self.count_void(addresses.is_empty())?;
+                Ok(self.is_in(addresses, *prefixes))
+            }
+            Mechanism::Mx(spec, prefixes) => {
+                let host = self.target(spec.as_ref(), domain).await;
+                self.is_exchanger_of(&host, *prefixes).await
+            }
+            Mechanism::Ptr(spec) => {
+                let parent = self.target(spec.as_ref(), domain).await;
+                Ok(self.names().await.iter().any(|name| is_below(name, &parent)))
+            }
+            Mechanism::Exists(spec) => {
+                let host = self.expand(spec, domain).await;
+                let addresses = self.addresses(&host, true).await?;
+                self.count_void(addresses.is_empty())?;
+                Ok(!addresses.is_empty())
+            }
+        }
+    }
+
+    async fn is_exchanger_of(&mut self, domain: &str, prefixes: Prefixes) -> Checked<bool> {
+        let hosts = if is_domain(domain) {
+            self.count_query()?;
+            self.dns.exchangers(domain).await.map_err(|_| Finding::TempError)?
+        } else {
+            Vec::new()
+        };
+        self.count_void(hosts.is_empty())?;
+        if hosts.len() > NAMES_MAX {
+            return Err(Finding::PermError);
+        }
+        for (_, host) in hosts {
+            let addresses = self.addresses(&host, self.subject.ip.is_ipv4()).await?;
+            if self.is_in(addresses, prefixes) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// The client's names that lead back to its address (section 5.5). Errors count as no name.
+    async fn names(&mut self) -> Vec<String> {
+        if let Some(names) = &self.names {
+            return names.clone();
+        }
+        let names = tokio::time::timeout(NAMES_TIMEOUT, self.look_up_names()).await;
+        self.names.insert(names.unwrap_or_default()).clone()
+    }
+
+    async fn look_up_names(&mut self) -> Vec<String> {
+        let ip = self.subject.ip;
+        let mut found = match self.count_query() {
+            Ok(()) => self.dns.names_of(ip).await.unwrap_or_default(),
+            Err(_) => Vec::new(),
+        };
+        found.truncate(NAMES_MAX);
+        let mut names = Vec::new();
+        for name in found {
+            let addresses = self.addresses(&name, ip.is_ipv4()).await.unwrap_or_default();
+            if addresses.contains(&ip) {
+                names.push(name);
+            }
+        }
+        names
+    }
+
+    async fn addresses(&mut self, host: &str, is_ipv4: bool) -> Checked<Vec<IpAddr>> {
+        if !is_domain(host) {
+            return Ok(Vec::new());
+        }
+        self.count_query()?;
+        let found = self.dns.addresses_of_family(host, is_ipv4).await;
+        found.map_err(|_| Finding::TempError)
+    }
+
+    fn is_in(&self, networks: impl IntoIterator<Item = IpAddr>, prefixes: Prefixes) -> bool {
+        networks.into_iter().any(|address| {
+            let bits = if address.is_ipv4() { prefixes.0 } else { prefixes.1 };
+            IpNet::new(address, bits).is_ok_and(|network| network.contains(&self.subject.ip))
+        })
+    }
+
+    async fn target(&mut self, spec: Option<&Spec>, domain: &str) -> String {
+        match spec {
+            Some(spec) => self.expand(spec, domain).await,
+            None => domain.to_owned(),
+        }
+    }
+
+    async fn expand(&mut self, spec: &Spec, domain: &str) -> String {
+        let names = if spec.has_client_name() { self.names().await } else { Vec::new() };
+        // Section 7.3: the domain itself is preferred, then a name in it.
+        let best = names.iter().min_by_key(|name| (*name != domain, !is_below(name, domain)));
+        let Subject { ip, helo, local_part, domain: sender_domain } = self.subject;
+        let client_name = best.map_or("unknown", String::as_str);
+        spec.expand(Values { ip, helo, local_part, sender_domain, domain, client_name })
+    }
+
+    fn count_term(&mut self) -> Checked<()> {
+        self.terms += 1;
+        if self.terms > LOOKUP_TERMS_MAX { Err(Finding::PermError) } else { Ok(()) }
+    }
+
+    fn count_void(&mut self, is_void: bool) -> Checked<()> {
+        self.voids += u32::from(is_void);
+        if self.voids > VOID_LOOKUPS_MAX { Err(Finding::PermError) } else { Ok(()) }
+    }
+
+    fn count_query(&mut self) -> Checked<()> {
+        self.queries_left = self.queries_left.checked_sub(1).ok_or(Finding::PermError)?;
+        Ok(())
+    }
+}
+
+/// Whether a name can have records: labels of 1 to 63 bytes, and more than one (section 4.3).
+fn is_domain(name: &str) -> bool {
+    let name = name.strip_suffix('.').unwrap_or(name);
+    name.contains('.') && name.split('.').all(|label| (1..=63).contains(&label.len()))
+}
+
+/// Whether a name is the domain or in it.
+fn is_below(name: &str, domain: &str) -> bool {
+    let (name, domain) = (name.to_ascii_lowercase(), domain.to_ascii_lowercase());
+    name.strip_suffix(&domain).is_some_and(|rest| rest.is_empty() || rest.ends_with('.'))
+}

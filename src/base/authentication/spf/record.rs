@@ -1,0 +1,145 @@
+//! Parses SPF records (RFC 7208 section 12). Pure.
+
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+
+use super::LOOKUP_TERMS_MAX;
+use super::macros::Spec;
+use crate::base::smtp::authentication::Finding;
+
+/// A valid record.
+#[derive(Debug, Default)]
+pub(super) struct Record {
+    /// What to try, in order, with the result if it matches.
+    pub(super) directives: Vec<(Finding, Mechanism)>,
+    /// The domain whose record decides if nothing matches.
+    pub(super) redirect: Option<Spec>,
+}
+
+/// What a client may match. Without a domain, the record's own is meant.
+#[derive(Debug)]
+pub(super) enum Mechanism {
+    All,
+    Include(Spec),
+    A(Option<Spec>, Prefixes),
+    Mx(Option<Spec>, Prefixes),
+    Ptr(Option<Spec>),
+    Ip(IpAddr, u8),
+    Exists(Spec),
+}
+
+/// Prefix lengths for IPv4 and IPv6.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Prefixes(pub(super) u8, pub(super) u8);
+
+/// The longest record. Section 3.4 recommends 450 bytes.
+const BYTES_MAX: usize = 4096;
+const WHOLE: Prefixes = Prefixes(32, 128);
+
+/// Whether a TXT record is an SPF record.
+pub(super) fn is_spf(text: &str) -> bool {
+    let version = text.get(..6).is_some_and(|start| start.eq_ignore_ascii_case("v=spf1"));
+    version && matches!(text.as_bytes().get(6), None | Some(b' '))
+}
+
+/// Parse a record for which [`is_spf`] holds. `None` if any part of it is invalid, even if an
+/// earlier part would match, or if it is too long.
+pub(super) fn parse(text: &str) -> Option<Record> {
+    if text.len() > BYTES_MAX {
+        return None;
+    }
+    let (mut record, mut has_exp, mut others) = (Record::default(), false, 0);
+    for term in text.split(' ').skip(1).filter(|term| !term.is_empty()) {
+        let Some((name, value)) = modifier(term) else {
+            let directive = directive(term)?;
+            // Later ones cannot be reached, so they need no memory.
+            if others <= LOOKUP_TERMS_MAX {
+                others += u32::from(!matches!(directive.1, Mechanism::Ip(..)));
+                record.directives.push(directive);
+            }
+            continue;
+        };
+        match &*name.to_ascii_lowercase() {
+            "redirect" if record.redirect.is_none() => record.redirect = Some(Spec::domain(value)?),
+            // The explanation is for the sender of a rejected message; we reject none.
+            "exp" if !has_exp => has_exp = Spec::domain(value).map(|_| true)?,
+            "redirect" | "exp" => return None,
+            _ => drop(Spec::text(value)?),
+        }
+    }
+    Some(record)
+}
+
+/// The name and value of a modifier such as `redirect=acme.test`.
+fn modifier(term: &str) -> Option<(&str, &str)> {
+    let (name, value) = term.split_once('=')?;
+    let is_name = name.starts_with(|c: char| c.is_ascii_alphabetic())
+        && name.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_.".contains(&b));
+    is_name.then_some((name, value))
+}
+
+fn directive(term: &str) -> Option<(Finding, Mechanism)> {
+    let (finding, term) = match term.as_bytes().first()? {
+        b'+' => (Finding::Pass, &term[1..]),
+        b'-' => (Finding::Fail, &term[1..]),
+        b'~' => (Finding::SoftFail, &term[1..]),
+        b'?' => (Finding::Neutral, &term[1..]),
+        _ => (Finding::Pass, term),
+    };
+    let (name, rest) = term.split_at(term.find([':', '/']).unwrap_or(term.len()));
+    let value = rest.strip_prefix(':');
+    let spec = || Spec::domain(value?);
+    let mechanism = match &*name.to_ascii_lowercase() {
+        "all" if rest.is_empty() => Mechanism::All,
+        "include" => Mechanism::Include(spec()?),
+        "exists" => Mechanism::Exists(spec()?),
+        "ptr" if rest.is_empty() => Mechanism::Ptr(None),
+        "ptr" => Mechanism::Ptr(Some(spec()?)),
+        "a" => host(rest).map(|(spec, prefixes)| Mechanism::A(spec, prefixes))?,
+        "mx" => host(rest).map(|(spec, prefixes)| Mechanism::Mx(spec, prefixes))?,
+        "ip4" => {
+            let (address, bits) = network(value?, 32)?;
+            Mechanism::Ip(address.parse::<Ipv4Addr>().ok()?.into(), bits)
+        }
+        "ip6" => {
+            let (address, bits) = network(value?, 128)?;
+            Mechanism::Ip(address.parse::<Ipv6Addr>().ok()?.into(), bits)
+        }
+        _ => return None,
+    };
+    Some((finding, mechanism))
+}
+
+/// What follows `a` and `mx`: a domain, prefix lengths, or both.
+fn host(rest: &str) -> Option<(Option<Spec>, Prefixes)> {
+    // A domain may contain slashes, too (section 7.1), so the lengths are taken from the end.
+    let (rest, v6) = without_length(rest, "//", WHOLE.1)?;
+    let (domain, v4) = without_length(rest, "/", WHOLE.0)?;
+    let spec = match domain {
+        "" => None,
+        _ => Some(Spec::domain(domain.strip_prefix(':')?)?),
+    };
+    Some((spec, Prefixes(v4, v6)))
+}
+
+/// A text without the prefix length at its end, and this length, which is `max` by default.
+fn without_length<'a>(text: &'a str, slashes: &str, max: u8) -> Option<(&'a str, u8)> {
+    match text.rsplit_once(slashes) {
+        Some((rest, bits)) if bits.bytes().all(|byte| byte.is_ascii_digit()) => {
+            Some((rest, length(bits, max)?))
+        }
+        _ => Some((text, max)),
+    }
+}
+
+fn network(text: &str, max: u8) -> Option<(&str, u8)> {
+    match text.split_once('/') {
+        Some((address, bits)) => Some((address, length(bits, max)?)),
+        None => Some((text, max)),
+    }
+}
+
+/// A prefix length without leading zeros.
+fn length(text: &str, max: u8) -> Option<u8> {
+    let is_plain = text == "0" || (!text.starts_with(['0', '+']));
+    text.parse().ok().filter(|bits| is_plain && *bits <= max)
+}

@@ -1,0 +1,236 @@
+//! Checks the configuration file and reports all problems at once.
+
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::PathBuf;
+
+use ipnet::IpNet;
+
+use super::read::{Problem, Section, Source};
+use super::{
+    Certificate, Cluster, Config, Console, Delivery, Limits, Log, LogFormat, Node, Service, Smtp,
+};
+use crate::base::smtp::address::domain_to_ascii;
+
+const NODE_NAME_BYTES_MAX: usize = 63;
+
+/// Read and check a configuration. `Err` has all problems.
+pub fn check(text: &str) -> Result<Config, Vec<Problem>> {
+    let source = Source::parse(text).map_err(|problem| vec![problem])?;
+    let config = read(&source);
+    let problems = source.into_problems();
+    match config {
+        Some(config) if problems.is_empty() => Ok(config),
+        _ => Err(problems),
+    }
+}
+
+fn read(source: &Source<'_>) -> Option<Config> {
+    let root = source.root();
+    root.only(&[
+        "node", "smtp", "admin", "cluster", "http", "console", "metrics", "dns", "delivery",
+        "service", "log", "limits",
+    ]);
+    let limits = Limits::read(&root.section("limits"));
+    let smtp = smtp(&root.section("smtp"));
+    let (http, http_proxies) = http(&root.section("http"));
+    let console = console(&root.section("console"));
+    let metrics = root.section("metrics");
+    metrics.only(&["listen"]);
+    let cluster = cluster(&root.section("cluster"));
+    let dns = root.section("dns");
+    dns.only(&["servers", "tsig_key_file", "acme_ca_file"]);
+    let dns_servers = dns.texts("servers", name_server).unwrap_or_default();
+    let delivery = delivery(&root.section("delivery"));
+    let service = service(&root.section("service"));
+    let log = log(&root.section("log"));
+    let node = node(&root.section("node"));
+    let admin = root.section("admin");
+    admin.only(&["socket"]);
+    let admin_socket = admin.text("socket", path);
+    let metrics_listen = metrics.text("listen", socket_address);
+    if let Some(smtp) = &smtp {
+        let smtp = smtp.listen.iter().map(|address| ("smtp.listen", *address));
+        let console = console.as_ref().map(|console| console.listen);
+        let others = [
+            ("http.listen", http),
+            ("console.listen", console),
+            ("metrics.listen", metrics_listen),
+        ];
+        let others = others.into_iter().filter_map(|(key, address)| Some((key, address?)));
+        check_listeners(source, &smtp.chain(others).collect::<Vec<_>>());
+    }
+    let (node, smtp) = (node?, smtp?);
+    let admin_socket = admin_socket.unwrap_or_else(|| node.data_dir.join("admin.sock"));
+    Some(Config {
+        node,
+        smtp,
+        admin_socket,
+        cluster,
+        http,
+        http_proxies,
+        console,
+        metrics: metrics_listen,
+        dns_servers,
+        tsig_key_file: dns.text("tsig_key_file", path),
+        acme_ca_file: dns.text("acme_ca_file", path),
+        delivery,
+        service,
+        log,
+        limits,
+    })
+}
+
+/// Report listeners that use the same port.
+fn check_listeners(source: &Source<'_>, listeners: &[(&str, SocketAddr)]) {
+    let overlap = |one: SocketAddr, other: SocketAddr| {
+        let is_any = one.ip().is_unspecified() || other.ip().is_unspecified();
+        one.port() != 0
+            && one.port() == other.port()
+            && one.is_ipv4() == other.is_ipv4()
+            && (is_any || one.ip() == other.ip())
+    };
+    for (at, (key, address)) in listeners.iter().enumerate() {
+        for (before, taken) in &listeners[..at] {
+            if overlap(*address, *taken) {
+                let text = format!("{key} {address} is already used by {before} {taken}");
+                source.problem(0, text);
+            }
+        }
+    }
+}
+
+fn node(section: &Section<'_>) -> Option<Node> {
+    section.only(&["name", "hostname", "data_dir"]);
+    let name = section.required("name", node_name);
+    let hostname = section.required("hostname", host_name);
+    let data_dir = section.required("data_dir", path);
+    Some(Node { name: name?, hostname: hostname?, data_dir: data_dir? })
+}
+
+fn smtp(section: &Section<'_>) -> Option<Smtp> {
+    section.only(&["listen", "exempt_networks", "certificates"]);
+    let mut listen = section.texts("listen", socket_address);
+    if listen.as_ref().is_some_and(Vec::is_empty) {
+        section.problem("listen", "needs at least one address");
+    }
+    if !section.has("listen") {
+        // Nothing is public by default.
+        listen = Some(vec![SocketAddr::from((Ipv4Addr::LOCALHOST, 25))]);
+    }
+    let exempt_networks = section.texts("exempt_networks", network).unwrap_or_default();
+    let mut certificates = Vec::new();
+    for section in section.sections("certificates") {
+        section.only(&["cert", "key"]);
+        let (cert, key) = (section.required("cert", path), section.required("key", path));
+        if let (Some(cert), Some(key)) = (cert, key) {
+            certificates.push(Certificate { cert, key });
+        }
+    }
+    Some(Smtp { listen: listen?, exempt_networks, certificates })
+}
+
+fn cluster(section: &Section<'_>) -> Cluster {
+    section.only(&["listen", "advertise", "segmentation_offload"]);
+    let listen = section.text("listen", socket_address);
+    let advertise = section.text("advertise", node_address);
+    if section.has("advertise") && !section.has("listen") {
+        section.problem("advertise", "needs cluster.listen");
+    }
+    let unreachable = |address: SocketAddr| address.ip().is_unspecified() || address.port() == 0;
+    if !section.has("advertise") && listen.is_some_and(unreachable) {
+        section.problem("listen", "is no address that others can reach; add cluster.advertise");
+    }
+    let segmentation_offload = section.flag("segmentation_offload").unwrap_or(true);
+    Cluster { listen, advertise, segmentation_offload }
+}
+
+fn http(section: &Section<'_>) -> (Option<SocketAddr>, Vec<IpNet>) {
+    section.only(&["listen", "proxies"]);
+    let proxies = section.texts("proxies", network).unwrap_or_default();
+    (section.text("listen", socket_address), proxies)
+}
+
+fn console(section: &Section<'_>) -> Option<Console> {
+    section.only(&["listen", "https"]);
+    let listen = section.text("listen", socket_address);
+    if section.has("https") && !section.has("listen") {
+        section.problem("https", "needs console.listen");
+    }
+    let https = section.flag("https");
+    // Tokens must not cross a network in plain text.
+    listen.map(|listen| Console { listen, https: https.unwrap_or(!listen.ip().is_loopback()) })
+}
+
+fn network(text: &str) -> Result<IpNet, String> {
+    text.parse().map_err(|_| "is not a network such as 192.0.2.0/24".to_owned())
+}
+
+fn delivery(section: &Section<'_>) -> Delivery {
+    section.only(&[
+        "allow_loopback_routes",
+        "allowed_networks",
+        "verify_domains",
+        "mx_port",
+        "ca_file",
+    ]);
+    let mx_port = section.number("mx_port").unwrap_or(25);
+    if mx_port == 0 {
+        section.problem("mx_port", "must be a port, 1 to 65535");
+    }
+    Delivery {
+        allow_loopback_routes: section.flag("allow_loopback_routes").unwrap_or(false),
+        allowed_networks: section.texts("allowed_networks", network).unwrap_or_default(),
+        verify_domains: section.flag("verify_domains").unwrap_or(true),
+        mx_port,
+        ca_file: section.text("ca_file", path),
+    }
+}
+
+fn service(section: &Section<'_>) -> Service {
+    section.only(&["webhook_url_file", "webhook_ca_file"]);
+    if section.has("webhook_ca_file") && !section.has("webhook_url_file") {
+        section.problem("webhook_ca_file", "needs service.webhook_url_file");
+    }
+    Service {
+        webhook_url_file: section.text("webhook_url_file", path),
+        webhook_ca_file: section.text("webhook_ca_file", path),
+    }
+}
+
+fn log(section: &Section<'_>) -> Log {
+    section.only(&["format", "deliveries"]);
+    let format = section.text("format", |text| match text {
+        "text" => Ok(LogFormat::Text),
+        "json" => Ok(LogFormat::Json),
+        _ => Err("must be text or json".into()),
+    });
+    let deliveries = section.text("deliveries", path);
+    Log { format: format.unwrap_or(LogFormat::Text), deliveries }
+}
+
+fn node_name(text: &str) -> Result<String, String> {
+    let ok = (1..=NODE_NAME_BYTES_MAX).contains(&text.len())
+        && text.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-');
+    if ok { Ok(text.to_owned()) } else { Err("must be lowercase letters, digits, hyphens".into()) }
+}
+
+fn host_name(text: &str) -> Result<String, String> {
+    domain_to_ascii(text).map(String::from).map_err(|_| "is not a host name".to_owned())
+}
+
+fn path(text: &str) -> Result<PathBuf, String> {
+    if text.is_empty() { Err("must not be empty".into()) } else { Ok(PathBuf::from(text)) }
+}
+
+fn socket_address(text: &str) -> Result<SocketAddr, String> {
+    text.parse().map_err(|_| "is not an address with a port such as 127.0.0.1:25".to_owned())
+}
+
+fn node_address(text: &str) -> Result<mxfleet_cluster::NodeAddress, String> {
+    text.parse().map_err(|error: mxfleet_cluster::NodeAddressError| error.to_string())
+}
+
+fn name_server(text: &str) -> Result<SocketAddr, String> {
+    let bare = text.parse().map(|ip: std::net::IpAddr| SocketAddr::new(ip, 53));
+    bare.or_else(|_| text.parse()).map_err(|_| "is not the address of a name server".to_owned())
+}

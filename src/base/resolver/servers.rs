@@ -1,0 +1,153 @@
+//! The name servers to ask, and in which order. A failing server costs little time: the next one is
+//! asked as soon as the first has failed or is slow.
+
+use std::fmt;
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use hickory_proto::op::Query;
+use tokio::task::JoinSet;
+
+use super::exchange::{self, Fault};
+use super::system;
+use super::watched::Watched;
+use super::wire::Response;
+use crate::base::system::lock;
+
+/// Queries to each server, since datagrams get lost.
+const ROUNDS: u32 = 3;
+/// The one over TCP, since some networks block UDP.
+const TCP_ROUND: u32 = 1;
+/// After this time the next server is asked as well.
+const PATIENCE: Duration = Duration::from_secs(1);
+/// How long a server is asked first after it has answered what others could not.
+const PREFERRED_FOR: Duration = Duration::from_secs(30);
+
+/// The configured name servers, or those of the system.
+#[derive(Debug)]
+pub(super) struct Servers {
+    /// Empty if the system's are used.
+    configured: Mutex<Arc<Vec<SocketAddr>>>,
+    system: Watched<Vec<SocketAddr>>,
+    preferred: Mutex<Option<(SocketAddr, Instant)>>,
+    /// Queries that got a reply, if only an error.
+    replies: AtomicU64,
+}
+
+/// What the servers did instead of answering.
+#[derive(Debug, Default)]
+pub(super) struct Failure(Vec<(SocketAddr, Fault)>);
+
+impl Servers {
+    pub(super) fn new(configured: &[SocketAddr]) -> Self {
+        Self {
+            configured: Mutex::new(Arc::new(configured.to_vec())),
+            system: Watched::new("/etc/resolv.conf", system::name_servers),
+            preferred: Mutex::default(),
+            replies: AtomicU64::new(0),
+        }
+    }
+
+    pub(super) fn configure(&self, servers: &[SocketAddr]) {
+        *lock(&self.configured) = Arc::new(servers.to_vec());
+    }
+
+    /// The current servers in their configured order.
+    pub(super) fn list(&self) -> Arc<Vec<SocketAddr>> {
+        let configured = lock(&self.configured);
+        if configured.is_empty() { self.system.get() } else { Arc::clone(&configured) }
+    }
+
+    pub(super) fn replies(&self) -> u64 {
+        self.replies.load(Ordering::Relaxed)
+    }
+
+    fn in_order(&self) -> Vec<SocketAddr> {
+        let mut servers = self.list().to_vec();
+        if let Some((first, _)) = lock(&self.preferred).filter(|(_, until)| Instant::now() < *until)
+        {
+            servers.sort_by_key(|server| *server != first);
+        }
+        servers
+    }
+
+    /// The first answer. A server that has replied with an error is not asked again.
+    pub(super) async fn ask(&self, query: &Query, within: Duration) -> Result<Response, Failure> {
+        let answer = self.ask_in_order(query, within).await;
+        if !answer.as_ref().is_err_and(Failure::is_silence) {
+            self.replies.fetch_add(1, Ordering::Relaxed);
+        }
+        answer
+    }
+
+    async fn ask_in_order(&self, query: &Query, within: Duration) -> Result<Response, Failure> {
+        let servers = self.in_order();
+        let queries = ROUNDS * u32::try_from(servers.len()).unwrap_or(u32::MAX);
+        let patience = PATIENCE.min(within / queries.max(1));
+        let turns =
+            (0..ROUNDS).flat_map(|round| servers.iter().map(move |server| (round, *server)));
+        let mut turns = turns.collect::<Vec<_>>().into_iter();
+        let (mut asked, mut failure) = (JoinSet::new(), Failure::default());
+        let deadline = tokio::time::sleep(within);
+        tokio::pin!(deadline);
+        loop {
+            let next = turns.find(|(_, server)| !failure.has_error_of(*server));
+            if let Some((round, server)) = next {
+                let query = query.clone();
+                asked.spawn(async move {
+                    let answer = match round {
+                        TCP_ROUND => exchange::ask_over_tcp(server, query).await,
+                        _ => exchange::ask(server, query).await,
+                    };
+                    (server, answer)
+                });
+            }
+            tokio::select! {
+                answered = asked.join_next() => match answered {
+                    Some(Ok((server, Ok(answer)))) => {
+                        if servers.first() != Some(&server) {
+                            let until = Instant::now() + PREFERRED_FOR;
+                            *lock(&self.preferred) = Some((server, until));
+                        }
+                        return Ok(answer);
+                    }
+                    Some(Ok((server, Err(Fault::TooLarge)))) => {
+                        return Err(Failure(vec![(server, Fault::TooLarge)]));
+                    }
+                    Some(Ok((server, Err(fault)))) => failure.0.push((server, fault)),
+                    Some(Err(_)) => {}
+                    None => return Err(failure),
+                },
+                () = tokio::time::sleep(patience), if next.is_some() => {}
+                () = &mut deadline => return Err(failure),
+            }
+        }
+    }
+}
+
+impl Failure {
+    fn has_error_of(&self, server: SocketAddr) -> bool {
+        self.0.iter().any(|(at, fault)| *at == server && matches!(fault, Fault::Unusable(_)))
+    }
+
+    /// Whether no server has replied.
+    pub(super) fn is_silence(&self) -> bool {
+        self.0.iter().all(|(_, fault)| matches!(fault, Fault::Unreachable(_)))
+    }
+}
+
+impl fmt::Display for Failure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut shown = Vec::new();
+        for (server, fault) in &self.0 {
+            if !shown.contains(&server) {
+                let separator = if shown.is_empty() { "" } else { "; " };
+                write!(f, "{separator}{}: {fault}", server.ip())?;
+                shown.push(server);
+            }
+        }
+        if shown.is_empty() { f.write_str("the DNS servers do not answer") } else { Ok(()) }
+    }
+}

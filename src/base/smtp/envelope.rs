@@ -1,0 +1,261 @@
+//! The envelope of a message: sender, recipients and SMTP parameters.
+//!
+//! The spool stores it as JSON, which operators can read. New fields need `#[serde(default)]`, so
+//! that envelopes of older versions can be read.
+
+use std::net::IpAddr;
+
+use serde::{Deserialize, Serialize};
+
+use super::address::Address;
+use super::authentication::Authentication;
+use super::generated::{Generated, GeneratedKind, OperatorMail};
+use super::insertion::{Inserter, Insertion};
+
+/// The envelope of a message.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Envelope {
+    /// MAIL FROM; `None` is the null reverse-path `<>`.
+    pub mail_from: ReversePath,
+    /// RCPT TO, in the order they were accepted; never empty.
+    pub recipients: Vec<Recipient>,
+    /// BODY= of RFC 6152.
+    #[serde(default)]
+    pub body: BodyType,
+    /// The SMTPUTF8 parameter was given (RFC 6531).
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub smtputf8: bool,
+    /// RET= of RFC 3461.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ret: Option<Ret>,
+    /// ENVID= of RFC 3461, still encoded as xtext.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub envid: Option<String>,
+    /// SPF and DKIM results, if they were verified on arrival.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub authentication: Option<Authentication>,
+    /// Set on mail that the relay wrote in response to another message, such as a bounce.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub generated: Option<Generated>,
+    /// Set on letters to customers.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_letter: bool,
+    /// Header fields with which this relay reports the results of filters, each with its CRLF.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub filter_fields: String,
+    /// Header fields that filters have added, in the order of their places.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub insertions: Vec<Insertion>,
+    /// The client that sent the message.
+    pub origin: Origin,
+}
+
+impl Envelope {
+    /// The Authentication-Results field.
+    pub fn results_field(&self) -> Option<String> {
+        let domain = self.mail_from.as_ref().map_or("", Address::domain);
+        Some(self.authentication.as_ref()?.field(domain))
+    }
+
+    /// The header fields of this relay that stand before the stored text.
+    pub fn own_fields(&self) -> String {
+        self.results_field().unwrap_or_default() + &self.filter_fields
+    }
+
+    /// All header fields that are not in the stored text.
+    pub fn added_fields(&self) -> String {
+        self.insertions.iter().fold(self.own_fields(), |all, more| all + &more.fields)
+    }
+
+    /// Adds those fields to the stored text.
+    pub fn inserter(&self) -> Inserter {
+        Inserter::new(self.own_fields(), &self.insertions)
+    }
+
+    /// The first recipient with the same mailbox as the one at `index`. A client may repeat a
+    /// mailbox in several spellings, and its result counts once.
+    pub fn first_spelling(&self, index: u32) -> u32 {
+        let Some(recipient) = self.recipients.get(index as usize) else { return index };
+        let is_same = |other: &Recipient| other.address.is_same(&recipient.address);
+        let first = self.recipients.iter().position(is_same);
+        first.and_then(|first| u32::try_from(first).ok()).unwrap_or(index)
+    }
+
+    /// The envelope of a generated message. It has no sender and causes no bounces (RFC 3461
+    /// section 6.2, RFC 5321 section 4.5.5).
+    pub fn own<'a>(
+        to: impl IntoIterator<Item = &'a Address>,
+        host: &str,
+        received_at_us: u64,
+        is_ascii: bool,
+        smtputf8: bool,
+    ) -> Self {
+        let to = to.into_iter().map(|address| Recipient {
+            address: address.clone(),
+            notify: Some(Notify::NEVER),
+            orcpt: None,
+        });
+        Self {
+            mail_from: None,
+            recipients: to.collect(),
+            body: if is_ascii { BodyType::SevenBit } else { BodyType::EightBitMime },
+            smtputf8,
+            ret: None,
+            envid: None,
+            authentication: None,
+            generated: None,
+            is_letter: false,
+            filter_fields: String::new(),
+            insertions: Vec::new(),
+            origin: Origin { helo: host.to_owned(), received_at_us, ..Origin::default() },
+        }
+    }
+
+    /// The envelope of a callout, which has no message.
+    pub fn question(recipient: &Address) -> Self {
+        let recipient = Recipient { address: recipient.clone(), notify: None, orcpt: None };
+        Self {
+            mail_from: None,
+            recipients: vec![recipient],
+            body: BodyType::default(),
+            smtputf8: false,
+            ret: None,
+            envid: None,
+            authentication: None,
+            generated: None,
+            is_letter: false,
+            filter_fields: String::new(),
+            insertions: Vec::new(),
+            origin: Origin::default(),
+        }
+    }
+
+    /// Whether the relay wrote the message itself.
+    pub fn is_generated(&self) -> bool {
+        self.generated.is_some() || self.is_letter
+    }
+
+    /// What the message is, if it responds to mail to a role address.
+    pub fn operator_mail(&self) -> Option<OperatorMail> {
+        match self.generated.as_ref()?.kind {
+            GeneratedKind::Role(part) => Some(part),
+            GeneratedKind::Dsn(_) => None,
+        }
+    }
+}
+
+/// MAIL FROM: an address, or `None` for the null reverse-path `<>`.
+pub type ReversePath = Option<Address>;
+
+/// The client that sent a message.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Origin {
+    /// Its address; `None` for generated mail.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ip: Option<IpAddr>,
+    /// Its name in our Received field: the name in reverse DNS, if that leads back to it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub name: Option<String>,
+    /// Its name in EHLO or HELO.
+    pub helo: String,
+    /// When the end of the text arrived: microseconds since 1970, UTC.
+    pub received_at_us: u64,
+    /// The MX name that it requested as TLS server name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mx_name: Option<String>,
+    /// The version of TLS that it used.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tls: Option<String>,
+    /// The Message-ID field of the message, with its angle brackets.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub message_id: Option<String>,
+    /// The From field of the message.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub from: Option<String>,
+}
+
+/// Fields of a header that identify the message.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct HeaderFields {
+    /// The first Message-ID field, with its angle brackets.
+    pub message_id: Option<String>,
+    /// The first From field.
+    pub from: Option<String>,
+}
+
+/// A recipient with its parameters.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Recipient {
+    /// The address as written by the client.
+    pub address: Address,
+    /// NOTIFY= of RFC 3461.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub notify: Option<Notify>,
+    /// ORCPT= of RFC 3461 (`type;xtext`), still encoded.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub orcpt: Option<String>,
+}
+
+/// BODY= of RFC 6152.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub enum BodyType {
+    /// `7BIT`, or no parameter.
+    #[default]
+    SevenBit,
+    /// `8BITMIME`.
+    EightBitMime,
+}
+
+/// RET= of RFC 3461 section 4.3.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Ret {
+    /// Return the whole message.
+    Full,
+    /// Return the headers only.
+    Hdrs,
+}
+
+/// NOTIFY= of RFC 3461 section 4.1; all false is `NEVER`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Notify {
+    /// Report successful delivery.
+    pub success: bool,
+    /// Report failed delivery.
+    pub failure: bool,
+    /// Report delayed delivery.
+    pub delay: bool,
+}
+
+impl Notify {
+    /// `NOTIFY=NEVER`.
+    pub const NEVER: Self = Self { success: false, failure: false, delay: false };
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::smtp::DsnKind;
+
+    #[test]
+    fn generated_mail_has_a_stable_form_in_the_spool() {
+        for (kind, text) in [
+            (GeneratedKind::Dsn(DsnKind::Failed), "\"failed\""),
+            (GeneratedKind::Dsn(DsnKind::Relayed), "\"relayed\""),
+            (GeneratedKind::Role(OperatorMail::Copy), "\"role_copy\""),
+            (GeneratedKind::Role(OperatorMail::Alert), "\"role_alert\""),
+            (GeneratedKind::Role(OperatorMail::Acknowledgement), "\"role_acknowledgement\""),
+        ] {
+            assert_eq!(serde_json::to_string(&kind).unwrap(), text);
+            assert_eq!(serde_json::from_str::<GeneratedKind>(text).unwrap(), kind);
+        }
+        let about = Generated {
+            kind: GeneratedKind::Dsn(DsnKind::Failed),
+            id: "1".into(),
+            recipients: vec![0],
+        };
+        let text = r#""generated":{"kind":"failed","id":"1","recipients":[0]}"#;
+        let question = Envelope::question(&Address::parse("a@b.test", false).unwrap());
+        let envelope = Envelope { generated: Some(about), ..question };
+        assert!(serde_json::to_string(&envelope).unwrap().contains(text));
+    }
+}

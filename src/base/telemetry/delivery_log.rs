@@ -1,0 +1,346 @@
+//! The delivery log: lines for each accepted message, each attempt for a recipient, each message
+//! that leaves the queue, and each rejection.
+//!
+//! ```text
+//! 2026-11-24T10:00:00.123456Z mx1 postfix/smtp[812]: 0bVxK2pqzr001: to=<a@acme.test>,
+//!   relay=mail.acme.test[192.0.2.7]:25, delay=1.2, delays=0.1/0/0.4/0.7, dsn=2.0.0, status=sent
+//!   (250 2.0.0 ok)
+//! ```
+//!
+//! The four delays are: until the message was due, until the attempt, for the connection, and for
+//! the transaction. A thread writes the lines. If it is slower than the mail, lines are dropped and
+//! counted, those about rejections first. A delivery or a shutdown never waits for it.
+
+mod json;
+mod postfix;
+
+use std::fmt::{self, Write as _};
+use std::io;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::Serialize;
+
+use self::postfix::PostfixFormat;
+use super::line_writer::LineWriter;
+pub use super::line_writer::Target;
+use super::metrics::METRICS;
+use crate::base::smtp::{Address, Enhanced, Envelope, RejectionKind, is_unprintable};
+use crate::base::system::clock::wall_us;
+
+/// Maximum length of a server's reply.
+const REPLY_BYTES_MAX: usize = 400;
+
+/// The format of the lines.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum Format {
+    /// The format of Postfix.
+    #[default]
+    Text,
+    /// One JSON object per line.
+    Json,
+}
+
+/// The result of an attempt for one recipient.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Status {
+    /// The server accepted the message.
+    Sent,
+    /// There will be another attempt.
+    Deferred,
+    /// It failed permanently, and the sender gets a bounce.
+    Bounced,
+    /// It failed permanently, and the sender gets no bounce. The reply contains the reason.
+    Failed,
+    /// An operator removed it.
+    Removed,
+}
+
+impl Status {
+    fn as_str(self) -> &'static str {
+        match self {
+            Self::Sent => "sent",
+            Self::Deferred => "deferred",
+            // Tools count both as failures. The reply of the second ends with the reason.
+            Self::Bounced | Self::Failed => "bounced",
+            Self::Removed => "removed",
+        }
+    }
+}
+
+/// The delays of an attempt, in microseconds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Delays {
+    /// From the acceptance of the message until it was due.
+    pub due_us: u64,
+    /// Until the attempt began.
+    pub queued_us: u64,
+    /// DNS, connection, greeting and TLS.
+    pub connect_us: u64,
+    /// The transaction.
+    pub transmit_us: u64,
+}
+
+impl Delays {
+    /// The total delay.
+    pub fn total_us(&self) -> u64 {
+        let Self { due_us, queued_us, connect_us, transmit_us } = self;
+        due_us.saturating_add(*queued_us).saturating_add(*connect_us).saturating_add(*transmit_us)
+    }
+}
+
+/// An attempt for one recipient.
+#[derive(Debug, Clone, Copy)]
+pub struct Attempt<'a> {
+    /// The queue ID.
+    pub id: &'a str,
+    /// The envelope of the message.
+    pub envelope: &'a Arc<Envelope>,
+    /// The position of the recipient in the envelope.
+    pub recipient: u32,
+    /// `host[ip]:port`; `None` if no server was reached.
+    pub relay: Option<&'a str>,
+    /// The delays.
+    pub delays: Delays,
+    /// The status code.
+    pub dsn: Enhanced,
+    /// The result.
+    pub status: Status,
+    /// The reply of the server, or a description of the failure.
+    pub reply: &'a str,
+}
+
+impl Attempt<'_> {
+    /// The recipient's address.
+    pub fn to(&self) -> &str {
+        let recipient = self.envelope.recipients.get(self.recipient as usize);
+        recipient.map_or("", |recipient| recipient.address.as_str())
+    }
+}
+
+/// A message that was accepted.
+#[derive(Debug, Clone, Copy)]
+pub struct Acceptance<'a> {
+    /// The queue ID.
+    pub id: &'a str,
+    /// The envelope, with the client that sent the message.
+    pub envelope: &'a Arc<Envelope>,
+    /// Size of the text.
+    pub bytes: u64,
+}
+
+impl Acceptance<'_> {
+    /// The sender's address; empty for a bounce.
+    pub fn from(&self) -> &str {
+        self.envelope.mail_from.as_ref().map_or("", Address::as_str)
+    }
+}
+
+/// The last result for a recipient on the host that transferred the message.
+#[derive(Debug, Clone, Copy)]
+pub struct EarlierResult<'a> {
+    /// The position of the recipient in the envelope.
+    pub recipient: u32,
+    /// When it was reached: microseconds since 1970, UTC.
+    pub at_us: u64,
+    /// The status code.
+    pub dsn: Enhanced,
+    /// The result.
+    pub status: Status,
+    /// The reply of the server, or a description of the failure.
+    pub reply: &'a str,
+}
+
+/// A rejected recipient, message or connection.
+#[derive(Debug, Clone, Copy)]
+pub struct Rejection<'a> {
+    /// The queue ID, if a message was received. Filters log it, too.
+    pub id: Option<&'a str>,
+    /// The client's address.
+    pub client: IpAddr,
+    /// Its last name in EHLO or HELO.
+    pub helo: Option<&'a str>,
+    /// Whether it used TLS.
+    pub tls: bool,
+    /// What was rejected, and the name of the check.
+    pub kind: RejectionKind,
+    /// Sender and recipient, if a recipient was rejected.
+    pub addresses: Option<(&'a str, &'a str)>,
+    /// Our reply.
+    pub reply: &'a str,
+}
+
+/// Receives the same events as the log. It must return quickly, because mail waits for it.
+pub trait Observer: Send + Sync {
+    /// A message was accepted.
+    fn accepted(&self, acceptance: &Acceptance<'_>);
+    /// A message came from another host, which may have finished some recipients.
+    fn transferred(&self, acceptance: &Acceptance<'_>, results: &[EarlierResult<'_>]);
+    /// An attempt has a result.
+    fn attempted(&self, attempt: &Attempt<'_>);
+    /// A recipient, message or connection was rejected.
+    fn rejected(&self, rejection: &Rejection<'_>);
+}
+
+/// Writes the log. Clones share their target.
+#[derive(Clone)]
+pub struct DeliveryLog {
+    /// `None` writes JSON.
+    postfix: Option<Arc<PostfixFormat>>,
+    writer: Arc<LineWriter>,
+    observers: Vec<Arc<dyn Observer>>,
+}
+
+impl fmt::Debug for DeliveryLog {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("DeliveryLog").finish_non_exhaustive()
+    }
+}
+
+impl DeliveryLog {
+    /// Start the log of `host` with room for `lines_max` lines that wait for a slow target.
+    pub fn start(format: Format, host: &str, target: Target, lines_max: usize) -> io::Result<Self> {
+        let too_slow = || tracing::error!("the delivery log is too slow, so lines are dropped");
+        let writer = LineWriter::start("the delivery log", target, lines_max, too_slow)?;
+        let postfix = match format {
+            Format::Text => Some(Arc::new(PostfixFormat::new(host))),
+            Format::Json => None,
+        };
+        Ok(Self { postfix, writer: Arc::new(writer), observers: Vec::new() })
+    }
+
+    /// Also report the events to an observer.
+    #[must_use]
+    pub fn with_observer(mut self, observer: Arc<dyn Observer>) -> Self {
+        self.observers.push(observer);
+        self
+    }
+
+    /// Log that a message was accepted.
+    pub fn accepted(&self, acceptance: &Acceptance<'_>) {
+        for observer in &self.observers {
+            observer.accepted(acceptance);
+        }
+        let time = Time(wall_us());
+        self.writer.send(match &self.postfix {
+            Some(postfix) => postfix.accepted(acceptance, time),
+            None => json::accepted(acceptance, time),
+        });
+    }
+
+    /// Report a message that came from another host. Its acceptance is in the log of that host.
+    pub fn transferred(&self, acceptance: &Acceptance<'_>, results: &[EarlierResult<'_>]) {
+        for observer in &self.observers {
+            observer.transferred(acceptance, results);
+        }
+    }
+
+    /// Log an attempt.
+    pub fn attempt(&self, attempt: &Attempt<'_>) {
+        for observer in &self.observers {
+            observer.attempted(attempt);
+        }
+        let time = Time(wall_us());
+        self.writer.send(match &self.postfix {
+            Some(postfix) => postfix.attempt(attempt, time),
+            None => json::attempt(attempt, time),
+        });
+    }
+
+    /// Log that a message has left the queue, because all its recipients have an outcome.
+    pub fn removed(&self, id: &str) {
+        let time = Time(wall_us());
+        self.writer.send(match &self.postfix {
+            Some(postfix) => postfix.removed(id, time),
+            None => json::removed(id, time),
+        });
+    }
+
+    /// Log an operation on a message, or on several without an ID, and who requested it.
+    pub fn operated(&self, id: Option<&str>, what: &str, by: &str) {
+        let time = Time(wall_us());
+        self.writer.send(match &self.postfix {
+            Some(postfix) => postfix.operated(id, what, by, time),
+            None => json::operated(id, what, by, time),
+        });
+    }
+
+    /// Log a rejection.
+    pub fn rejected(&self, rejection: &Rejection<'_>) {
+        for observer in &self.observers {
+            observer.rejected(rejection);
+        }
+        let time = Time(wall_us());
+        self.writer.send_rejection(|| match &self.postfix {
+            Some(postfix) => postfix.rejected(rejection, time),
+            None => json::rejected(rejection, time),
+        });
+    }
+
+    /// Write to another target from now on.
+    pub fn replace(&self, target: Target) {
+        self.writer.replace(target);
+    }
+
+    /// Wait until all lines are written. After the timeout the rest is dropped and counted. Blocks.
+    pub fn flush(&self, within: Duration) {
+        let lost = self.writer.flush(within);
+        if lost > 0 {
+            METRICS.log_lines_dropped_total.inc_by(lost);
+            tracing::error!("the delivery log is too slow: {lost} lines are dropped");
+        }
+    }
+}
+
+/// Cut at [`REPLY_BYTES_MAX`] bytes, between characters.
+fn cut(text: &str) -> &str {
+    &text[..text.floor_char_boundary(REPLY_BYTES_MAX)]
+}
+
+/// Foreign text with control characters escaped, so that it cannot forge lines.
+struct Clean<'a>(&'a str);
+
+impl fmt::Display for Clean<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if !self.0.contains(is_unprintable) {
+            return f.write_str(self.0);
+        }
+        self.0.chars().try_for_each(|c| {
+            if is_unprintable(c) { write!(f, "{}", c.escape_default()) } else { f.write_char(c) }
+        })
+    }
+}
+
+/// Seconds with two significant digits, rounded like Postfix does.
+struct Seconds(u64);
+
+impl fmt::Display for Seconds {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.0 {
+            0..5_000 => f.write_str("0"),
+            us @ 5_000..995_000 => write!(f, "0.{:02}", (us + 5_000) / 10_000),
+            us @ 995_000..9_950_000 => {
+                let tenths = (us + 50_000) / 100_000;
+                write!(f, "{}.{}", tenths / 10, tenths % 10)
+            }
+            us => write!(f, "{}", (us + 500_000) / 1_000_000),
+        }
+    }
+}
+
+/// Microseconds since 1970 as RFC 3339.
+#[derive(Clone, Copy)]
+struct Time(u64);
+
+impl fmt::Display for Time {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let us = i64::try_from(self.0).unwrap_or(i64::MAX);
+        let time = jiff::Timestamp::from_microsecond(us).unwrap_or(jiff::Timestamp::UNIX_EPOCH);
+        write!(f, "{time:.6}")
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,103 @@
+//! One JSON object per line.
+
+use std::net::IpAddr;
+use std::time::Duration;
+
+use serde::Serialize;
+
+use super::{Acceptance, Attempt, Delays, Rejection, Status, Time, cut};
+use crate::base::smtp::RejectionKind;
+
+#[derive(Serialize)]
+struct Line<'a, T> {
+    time: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    id: Option<&'a str>,
+    event: &'static str,
+    #[serde(flatten)]
+    content: T,
+}
+
+fn line<T: Serialize>(time: Time, id: Option<&str>, event: &'static str, content: T) -> String {
+    let line = Line { time: time.to_string(), id, event, content };
+    let mut line = serde_json::to_string(&line).unwrap_or_default();
+    line.push('\n');
+    line
+}
+
+pub(super) fn accepted(acceptance: &Acceptance<'_>, time: Time) -> String {
+    #[derive(Serialize)]
+    struct Accepted<'a> {
+        from: &'a str,
+        size: u64,
+        nrcpt: usize,
+        client: Option<IpAddr>,
+        helo: Option<&'a str>,
+        tls: Option<&'a str>,
+        message_id: Option<&'a str>,
+    }
+    let origin = &acceptance.envelope.origin;
+    let content = Accepted {
+        from: acceptance.from(),
+        size: acceptance.bytes,
+        nrcpt: acceptance.envelope.recipients.len(),
+        client: origin.ip,
+        helo: origin.ip.map(|_| origin.helo.as_str()),
+        tls: origin.tls.as_deref(),
+        message_id: origin.message_id.as_deref(),
+    };
+    line(time, Some(acceptance.id), "accepted", content)
+}
+
+pub(super) fn attempt(attempt: &Attempt<'_>, time: Time) -> String {
+    #[derive(Serialize)]
+    struct Content<'a> {
+        to: &'a str,
+        relay: Option<&'a str>,
+        delay: f64,
+        delays: [f64; 4],
+        dsn: String,
+        status: Status,
+        reply: &'a str,
+    }
+    let Delays { due_us, queued_us, connect_us, transmit_us } = attempt.delays;
+    let seconds = |us: u64| Duration::from_micros(us).as_secs_f64();
+    let content = Content {
+        to: attempt.to(),
+        relay: attempt.relay,
+        delay: seconds(attempt.delays.total_us()),
+        delays: [due_us, queued_us, connect_us, transmit_us].map(seconds),
+        dsn: attempt.dsn.to_string(),
+        status: attempt.status,
+        reply: cut(attempt.reply),
+    };
+    line(time, Some(attempt.id), "attempt", content)
+}
+
+pub(super) fn removed(id: &str, time: Time) -> String {
+    line(time, Some(id), "removed", serde_json::Map::new())
+}
+
+pub(super) fn operated(id: Option<&str>, what: &str, by: &str, time: Time) -> String {
+    line(time, id, "operated", serde_json::json!({"what": what, "by": by}))
+}
+
+pub(super) fn rejected(rejection: &Rejection<'_>, time: Time) -> String {
+    #[derive(Serialize)]
+    struct Rejected<'a> {
+        client: IpAddr,
+        helo: Option<&'a str>,
+        tls: bool,
+        command: &'a str,
+        from: Option<&'a str>,
+        to: Option<&'a str>,
+        check: &'a str,
+        reply: &'a str,
+    }
+    let Rejection { id, client, helo, tls, kind, addresses, reply } = *rejection;
+    let RejectionKind { name: check, command, is_error } = kind;
+    let (from, to) = addresses.unzip();
+    let event = if is_error { "error" } else { "rejected" };
+    let reply = cut(reply);
+    line(time, id, event, Rejected { client, helo, tls, command, from, to, check, reply })
+}

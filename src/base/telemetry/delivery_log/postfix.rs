@@ -1,0 +1,121 @@
+//! The lines as Postfix writes them to syslog, so that its tools can read them, for example
+//! `pflogsumm` and `fail2ban`.
+
+use std::fmt::{self, Write as _};
+use std::net::IpAddr;
+
+use super::{Acceptance, Attempt, Clean, Rejection, Seconds, Time, cut};
+use crate::base::smtp::RejectionKind;
+
+/// Writes lines of this host. Writing to a String cannot fail.
+#[derive(Debug)]
+pub(super) struct PostfixFormat {
+    /// Stands after the time.
+    host: Box<str>,
+    process_id: u32,
+}
+
+impl PostfixFormat {
+    pub(super) fn new(host: &str) -> Self {
+        Self { host: host.into(), process_id: std::process::id() }
+    }
+
+    /// Begin a line of the Postfix program that would write it.
+    fn begin(&self, lines: &mut String, time: Time, program: &str) {
+        let Self { host, process_id } = self;
+        let _ = write!(lines, "{time} {host} postfix/{program}[{process_id}]: ");
+    }
+
+    /// A message of a client has two lines: `pflogsumm` counts the first one, and reads sender and
+    /// size from the second.
+    pub(super) fn accepted(&self, acceptance: &Acceptance<'_>, time: Time) -> String {
+        let Acceptance { id, envelope, bytes } = acceptance;
+        let (origin, recipients) = (&envelope.origin, envelope.recipients.len());
+        let mut lines = String::with_capacity(512);
+        if let Some(client) = origin.ip {
+            self.begin(&mut lines, time, "smtpd");
+            let _ = writeln!(lines, "{id}: client={}", Client(client));
+        }
+        self.begin(&mut lines, time, "qmgr");
+        let _ = write!(
+            lines,
+            "{id}: from=<{}>, size={bytes}, nrcpt={recipients}, client=",
+            Clean(acceptance.from())
+        );
+        let _ = match origin.ip {
+            Some(client) => writeln!(
+                lines,
+                "{}, helo=<{}>, tls={}, message-id={}",
+                Client(client),
+                Clean(&origin.helo),
+                origin.tls.as_deref().unwrap_or("none"),
+                Clean(origin.message_id.as_deref().unwrap_or("<>")),
+            ),
+            None => writeln!(lines, "none"),
+        };
+        lines
+    }
+
+    pub(super) fn attempt(&self, attempt: &Attempt<'_>, time: Time) -> String {
+        let Attempt { id, relay, delays, dsn, status, reply, .. } = attempt;
+        let mut line = String::with_capacity(320);
+        // `error` reports results without a server.
+        self.begin(&mut line, time, if relay.is_some() { "smtp" } else { "error" });
+        let _ = writeln!(
+            line,
+            "{id}: to=<{}>, relay={}, delay={}, delays={}/{}/{}/{}, dsn={dsn}, status={} ({})",
+            Clean(attempt.to()),
+            Clean(relay.unwrap_or("none")),
+            Seconds(delays.total_us()),
+            Seconds(delays.due_us),
+            Seconds(delays.queued_us),
+            Seconds(delays.connect_us),
+            Seconds(delays.transmit_us),
+            status.as_str(),
+            Clean(cut(reply)),
+        );
+        line
+    }
+
+    pub(super) fn removed(&self, id: &str, time: Time) -> String {
+        let mut line = String::with_capacity(128);
+        self.begin(&mut line, time, "qmgr");
+        let _ = writeln!(line, "{id}: removed");
+        line
+    }
+
+    pub(super) fn operated(&self, id: Option<&str>, what: &str, by: &str, time: Time) -> String {
+        let mut line = String::new();
+        self.begin(&mut line, time, "postsuper");
+        let id = id.unwrap_or("NOQUEUE");
+        let _ = writeln!(line, "{id}: {} by an operator: {}", Clean(what), Clean(by));
+        line
+    }
+
+    pub(super) fn rejected(&self, rejection: &Rejection<'_>, time: Time) -> String {
+        let Rejection { id, client, helo, tls, kind, addresses, reply } = rejection;
+        let id = id.unwrap_or("NOQUEUE");
+        let RejectionKind { name, command, is_error } = kind;
+        let mut line = String::with_capacity(320);
+        self.begin(&mut line, time, "smtpd");
+        let word = if *is_error { "error" } else { "reject" };
+        let (client, reply) = (Client(*client), Clean(cut(reply)));
+        let _ = write!(line, "{id}: {word}: {command} from {client}: {reply};");
+        if let Some((from, to)) = addresses {
+            let _ = write!(line, " from=<{}> to=<{}>", Clean(from), Clean(to));
+        }
+        let protocol = if *tls { "ESMTPS" } else { "ESMTP" };
+        let helo = Clean(helo.unwrap_or_default());
+        let _ = writeln!(line, " proto={protocol} helo=<{helo}> check={name}");
+        line
+    }
+}
+
+/// Postfix writes the client's name in reverse DNS, which we do not look up.
+struct Client(IpAddr);
+
+impl fmt::Display for Client {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "unknown[{}]", self.0)
+    }
+}

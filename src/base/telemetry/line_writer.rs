@@ -1,0 +1,357 @@
+//! Writes the lines of a log in a thread. If the target is slow or fails, lines are dropped and
+//! counted. Nobody waits for it, and its errors reach nobody else.
+
+use std::fs::{File, Permissions};
+use std::io::{self, Write};
+use std::os::unix::fs::{
+    FileTypeExt as _, MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _,
+};
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::mpsc::{self, Receiver, SyncSender};
+use std::sync::{Arc, Condvar, Mutex, PoisonError};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use super::metrics::METRICS;
+use crate::base::system::lock;
+
+/// The file names senders and recipients, so only the node's user and group may read it.
+const MODE: u32 = 0o640;
+/// Time to wait for more lines, so that a busy node wakes the thread less often.
+const GATHER: Duration = Duration::from_millis(20);
+/// Maximum number of lines between two checks for a new target.
+const BATCH_LINES_MAX: usize = 4096;
+/// Maximum size of one write, apart from a longer line.
+const WRITE_BYTES_MAX: usize = 64 * 1024;
+/// Pause between two attempts to open a file.
+const OPEN_PAUSE: Duration = Duration::from_secs(1);
+
+/// The target of the lines.
+pub enum Target {
+    /// A file. It is opened again if it was deleted or could not be opened.
+    File(PathBuf),
+    /// Anything else.
+    Stream(Box<dyn Write + Send>),
+}
+
+/// Sends lines to the thread. The thread ends when this is dropped and all lines are written.
+/// Nobody waits for it, because its target may hang.
+#[derive(Debug)]
+pub(super) struct LineWriter {
+    items: SyncSender<Item>,
+    shared: Arc<Shared>,
+    /// Maximum number of waiting lines about rejections. The rest of the room is for messages.
+    rejections_max: u64,
+    /// Called for the first of several dropped lines.
+    too_slow: fn(),
+}
+
+#[derive(Debug)]
+enum Item {
+    Line(String),
+    Rejection(String),
+    /// There is a new target.
+    Wake,
+}
+
+#[derive(Default)]
+struct Shared {
+    /// Lines that were sent to the thread.
+    sent: AtomicU64,
+    /// Lines that were written or failed.
+    done: Mutex<u64>,
+    done_changed: Condvar,
+    /// Lines that were dropped since the last successful write.
+    lost: AtomicU64,
+    /// Waiting lines about rejections.
+    rejections: AtomicU64,
+    next: Mutex<Option<Target>>,
+}
+
+impl std::fmt::Debug for Shared {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Shared").field("sent", &self.sent).finish_non_exhaustive()
+    }
+}
+
+impl LineWriter {
+    /// Start the thread, with room for `lines_max` lines. `name` is the log's name in messages.
+    pub(super) fn start(
+        name: &'static str,
+        target: Target,
+        lines_max: usize,
+        too_slow: fn(),
+    ) -> io::Result<Self> {
+        let (items, taken) = mpsc::sync_channel(lines_max.max(1));
+        let shared = Arc::<Shared>::default();
+        let rejections_max = (lines_max / 2).max(1) as u64;
+        let writer = Self { items, shared: Arc::clone(&shared), rejections_max, too_slow };
+        thread::Builder::new().name("log".to_owned()).spawn(move || {
+            let mut output = Output::new(name, &shared);
+            output.switch(target);
+            write_lines(&taken, &shared, &mut output);
+        })?;
+        Ok(writer)
+    }
+
+    /// Write a line, or drop it if too many are waiting.
+    pub(super) fn send(&self, line: String) {
+        if self.items.try_send(Item::Line(line)).is_ok() {
+            self.shared.sent.fetch_add(1, Ordering::Relaxed);
+        } else {
+            self.lose();
+        }
+    }
+
+    /// Write a line about a rejection. Clients can cause any number of them, so they may use only
+    /// half of the room. `line` is called only if there is some.
+    pub(super) fn send_rejection(&self, line: impl FnOnce() -> String) {
+        let rejections = &self.shared.rejections;
+        if rejections.fetch_add(1, Ordering::Relaxed) < self.rejections_max
+            && self.items.try_send(Item::Rejection(line())).is_ok()
+        {
+            self.shared.sent.fetch_add(1, Ordering::Relaxed);
+        } else {
+            rejections.fetch_sub(1, Ordering::Relaxed);
+            self.lose();
+        }
+    }
+
+    fn lose(&self) {
+        if self.shared.lose(1) == 0 {
+            (self.too_slow)();
+        }
+    }
+
+    /// Go on at another target, behind what is being written.
+    pub(super) fn replace(&self, target: Target) {
+        *lock(&self.shared.next) = Some(target);
+        // If the channel is full, the thread is awake and will check for a new target.
+        let _ = self.items.try_send(Item::Wake);
+    }
+
+    /// Wait until all lines are written. Returns the number of unwritten lines after the timeout.
+    pub(super) fn flush(&self, within: Duration) -> u64 {
+        let sent = self.shared.sent.load(Ordering::Relaxed);
+        let done = lock(&self.shared.done);
+        let waited = self.shared.done_changed.wait_timeout_while(done, within, |done| *done < sent);
+        let (done, _) = waited.unwrap_or_else(PoisonError::into_inner);
+        sent.saturating_sub(*done)
+    }
+}
+
+impl Shared {
+    /// Count dropped lines. Returns how many there were before.
+    fn lose(&self, lines: u64) -> u64 {
+        METRICS.log_lines_dropped_total.inc_by(lines);
+        self.lost.fetch_add(lines, Ordering::Relaxed)
+    }
+}
+
+fn write_lines(items: &Receiver<Item>, shared: &Shared, output: &mut Output<'_>) {
+    while let Ok(first) = items.recv() {
+        thread::sleep(GATHER);
+        let mut lines = 0;
+        for item in std::iter::once(first).chain(items.try_iter()).take(BATCH_LINES_MAX) {
+            match item {
+                Item::Line(line) => {
+                    output.add(&line);
+                    lines += 1;
+                }
+                Item::Rejection(line) => {
+                    shared.rejections.fetch_sub(1, Ordering::Relaxed);
+                    output.add(&line);
+                    lines += 1;
+                }
+                Item::Wake => output.follow(),
+            }
+        }
+        output.write();
+        *lock(&shared.done) += lines;
+        shared.done_changed.notify_all();
+        // The wake-up may have found a full channel.
+        output.follow();
+    }
+}
+
+/// The current target. Errors are logged once, and once more when it works again.
+struct Output<'a> {
+    name: &'static str,
+    shared: &'a Shared,
+    /// `None` if the file could not be opened.
+    sink: Option<Sink>,
+    /// The file that [`Output::open`] opens.
+    path: Option<PathBuf>,
+    opened_at: Option<Instant>,
+    open_failed: bool,
+    write_failed: bool,
+    /// Complete lines to be written.
+    lines: Vec<u8>,
+    /// The last write ended within a line.
+    is_torn: bool,
+}
+
+enum Sink {
+    File(File),
+    Stream(Box<dyn Write + Send>),
+}
+
+impl<'a> Output<'a> {
+    fn new(name: &'static str, shared: &'a Shared) -> Self {
+        Self {
+            name,
+            shared,
+            sink: None,
+            path: None,
+            opened_at: None,
+            open_failed: false,
+            write_failed: false,
+            lines: Vec::new(),
+            is_torn: false,
+        }
+    }
+
+    fn add(&mut self, line: &str) {
+        if self.lines.len() + line.len() > WRITE_BYTES_MAX {
+            self.write();
+        }
+        self.lines.extend_from_slice(line.as_bytes());
+    }
+
+    /// Switch to the next target, if there is one.
+    fn follow(&mut self) {
+        let next = lock(&self.shared.next).take();
+        if let Some(next) = next {
+            self.write();
+            self.switch(next);
+            if !self.open_failed {
+                tracing::info!("{} reopened", self.name);
+            }
+        }
+    }
+
+    fn switch(&mut self, target: Target) {
+        self.open_failed = false;
+        match target {
+            Target::Stream(stream) => {
+                (self.sink, self.path, self.is_torn) = (Some(Sink::Stream(stream)), None, false);
+            }
+            Target::File(path) => {
+                self.path = Some(path);
+                self.open();
+            }
+        }
+    }
+
+    /// Open the file. If this fails, the old target remains in use.
+    fn open(&mut self) {
+        let Some(path) = &self.path else { return };
+        self.opened_at = Some(Instant::now());
+        match open(path) {
+            Ok(file) => {
+                (self.sink, self.is_torn, self.open_failed) =
+                    (Some(Sink::File(file)), false, false);
+            }
+            Err(error) => {
+                if !std::mem::replace(&mut self.open_failed, true) {
+                    tracing::error!("cannot open {} {}: {error}", self.name, path.display());
+                }
+            }
+        }
+    }
+
+    /// Open the file again if this has failed, or if somebody has deleted it. A renamed file stays
+    /// in use, because log rotation ends with a signal.
+    fn reopen_if_lost(&mut self) {
+        let is_deleted = match &self.sink {
+            Some(Sink::File(file)) => file.metadata().is_ok_and(|found| found.nlink() == 0),
+            _ => false,
+        };
+        if (is_deleted || self.open_failed)
+            && self.opened_at.is_none_or(|at| at.elapsed() >= OPEN_PAUSE)
+        {
+            self.open();
+        }
+    }
+
+    fn write(&mut self) {
+        if self.lines.is_empty() {
+            return;
+        }
+        self.reopen_if_lost();
+        let mut lines = std::mem::take(&mut self.lines);
+        if self.is_torn {
+            lines.insert(0, b'\n');
+        }
+        let (written, result) = match &mut self.sink {
+            Some(sink) => write_most(sink, &lines),
+            None => (0, Ok(())),
+        };
+        if let Some(last) = written.checked_sub(1) {
+            self.is_torn = lines[last] != b'\n';
+        }
+        let dropped = memchr::memchr_iter(b'\n', &lines[written..]).count() as u64;
+        if dropped > 0 {
+            self.shared.lose(dropped);
+        }
+        match result {
+            Err(error) if !std::mem::replace(&mut self.write_failed, true) => {
+                tracing::error!("cannot write {}: {error}; lines are dropped", self.name);
+            }
+            Ok(()) if dropped == 0 => {
+                self.write_failed = false;
+                let lost = self.shared.lost.swap(0, Ordering::Relaxed);
+                if lost > 0 {
+                    tracing::warn!("{} works again; {lost} lines were dropped", self.name);
+                }
+            }
+            _ => {}
+        }
+        lines.clear();
+        self.lines = lines;
+    }
+}
+
+/// Write as much as possible. Returns how many bytes that were.
+fn write_most(sink: &mut Sink, bytes: &[u8]) -> (usize, io::Result<()>) {
+    let target: &mut dyn Write = match sink {
+        Sink::File(file) => file,
+        Sink::Stream(stream) => stream,
+    };
+    let mut written = 0;
+    while written < bytes.len() {
+        match target.write(&bytes[written..]) {
+            Ok(0) => return (written, Err(io::ErrorKind::WriteZero.into())),
+            Ok(size) => written += size,
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            Err(error) => return (written, Err(error)),
+        }
+    }
+    (written, target.flush())
+}
+
+/// Open a log file for appending.
+///
+/// A FIFO is opened for reading and writing, because opening it only for writing waits for a
+/// reader.
+fn open(path: &Path) -> io::Result<File> {
+    let is_fifo = std::fs::metadata(path).is_ok_and(|found| found.file_type().is_fifo());
+    let mut options = File::options();
+    options.append(true).read(is_fifo).mode(MODE);
+    match options.clone().create_new(true).open(path) {
+        // The umask has removed the permissions of the group.
+        Ok(new) => {
+            new.set_permissions(Permissions::from_mode(MODE))?;
+            Ok(new)
+        }
+        // An existing file keeps the mode that logrotate or the operator has set.
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
+            options.create(true).open(path)
+        }
+        Err(error) => Err(error),
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,167 @@
+//! `fleet.json`: the addresses and processes of the fleet, updated while it runs.
+
+use std::io::Write as _;
+use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
+use std::path::{Path, PathBuf};
+
+use anyhow::Context as _;
+use serde::Serialize;
+
+use crate::base::config::{self, Config};
+use crate::base::system::pid_file;
+
+/// The preferred ports, so that the printed examples are the same every time.
+const FIRST_SMTP_PORT: u16 = 2525;
+const FIRST_HTTP_PORT: u16 = 8025;
+const FIRST_CONSOLE_PORT: u16 = 8125;
+const FIRST_METRICS_PORT: u16 = 9025;
+const FIRST_CLUSTER_PORT: u16 = 4191;
+
+/// The content of the file.
+#[derive(Debug, Clone, PartialEq, Serialize)]
+pub(super) struct FleetFile {
+    #[serde(skip)]
+    path: PathBuf,
+    pub(super) nodes: Vec<NodeEntry>,
+    pub(super) customer_server: CustomerServer,
+}
+
+/// One node.
+#[derive(Debug, Clone, PartialEq, Serialize)]
+pub(super) struct NodeEntry {
+    pub(super) name: String,
+    pub(super) id: u16,
+    /// The process ID; `None` while the node does not run.
+    pub(super) pid: Option<u32>,
+    pub(super) smtp: String,
+    pub(super) http: String,
+    /// The web console.
+    pub(super) console: String,
+    pub(super) metrics: String,
+    pub(super) admin: PathBuf,
+    /// The address for other nodes.
+    pub(super) cluster: String,
+    pub(super) config: PathBuf,
+    pub(super) data: PathBuf,
+}
+
+/// The simulated customer server.
+#[derive(Debug, Clone, PartialEq, Serialize)]
+pub(super) struct CustomerServer {
+    pub(super) smtp: String,
+    pub(super) mailbox: PathBuf,
+}
+
+impl FleetFile {
+    pub(super) fn new(dir: &Path, nodes: Vec<NodeEntry>, customer_server: CustomerServer) -> Self {
+        Self { path: dir.join("fleet.json"), nodes, customer_server }
+    }
+
+    /// Replace the file atomically.
+    pub(super) fn write(&self) -> anyhow::Result<()> {
+        let beside = self.path.with_extension("json.new");
+        let mut file = std::fs::File::create(&beside)?;
+        file.write_all(&serde_json::to_vec_pretty(self)?)?;
+        file.write_all(b"\n")?;
+        std::fs::rename(&beside, &self.path)
+            .with_context(|| format!("cannot write {}", self.path.display()))
+    }
+
+    /// Update the process IDs; whether one has changed.
+    pub(super) fn refresh(&mut self) -> bool {
+        let mut changed = false;
+        for node in &mut self.nodes {
+            let pid = node.running_pid();
+            changed |= pid != node.pid;
+            node.pid = pid;
+        }
+        changed
+    }
+}
+
+impl NodeEntry {
+    /// Write the configuration of node `id` in `dir`, unless it exists.
+    pub(super) fn prepare(dir: &Path, id: u16) -> anyhow::Result<Self> {
+        let name = format!("mx{id}");
+        let home = dir.join(&name);
+        let (config, data) = (home.join("mxfleet.toml"), home.join("data"));
+        std::fs::create_dir_all(&data)?;
+        if !config.exists() {
+            let address = |first: u16| free_address(first + id - 1);
+            let (smtp, http) = (address(FIRST_SMTP_PORT)?, address(FIRST_HTTP_PORT)?);
+            let (console, metrics) = (address(FIRST_CONSOLE_PORT)?, address(FIRST_METRICS_PORT)?);
+            let cluster = free_udp_address(FIRST_CLUSTER_PORT + id - 1)?;
+            let text = render(&name, &data, [smtp, http, console, metrics, cluster]);
+            std::fs::write(&config, text)?;
+        }
+        let checked = read_config(&config)?;
+        let show = |address: Option<SocketAddr>| address.map(|a| a.to_string()).unwrap_or_default();
+        Ok(Self {
+            name,
+            id,
+            pid: None,
+            smtp: show(checked.smtp.listen.first().copied()),
+            http: show(checked.http),
+            console: show(checked.console.map(|console| console.listen)),
+            metrics: show(checked.metrics),
+            admin: checked.admin_socket,
+            cluster: show(checked.cluster.listen),
+            config,
+            data,
+        })
+    }
+
+    /// Its validated configuration file.
+    pub(super) fn read_config(&self) -> anyhow::Result<Config> {
+        read_config(&self.config)
+    }
+
+    /// The process that uses this node's data directory.
+    pub(super) fn running_pid(&self) -> Option<u32> {
+        pid_file::running(&self.data)
+    }
+}
+
+fn read_config(path: &Path) -> anyhow::Result<Config> {
+    let text = std::fs::read_to_string(path)?;
+    config::check(&text).map_err(|problems| {
+        let problems: Vec<_> = problems.iter().map(ToString::to_string).collect();
+        anyhow::anyhow!("{}:\n{}", path.display(), problems.join("\n"))
+    })
+}
+
+fn render(
+    name: &str,
+    data: &Path,
+    [smtp, http, console, metrics, cluster]: [SocketAddr; 5],
+) -> String {
+    format!(
+        "# A node of `mxfleet dev`. Start it again with:  mxfleet run --config THIS_FILE\n\
+         [node]\nname = \"{name}\"\nhostname = \"{name}.relay.test\"\n\
+         data_dir = {data:?}\n\n\
+         [smtp]\nlisten = [\"{smtp}\"]\n\
+         exempt_networks = [\"127.0.0.0/8\"]  # everybody is on this machine\n\n\
+         [cluster]\nlisten = \"{cluster}\"\n\n\
+         [http]\nlisten = \"{http}\"\n\n\
+         [console]\nlisten = \"{console}\"\n\n\
+         [metrics]\nlisten = \"{metrics}\"\n\n\
+         [delivery]\nallow_loopback_routes = true  # so is the customer's server\n\
+         verify_domains = false  # the domains are in no DNS\n\n\
+         [log]\ndeliveries = {log:?}\n",
+        log = data.join("deliveries.log"),
+    )
+}
+
+/// A free loopback address, preferably with `port`.
+pub(super) fn free_address(port: u16) -> anyhow::Result<SocketAddr> {
+    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port))
+        .or_else(|_| TcpListener::bind((Ipv4Addr::LOCALHOST, 0)))?;
+    Ok(listener.local_addr()?)
+}
+
+/// Like [`free_address`], for UDP.
+fn free_udp_address(port: u16) -> anyhow::Result<SocketAddr> {
+    let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, port))
+        .or_else(|_| UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)))?;
+    Ok(socket.local_addr()?)
+}

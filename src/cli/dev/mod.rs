@@ -1,0 +1,384 @@
+//! `mxfleet dev`: a fleet on loopback for experiments, with a simulated server of a customer.
+//!
+//! Each node is a separate process of this program, so that it can be killed and restarted like a
+//! real host.
+
+mod customer_server;
+mod fleet_file;
+
+use std::io::Write as _;
+use std::path::Path;
+use std::process::Stdio;
+use std::time::Duration;
+
+use anyhow::{Context as _, bail};
+use mxfleet_cluster::Cluster;
+use tokio::process::{Child, Command};
+use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
+
+use crate::fleet;
+use crate::interface::admin::call::Call;
+use crate::interface::admin::client::{AdminClient, ClientError};
+use crate::interface::admin::cluster::{ClusterCall, TokenRow};
+use crate::interface::admin::customers::CustomerCall;
+use crate::interface::admin::domains::{
+    DomainCall, DomainOptions, DomainSet, NewDomain, RecipientFile,
+};
+use crate::interface::admin::protocol::{ApiError, CallOptions, Changed, ErrorKind};
+use crate::interface::admin::settings::SettingsCall;
+use fleet_file::{CustomerServer, FleetFile, NodeEntry};
+
+/// Maximum time until a node answers on its admin socket.
+const START_TIMEOUT: Duration = Duration::from_secs(30);
+/// Pause between two checks of a node.
+const LOOK_PAUSE: Duration = Duration::from_millis(200);
+/// Time that nodes have to stop before they are killed.
+const STOP_TIMEOUT: Duration = Duration::from_secs(40);
+
+/// Lifetime of a join token, which is used at once.
+const TOKEN_LIFE_MS: u64 = 60_000;
+
+/// The default of `cluster.voters_max`. Additional nodes do not vote.
+const VOTERS_MAX: usize = 5;
+
+const DEMO_CUSTOMER: &str = "demo";
+const DEMO_DOMAIN: &str = "example.test";
+
+/// Run the fleet until Ctrl-C or SIGTERM.
+pub async fn run(dir: &Path, nodes: u16) -> anyhow::Result<()> {
+    std::fs::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
+    let dir = dir.canonicalize()?;
+    let mut signals = Stop::new()?;
+    let mut children = Vec::new();
+    let outcome = tokio::select! {
+        outcome = serve(&dir, nodes, &mut children) => outcome,
+        () = signals.wait() => Ok(()),
+    };
+    // The reader of the output may be gone (`| head`), but the nodes must still be stopped.
+    let _ = writeln!(std::io::stderr(), "stopping the fleet");
+    for child in children {
+        stop(child).await;
+    }
+    outcome
+}
+
+/// Start everything, then update `fleet.json`. Returns only after an error.
+async fn serve(dir: &Path, nodes: u16, children: &mut Vec<Child>) -> anyhow::Result<()> {
+    let mut entries = Vec::new();
+    for id in 1..=nodes {
+        let entry = NodeEntry::prepare(dir, id)?;
+        if let Some(pid) = entry.running_pid() {
+            bail!(
+                "node {} is already running (process {pid}); stop it, or use another --dir",
+                entry.name
+            );
+        }
+        entries.push(entry);
+    }
+    let mailbox = dir.join("mailbox");
+    let smtp = customer_server::start(&mailbox).await?;
+    // Existing members start first, because they need each other for a quorum.
+    let mut settled = Vec::new();
+    let mut new = Vec::new();
+    for entry in &entries {
+        let place = fleet::config(&entry.read_config()?);
+        if place.is_member() { settled.push(entry) } else { new.push(entry) }
+    }
+    for entry in &settled {
+        children.push(start(entry)?);
+    }
+    for (entry, child) in settled.iter().zip(children.iter_mut()) {
+        wait_until_it_answers(entry, child).await?;
+    }
+    let mut through = settled.first().copied();
+    for entry in new {
+        enter_fleet(entry, through).await?;
+        let mut child = start(entry)?;
+        let answered = wait_until_it_answers(entry, &mut child).await;
+        children.push(child);
+        answered?;
+        through = through.or(Some(entry));
+    }
+    if let Some(entry) = through {
+        set_up_demo(entry, &smtp.to_string()).await?;
+        wait_until_all_vote(entry, entries.len()).await?;
+    }
+    let customer_server = CustomerServer { smtp: smtp.to_string(), mailbox };
+    let mut file = FleetFile::new(dir, entries, customer_server);
+    file.refresh();
+    file.write()?;
+    print(&cheat_sheet(&file));
+    let mut ticks = interval(LOOK_PAUSE);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        ticks.tick().await;
+        for child in children.iter_mut() {
+            // Only removes the zombie process; `refresh` reports which nodes run.
+            child.try_wait()?;
+        }
+        if file.refresh() {
+            file.write()?;
+        }
+    }
+}
+
+/// Create the fleet with this node, or join it through a running one.
+async fn enter_fleet(entry: &NodeEntry, through: Option<&NodeEntry>) -> anyhow::Result<()> {
+    let config = entry.read_config()?;
+    let (place, name) = (fleet::config(&config), &entry.name);
+    let Some(through) = through else {
+        return Cluster::init(&place, name)
+            .with_context(|| format!("cannot create a fleet with {name}"));
+    };
+    let admin = AdminClient::new(Some(through.admin.clone()), CallOptions::default())?;
+    let call = Call::Cluster(ClusterCall::Token { name: name.clone(), life_ms: TOKEN_LIFE_MS });
+    let row: TokenRow = retry(|| admin.call_async(&call)).await?;
+    let peer = through.cluster.parse()?;
+    Cluster::join(&place, name, peer, &row.token.parse()?)
+        .await
+        .with_context(|| format!("{name} cannot join the fleet"))
+}
+
+/// A new fleet, or one with a new host, may need a moment for an election.
+async fn retry<T, F>(mut ask: impl FnMut() -> F) -> Result<T, ClientError>
+where
+    F: Future<Output = Result<T, ClientError>>,
+{
+    let deadline = Instant::now() + START_TIMEOUT;
+    loop {
+        match ask().await {
+            Err(ClientError::Api(ApiError { kind: ErrorKind::Unavailable, .. }))
+                if Instant::now() < deadline =>
+            {
+                sleep(LOOK_PAUSE).await;
+            }
+            answered => return answered,
+        }
+    }
+}
+
+fn start(entry: &NodeEntry) -> anyhow::Result<Child> {
+    let program = std::env::current_exe()?;
+    let log = std::fs::File::create(entry.data.with_file_name("node.log"))?;
+    Command::new(program)
+        .arg("run")
+        .arg("--config")
+        .arg(&entry.config)
+        .stdin(Stdio::null())
+        .stdout(log.try_clone()?)
+        .stderr(log)
+        // Ctrl-C in the terminal is for `dev`, which then stops its nodes in order.
+        .process_group(0)
+        .spawn()
+        .with_context(|| format!("cannot start node {}", entry.name))
+}
+
+async fn wait_until_it_answers(entry: &NodeEntry, child: &mut Child) -> anyhow::Result<()> {
+    let deadline = Instant::now() + START_TIMEOUT;
+    let admin = AdminClient::new(Some(entry.admin.clone()), CallOptions::default())?;
+    let log = entry.data.with_file_name("node.log");
+    loop {
+        match admin.call_async::<serde_json::Value>(&Call::Customer(CustomerCall::List)).await {
+            Ok(_) => return Ok(()),
+            // The pipe is broken: if the node is exiting, its own error has the reason.
+            Err(ClientError::Connect { .. } | ClientError::Response(_)) => {}
+            Err(error) => return Err(error.into()),
+        }
+        if let Some(status) = child.try_wait()? {
+            let output = std::fs::read_to_string(&log).unwrap_or_default();
+            bail!("node {} did not start ({status}):\n{}", entry.name, output.trim_end());
+        }
+        if Instant::now() > deadline {
+            bail!("node {} does not answer; see {}", entry.name, log.display());
+        }
+        sleep(LOOK_PAUSE / 4).await;
+    }
+}
+
+/// The number of voters in a fleet of this size: an odd number, except with two nodes.
+fn voters(nodes: usize) -> usize {
+    match nodes.min(VOTERS_MAX) {
+        nodes @ 0..=2 => nodes,
+        nodes => nodes - (nodes + 1) % 2,
+    }
+}
+
+/// Wait until any one of three nodes can be killed.
+async fn wait_until_all_vote(entry: &NodeEntry, nodes: usize) -> anyhow::Result<()> {
+    let deadline = Instant::now() + START_TIMEOUT;
+    let admin = AdminClient::new(Some(entry.admin.clone()), CallOptions::default())?;
+    loop {
+        let status: serde_json::Value =
+            admin.call_async(&Call::Cluster(ClusterCall::Status)).await?;
+        let members = status["members"].as_array();
+        let votes = members.map_or(0, |m| m.iter().filter(|m| m["role"] == "voter").count());
+        let wanted = voters(nodes);
+        if votes >= wanted {
+            return Ok(());
+        }
+        if Instant::now() > deadline {
+            bail!("only {votes} of {nodes} nodes vote, not {wanted}; see `mxfleet cluster status`");
+        }
+        sleep(LOOK_PAUSE).await;
+    }
+}
+
+/// Create customer `demo` with `example.test`, whose mail goes to the simulated server.
+async fn set_up_demo(entry: &NodeEntry, smtp: &str) -> anyhow::Result<()> {
+    let admin = AdminClient::new(Some(entry.admin.clone()), CallOptions::default())?;
+    let customer = Call::Customer(CustomerCall::Add {
+        id: DEMO_CUSTOMER.to_owned(),
+        name: Some("Demo".to_owned()),
+        contacts: vec![format!("ops@{DEMO_DOMAIN}")],
+    });
+    unless_there(retry(|| admin.call_async::<Changed>(&customer)).await)?;
+    let (name, route) = (DEMO_DOMAIN.to_owned(), Some(smtp.to_owned()));
+    let options = DomainOptions { route, ..DomainOptions::default() };
+    let new = DomainOptions { customer: Some(DEMO_CUSTOMER.to_owned()), ..options.clone() };
+    let add = Call::Domain(DomainCall::Add {
+        domain: NewDomain { name: name.clone(), options: new },
+        recipients: RecipientFile::default(),
+    });
+    unless_there(retry(|| admin.call_async::<Changed>(&add)).await)?;
+    for (name, address) in [("console.url", &entry.console), ("site.url", &entry.http)] {
+        let value = Some(format!("http://{address}"));
+        let set = Call::Settings(SettingsCall::Set { name: name.to_owned(), value });
+        retry(|| admin.call_async::<Changed>(&set)).await?;
+    }
+    // The simulated server may have a new port. Other changes by the user are kept.
+    let set = Call::Domain(DomainCall::Set(DomainSet { name, options, ..DomainSet::default() }));
+    retry(|| admin.call_async::<Changed>(&set)).await?;
+    Ok(())
+}
+
+fn unless_there(added: Result<Changed, ClientError>) -> Result<(), ClientError> {
+    match added {
+        Err(ClientError::Api(ApiError { kind: ErrorKind::Conflict, .. })) | Ok(_) => Ok(()),
+        Err(error) => Err(error),
+    }
+}
+
+/// Stop the nodes with SIGTERM, and with SIGKILL after a timeout.
+async fn stop(mut child: Child) {
+    let pid = child.id().and_then(|id| i32::try_from(id).ok());
+    if let Some(pid) = pid.and_then(rustix::process::Pid::from_raw) {
+        // The child may have exited in the meantime.
+        let _ = rustix::process::kill_process(pid, rustix::process::Signal::TERM);
+    }
+    if timeout(STOP_TIMEOUT, child.wait()).await.is_err()
+        && let Err(error) = child.kill().await
+    {
+        let _ = writeln!(std::io::stderr(), "cannot kill a node: {error}");
+    }
+}
+
+/// Wait for Ctrl-C or SIGTERM.
+struct Stop {
+    interrupt: Signal,
+    terminate: Signal,
+}
+
+impl Stop {
+    fn new() -> std::io::Result<Self> {
+        Ok(Self {
+            interrupt: signal(SignalKind::interrupt())?,
+            terminate: signal(SignalKind::terminate())?,
+        })
+    }
+
+    async fn wait(&mut self) {
+        tokio::select! {
+            _ = self.interrupt.recv() => {}
+            _ = self.terminate.recv() => {}
+        }
+    }
+}
+
+/// The command that makes `mxfleet` run this program in another terminal; empty if it does already.
+fn path_line() -> Option<String> {
+    let program = std::env::current_exe().ok()?;
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    let mut named = std::env::split_paths(&path).map(|folder| folder.join("mxfleet"));
+    let found = named.find(|file| file.is_file()).and_then(|file| file.canonicalize().ok());
+    let folder = program.parent()?.display();
+    (found.as_ref() != Some(&program)).then(|| format!("export PATH={folder}:$PATH"))
+}
+
+/// Print a text. The fleet keeps running if the reader is gone (`| head`).
+fn print(text: &str) {
+    let _ = std::io::stdout().write_all(text.as_bytes());
+}
+
+fn cheat_sheet(file: &FleetFile) -> String {
+    let Some(node) = file.nodes.first() else { return String::new() };
+    let (host, port) = node.smtp.rsplit_once(':').unwrap_or((&node.smtp, "25"));
+    let swaks = format!("swaks --server {host}:{port} --from me@sender.test --to");
+    let mut lines =
+        vec!["\nThe fleet is running. Try these commands in another terminal:".to_owned()];
+    let mut add = |title: &str, commands: &[String]| {
+        lines.push(format!("\n  # {title}"));
+        lines.extend(commands.iter().map(|command| format!("  {command}")));
+    };
+    let admin = format!("export MXFLEET_ADMIN={}", node.admin.display());
+    let setup: Vec<String> = path_line().into_iter().chain([admin]).collect();
+    add("Choose the program and the node that the commands below use", &setup);
+    let mailbox = format!("ls {}", file.customer_server.mailbox.display());
+    add(
+        "Send a message, and find it in the customer's mailbox",
+        &[format!("{swaks} anybody@{DEMO_DOMAIN}"), mailbox],
+    );
+    add(
+        "Send messages that the customer's server rejects, and defers",
+        &[
+            format!("{swaks} unknown-1@{DEMO_DOMAIN}"),
+            format!("{swaks} busy-1@{DEMO_DOMAIN}"),
+            format!("mxfleet blacklist show unknown-1@{DEMO_DOMAIN}"),
+            "mxfleet queue summary".to_owned(),
+        ],
+    );
+    add(
+        "Look at the fleet",
+        &[
+            "mxfleet cluster status".to_owned(),
+            format!("curl http://{}/readyz http://{}/metrics", node.http, node.metrics),
+        ],
+    );
+    let route = &file.customer_server.smtp;
+    add(
+        "Add a customer, and see how the fleet replies to a recipient",
+        &[
+            "mxfleet customer add acme --contact ops@acme.test".to_owned(),
+            format!("mxfleet domain add acme.test --customer acme --route {route}"),
+            "mxfleet explain rcpt somebody@acme.test".to_owned(),
+            "mxfleet explain rcpt somebody@elsewhere.test".to_owned(),
+        ],
+    );
+    add(
+        "Get a login link to the web console, and a token for the HTTP API",
+        &["mxfleet operator add me --role admin".to_owned()],
+    );
+    lines.push("\nNodes:".to_owned());
+    for node in &file.nodes {
+        lines.push(format!("{}: SMTP {}, status page http://{}/", node.name, node.smtp, node.http));
+    }
+    if let Some(NodeEntry { name, pid: Some(pid), config, .. }) = file.nodes.last() {
+        let config = config.display();
+        lines.push(format!("\nTo stop {name}: kill {pid}"));
+        lines.push(format!("To start it again: mxfleet run --config {config}"));
+    }
+    lines.push(
+        "\nPress Ctrl-C to stop the fleet. The next start continues with its data.\n".to_owned(),
+    );
+    lines.join("\n")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_even_fleet_has_a_node_that_does_not_vote() {
+        assert_eq!([1, 2, 3, 4, 5, 6, 9].map(voters), [1, 2, 3, 3, 5, 5, 5]);
+    }
+}

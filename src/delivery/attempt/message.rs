@@ -1,0 +1,177 @@
+//! A queued message with its text, from memory or from the spool.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+
+use crate::base::smtp::{Envelope, Inserter};
+use crate::delivery::client::{Text, TextError, TextSource, broke_over_tls};
+use crate::spool::{Message, ReadError, RecipientState, TextReader};
+
+/// The part of a text that is searched for the end of its header.
+const HEADER_BYTES_MAX: usize = 64 * 1024;
+
+/// A message that can be sent.
+pub struct LoadedMessage {
+    /// The envelope.
+    pub envelope: Arc<Envelope>,
+    /// The state of each recipient when the message was read.
+    pub states: Vec<RecipientState>,
+    /// Size in bytes as it is sent, with the added fields.
+    pub bytes: u64,
+    /// Fields that are added to the stored text.
+    added: Inserter,
+    body: Body,
+}
+
+enum Body {
+    Memory(Bytes),
+    Spool(Box<Message>),
+}
+
+impl LoadedMessage {
+    /// A message whose text of `bytes` bytes is in memory.
+    pub fn in_memory(
+        envelope: Arc<Envelope>,
+        states: Vec<RecipientState>,
+        bytes: u64,
+        text: Bytes,
+    ) -> Self {
+        let added = envelope.inserter();
+        let bytes = bytes + size(&added);
+        Self { envelope, states, bytes, added, body: Body::Memory(text) }
+    }
+
+    /// A message whose text is read from the spool when it is needed.
+    pub fn from_spool(message: Message) -> Self {
+        let added = message.envelope.inserter();
+        Self {
+            envelope: Arc::clone(&message.envelope),
+            states: message.states.clone(),
+            bytes: message.bytes + size(&added),
+            added,
+            body: Body::Spool(Box::new(message)),
+        }
+    }
+
+    /// Whether the text is in memory.
+    pub fn is_in_memory(&self) -> bool {
+        matches!(self.body, Body::Memory(_))
+    }
+
+    /// Pass the stored text to `see` in pieces, up to `bytes_max` bytes.
+    pub async fn read(
+        &self,
+        bytes_max: usize,
+        mut see: impl FnMut(&[u8]),
+    ) -> Result<(), ReadError> {
+        let mut reader = match &self.body {
+            Body::Memory(text) => {
+                see(&text[..bytes_max.min(text.len())]);
+                return Ok(());
+            }
+            Body::Spool(message) => message.text(),
+        };
+        let mut left = bytes_max;
+        while left > 0
+            && let Some(piece) = reader.next_chunk().await?
+        {
+            let piece = &piece[..left.min(piece.len())];
+            see(piece);
+            left -= piece.len();
+        }
+        Ok(())
+    }
+
+    /// Size of the stored text in bytes.
+    pub fn stored_bytes(&self) -> u64 {
+        self.bytes - size(&self.added)
+    }
+
+    /// The state of a recipient when the message was read.
+    pub fn state(&self, recipient: u32) -> Option<&RecipientState> {
+        self.states.get(recipient as usize)
+    }
+
+    /// The number of attempts for a recipient.
+    pub fn attempts(&self, recipient: u32) -> u32 {
+        self.state(recipient).map_or(0, |state| state.attempts)
+    }
+
+    /// Whether TLS may have prevented the last attempt for one of these recipients.
+    pub fn broke_over_tls(&self, recipients: &[u32]) -> bool {
+        let mut last = recipients.iter().filter_map(|one| self.state(*one)?.last_reply.as_deref());
+        last.any(broke_over_tls)
+    }
+
+    /// The address of a recipient; empty if the index is invalid.
+    pub fn address(&self, recipient: u32) -> &str {
+        let recipient = self.envelope.recipients.get(recipient as usize);
+        recipient.map_or("", |recipient| recipient.address.as_str())
+    }
+
+    /// The envelope without the label SMTPUTF8 if the message does not need it. Some clients set it
+    /// always, but only addresses and header fields need it (RFC 6531 section 3.4), and servers
+    /// without SMTPUTF8 accept the message without the label.
+    pub async fn envelope_for<'a>(&self, envelope: &'a Envelope) -> Cow<'a, Envelope> {
+        let is_needed = || {
+            let sender = envelope.mail_from.as_ref();
+            self.added.pending().any(|fields| !fields.is_ascii())
+                || sender.is_some_and(|sender| !sender.is_ascii())
+        };
+        if !envelope.smtputf8 || is_needed() || !self.has_ascii_header().await {
+            return Cow::Borrowed(envelope);
+        }
+        Cow::Owned(Envelope { smtputf8: false, ..envelope.clone() })
+    }
+
+    async fn has_ascii_header(&self) -> bool {
+        let mut start = b"\r\n".to_vec();
+        let read = self.read(HEADER_BYTES_MAX, |piece| start.extend_from_slice(piece));
+        // A read error is reported by the attempt.
+        let is_read = read.await.is_ok();
+        let end = memchr::memmem::find(&start, b"\r\n\r\n").unwrap_or(start.len());
+        is_read && start[..end].is_ascii()
+    }
+
+    /// The text as it is sent.
+    pub fn text(&self) -> Text {
+        let added = self.added.clone();
+        match &self.body {
+            Body::Memory(text) => Text::Whole(added.whole(text.clone())),
+            Body::Spool(message) => {
+                let (chunk, rest) = (Bytes::new(), message.text());
+                Text::Pieces(Box::new(SpoolText { added, chunk, rest }))
+            }
+        }
+    }
+}
+
+fn size(added: &Inserter) -> u64 {
+    added.pending().map(|fields| fields.len() as u64).sum()
+}
+
+struct SpoolText {
+    added: Inserter,
+    /// What is left of the last chunk.
+    chunk: Bytes,
+    rest: TextReader,
+}
+
+impl TextSource for SpoolText {
+    fn next_piece(&mut self) -> BoxFuture<'_, Result<Option<Bytes>, TextError>> {
+        Box::pin(async {
+            loop {
+                if let Some(piece) = self.added.next(&mut self.chunk) {
+                    return Ok(Some(piece));
+                }
+                match self.rest.next_chunk().await.map_err(|error| TextError(error.to_string()))? {
+                    Some(chunk) => self.chunk = chunk,
+                    None => return Ok(None),
+                }
+            }
+        })
+    }
+}

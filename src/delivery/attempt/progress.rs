@@ -1,0 +1,163 @@
+//! Decides which recipients are offered to which server during one attempt. Pure.
+
+use super::{RecipientResult, Replies};
+
+/// The most servers that may reject this relay before the attempt ends.
+const REJECTIONS_MAX: u32 = 2;
+/// Recipients in a row at which a server may close the connection in one attempt. If it does so at
+/// more, it is probably overloaded.
+const HANG_UPS_MAX: u32 = 5;
+
+/// What follows a transaction in the same attempt.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum NextStep {
+    /// Offer the message to the same server for the other recipients.
+    SameServer,
+    /// Offer it to the next server for the recipients that this one did not accept.
+    NextServer,
+    /// Nothing: another server cannot help, or could deliver the message twice.
+    Finish,
+}
+
+/// How far an attempt has come.
+#[derive(Debug)]
+pub struct Progress {
+    /// The recipients without a final result, in the order in which servers are asked about them.
+    open: Vec<u32>,
+    /// The recipients that the current server is asked about next.
+    left: Vec<u32>,
+    /// Servers that have rejected this relay.
+    rejections: u32,
+    server: Observed,
+}
+
+/// What the replies of the current server have shown.
+#[derive(Debug, Default)]
+struct Observed {
+    /// Its position in the route.
+    position: usize,
+    /// How many recipients it accepts in one transaction.
+    recipients_max: Option<usize>,
+    /// It has deferred recipients before it was asked about all. They are not offered again,
+    /// because they would again use up the rejections that one connection may have.
+    has_skipped: bool,
+    /// Recipients at which it has closed the connection since its last final reply.
+    hang_ups: u32,
+}
+
+impl Progress {
+    /// An attempt for these recipients. Those with the fewest `attempts` come first, because the
+    /// last attempt may have ended before them.
+    pub fn new(recipients: &[u32], attempts: impl Fn(u32) -> u32) -> Self {
+        let mut open = recipients.to_vec();
+        open.sort_by_key(|recipient| attempts(*recipient));
+        Self { left: open.clone(), open, rejections: 0, server: Observed::default() }
+    }
+
+    /// The recipients of the next transaction with the server at this position of the route, and
+    /// those that follow later.
+    pub fn recipients(&mut self, position: usize) -> (&[u32], &[u32]) {
+        if position != self.server.position {
+            self.server = Observed { position, ..Observed::default() };
+            self.left.clone_from(&self.open);
+        }
+        self.left.split_at(self.left.len().min(self.server.recipients_max.unwrap_or(usize::MAX)))
+    }
+
+    /// Decide what follows a transaction.
+    pub fn advance(&mut self, replies: &Replies) -> NextStep {
+        self.server.recipients_max = recipients_max(replies).or(self.server.recipients_max);
+        self.rejections += u32::from(replies.rejects_relay());
+        let ended = replies.results.iter().filter(|result| !result.verdict.may_try_next_server());
+        for ended in ended {
+            self.open.retain(|recipient| *recipient != ended.recipient);
+        }
+        let step = self.step(replies);
+        let skips = self.server.has_skipped && !replies.untried.is_empty();
+        self.left.clone_from(if skips { &replies.untried } else { &self.open });
+        step
+    }
+
+    fn step(&mut self, replies: &Replies) -> NextStep {
+        let Replies { results, untried, .. } = replies;
+        let is_open = |result: &RecipientResult| result.verdict.may_try_next_server();
+        if self.open.is_empty() || results.iter().any(RecipientResult::is_unconfirmed) {
+            return NextStep::Finish;
+        }
+        let has_final = !results.iter().all(is_open);
+        let before = if has_final { 0 } else { self.server.hang_ups };
+        self.server.hang_ups = before + u32::from(replies.has_hung_up);
+        let is_about_recipients = match replies.has_hung_up {
+            true => self.server.hang_ups < HANG_UPS_MAX && replies.error.is_none(),
+            false => results.iter().all(RecipientResult::is_deferred),
+        };
+        if !untried.is_empty() && is_about_recipients {
+            self.server.has_skipped = true;
+            return NextStep::SameServer;
+        }
+        let is_limited = !untried.is_empty() || recipients_max(replies).is_some();
+        if is_limited && has_final {
+            return NextStep::SameServer;
+        }
+        if self.rejections < REJECTIONS_MAX { NextStep::NextServer } else { NextStep::Finish }
+    }
+}
+
+/// How many recipients the server seems to accept in one transaction: it accepted some, and
+/// deferred all others after them. Some servers reply `451` instead of `452 4.5.3` for that.
+fn recipients_max(replies: &Replies) -> Option<usize> {
+    let accepted = replies.results.iter().filter(|result| result.is_delivered()).count();
+    (accepted > 0 && replies.results.last().is_some_and(RecipientResult::is_deferred))
+        .then_some(accepted)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::NextStep::{Finish, NextServer, SameServer};
+    use super::*;
+    use crate::base::smtp::{Response, Stage};
+    use crate::delivery::attempt::tests::replies;
+
+    #[test]
+    fn the_replies_determine_who_gets_the_message_next() {
+        let after = |codes: &[u16], untried: &[u32]| {
+            let all: Vec<u32> = (0..).take(codes.len() + untried.len()).collect();
+            let mut progress = Progress::new(&all, |_| 0);
+            let step = progress.advance(&replies(codes, untried));
+            (step, progress.recipients(usize::from(step == NextServer)).0.to_vec())
+        };
+        assert_eq!(after(&[250], &[]), (Finish, vec![]));
+        assert_eq!(after(&[250, 552], &[]), (Finish, vec![]));
+        assert_eq!(after(&[451, 451], &[]), (NextServer, vec![0, 1]));
+        assert_eq!(after(&[250, 451, 250], &[]), (NextServer, vec![1]), "one mailbox is busy");
+        assert_eq!(after(&[250, 451, 451], &[]), (SameServer, vec![1]), "one at a time");
+        assert_eq!(after(&[250], &[1, 2]), (SameServer, vec![1, 2]));
+        assert_eq!(after(&[552], &[1, 2]), (SameServer, vec![1, 2]));
+        assert_eq!(after(&[451], &[1, 2]), (SameServer, vec![1, 2]));
+    }
+
+    #[test]
+    fn a_server_that_hangs_up_at_each_recipient_is_not_asked_about_all() {
+        let mut progress = Progress::new(&[0, 1, 2, 3, 4, 5, 6], |_| 0);
+        let steps = [(); 5].map(|()| {
+            let untried = progress.recipients(0).0[1..].to_vec();
+            progress.advance(&replies(&[421], &untried))
+        });
+        assert_eq!(steps, [SameServer, SameServer, SameServer, SameServer, NextServer]);
+    }
+
+    #[test]
+    fn the_next_server_gets_all_recipients_if_the_first_one_is_gone_after_a_hang_up() {
+        let mut progress = Progress::new(&[0, 1], |_| 0);
+        assert_eq!(progress.advance(&replies(&[421], &[1])), SameServer);
+        assert_eq!(progress.recipients(0).0, [1]);
+        assert_eq!(progress.recipients(1).0, [0, 1]);
+    }
+
+    #[test]
+    fn an_attempt_ends_if_the_message_could_arrive_twice() {
+        let mut lost = replies(&[451], &[]);
+        lost.add(1, &Response::broken(Stage::FinalDot, "lost connection"), false);
+        assert_eq!(Progress::new(&[0, 1], |_| 0).advance(&lost), Finish);
+    }
+}

@@ -1,0 +1,341 @@
+//! Opens a connection: TCP, banner, EHLO, STARTTLS.
+
+use std::net::{IpAddr, SocketAddr};
+use std::time::{Duration, Instant};
+
+use mxfleet_cluster::Extension::{Ehlo, StartTls};
+use mxfleet_cluster::{Extensions, TlsPolicy};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+
+use super::capabilities::Capabilities;
+use super::introduce::proxy_header;
+use super::socket::Socket;
+use super::tls::TlsFault;
+use super::wire::Wire;
+use super::workarounds::Workarounds;
+use super::{Client, Hop};
+use crate::base::smtp::{Answer, Enhanced, Reply, Response, Stage};
+use crate::base::telemetry::metrics::METRICS;
+
+/// The pause that shows that a server with late replies has sent all of them.
+const SILENCE: Duration = Duration::from_secs(1);
+/// The most late replies after one command.
+const LATE_REPLIES_MAX: usize = 50;
+
+/// Why a connection could not be opened.
+pub(super) enum Failure {
+    /// The response for every recipient.
+    Final(Response),
+    /// EHLO failed. The client retries with HELO, which old servers and firewalls support.
+    Ehlo(Response),
+    /// STARTTLS failed. The client retries with old versions and ciphers of TLS, and with
+    /// opportunistic TLS without any.
+    Tls(TlsFault),
+}
+
+impl From<Response> for Failure {
+    fn from(response: Response) -> Self {
+        Self::Final(response)
+    }
+}
+
+impl From<Failure> for Response {
+    fn from(failure: Failure) -> Self {
+        match failure {
+            Failure::Final(response) | Failure::Ehlo(response) => response,
+            Failure::Tls(fault) => Self::broken(Stage::StartTls, fault.why),
+        }
+    }
+}
+
+/// An open connection, ready for MAIL.
+pub(super) struct Opened {
+    pub(super) wire: Wire,
+    pub(super) capabilities: Capabilities,
+    pub(super) workarounds: Workarounds,
+    /// Some workarounds are new, and not proven to help.
+    pub(super) is_trial: bool,
+    /// Why the connection is not encrypted although the server offers TLS.
+    pub(super) no_tls: Option<String>,
+}
+
+/// A step of opening a connection.
+pub(super) enum Progress<'a> {
+    /// We sent a line.
+    Sent(&'a str),
+    /// The server replied.
+    Received(&'a Reply),
+    /// The TCP connection is open.
+    Connected,
+    /// The server sent its banner.
+    Banner(&'a Reply),
+    /// The extensions before TLS.
+    Extensions(&'a Capabilities),
+    /// The connection is encrypted.
+    Encrypted(&'a Wire),
+    /// TLS failed for this reason, so the client retries without it, on a new connection.
+    TlsFailed(&'a str),
+}
+
+/// Observes the steps.
+pub(super) type Observer<'w> = &'w (dyn Fn(Progress<'_>) + Sync);
+
+/// Ignores the steps.
+pub(super) const IGNORE: Observer<'static> = &|_| ();
+
+impl Client {
+    /// What helped with this server before, perhaps for a domain with another TLS policy.
+    pub(super) fn known_workarounds(&self, hop: &Hop) -> Workarounds {
+        let known = self.known.get(hop, Instant::now()).map(|(known, _)| known).unwrap_or_default();
+        if hop.tls == TlsPolicy::Opportunistic { known } else { known.with(Ehlo) }
+    }
+
+    /// Connect with these workarounds, and others that prove necessary. `client`: the original
+    /// client, for servers that want its address.
+    pub(super) async fn open_any(
+        &self,
+        hop: &Hop,
+        first: Workarounds,
+        client: Option<IpAddr>,
+        observer: Observer<'_>,
+    ) -> Result<Opened, Response> {
+        let is_opportunistic = hop.tls == TlsPolicy::Opportunistic;
+        let (mut workarounds, mut no_tls, mut no_ehlo) = (first, None, None);
+        loop {
+            match self.open(hop, workarounds, client, observer).await {
+                Ok(opened) => {
+                    let no_tls = no_tls.filter(|_| workarounds.lacks(StartTls));
+                    return Ok(Opened { no_tls, is_trial: workarounds != first, ..opened });
+                }
+                Err(Failure::Ehlo(response)) if is_opportunistic && no_ehlo.is_none() => {
+                    no_ehlo = Some(response);
+                    workarounds = workarounds.without(Ehlo);
+                }
+                // EHLO may have failed only once, and some servers do not accept HELO.
+                Err(Failure::Final(Response { stage: Stage::Helo, .. }))
+                    if workarounds.lacks(Ehlo) && no_ehlo.is_none() =>
+                {
+                    self.known.forget(hop);
+                    workarounds = workarounds.with(Ehlo);
+                }
+                Err(Failure::Final(response) | Failure::Ehlo(response)) => {
+                    // Some servers allow one connection, and notice late that the last one ended.
+                    let is_new = client.is_none() && workarounds != self.known_workarounds(hop);
+                    if response.stage <= Stage::Banner && is_new {
+                        self.known.suppose(hop, workarounds, Instant::now());
+                    }
+                    return Err(no_ehlo.unwrap_or(response));
+                }
+                Err(Failure::Tls(fault)) => {
+                    let why = match no_tls.take() {
+                        Some(first) if first != fault.why => format!("{first}; {}", fault.why),
+                        _ => fault.why,
+                    };
+                    if fault.is_old && !workarounds.old_tls {
+                        workarounds.old_tls = true;
+                    } else if is_opportunistic {
+                        tracing::debug!(server = %hop.name, why, "TLS failed; retrying without it");
+                        observer(Progress::TlsFailed(&why));
+                        workarounds =
+                            Workarounds { old_tls: false, ..workarounds.without(StartTls) };
+                    } else {
+                        // Next time, begin with the best version again.
+                        self.known.forget(hop);
+                        return Err(tls_required(Enhanced(4, 7, 5), &why));
+                    }
+                    no_tls = Some(why);
+                }
+            }
+        }
+    }
+
+    /// One attempt.
+    pub(super) async fn open(
+        &self,
+        hop: &Hop,
+        workarounds: Workarounds,
+        client: Option<IpAddr>,
+        observer: Observer<'_>,
+    ) -> Result<Opened, Failure> {
+        let stream = self.dial(hop.address).await.map_err(broken(Stage::Connect))?;
+        observer(Progress::Connected);
+        let mut wire = Wire::new(Socket::Plain(stream), &self.limits);
+        wire.has_late_replies = workarounds.waits;
+        if hop.smtp.proxy_protocol {
+            let header = proxy_header(client, hop.address);
+            let sent = wire.write(&header[..], self.limits.reply_timeout).await;
+            sent.map_err(broken(Stage::Connect))?;
+        }
+        let banner = self.read(&mut wire, Stage::Banner, observer).await?;
+        if !banner.is_positive() {
+            return Err(Failure::Final(Response::reply(Stage::Banner, banner)));
+        }
+        let greeting = banner.lines.first().map_or("", String::as_str);
+        if self.loops.as_ref().is_some_and(|loops| loops.detect(hop.address, greeting)) {
+            return Err(Failure::Final(Response::loops_back()));
+        }
+        observer(Progress::Banner(&banner));
+        let without = workarounds.without.and(hop.smtp.without);
+        let mut capabilities = self.greet(&mut wire, &self.hostname, without, observer).await?;
+        observer(Progress::Extensions(&capabilities));
+        let must = hop.tls != TlsPolicy::Opportunistic;
+        if capabilities.starttls && (must || !without.contains(StartTls)) {
+            wire = self.start_tls(wire, hop, workarounds.old_tls, observer).await.inspect_err(
+                |_| {
+                    METRICS
+                        .tls_handshakes_total
+                        .with_label_values(&["out", "none", "failed"])
+                        .inc();
+                },
+            )?;
+            wire.has_late_replies = workarounds.waits;
+            observer(Progress::Encrypted(&wire));
+            // The extensions before the handshake are void (RFC 3207 section 4.2).
+            let greeted = self.greet(&mut wire, &self.hostname, without, observer).await;
+            capabilities = greeted.map_err(|failure| match failure {
+                Failure::Ehlo(response) | Failure::Final(response) => {
+                    let why = format!("EHLO after the TLS handshake: {}", response.answer);
+                    Failure::Tls(why.into())
+                }
+                failure @ Failure::Tls(_) => failure,
+            })?;
+        } else if must {
+            let response = tls_required(Enhanced(4, 7, 4), "the server does not offer STARTTLS");
+            return Err(Failure::Final(response));
+        }
+        let capabilities = capabilities.without(without);
+        Ok(Opened { wire, capabilities, workarounds, is_trial: false, no_tls: None })
+    }
+
+    async fn dial(&self, address: SocketAddr) -> Result<TcpStream, String> {
+        let connecting = async {
+            let stream = TcpStream::connect(address).await?;
+            // Batches of commands and texts are written as a whole.
+            stream.set_nodelay(true)?;
+            Ok(stream)
+        };
+        match timeout(self.limits.connect_timeout, connecting).await {
+            Ok(result) => result.map_err(|error: std::io::Error| error.to_string()),
+            Err(_) => Err("connection timed out".to_owned()),
+        }
+    }
+
+    /// Send EHLO, or HELO if the server does not support it (RFC 5321 section 3.2).
+    pub(super) async fn greet(
+        &self,
+        wire: &mut Wire,
+        name: &str,
+        without: Extensions,
+        observer: Observer<'_>,
+    ) -> Result<Capabilities, Failure> {
+        let mut failure: fn(Response) -> Failure = Failure::Final;
+        let mut are_unknown = false;
+        if !without.contains(Ehlo) {
+            let ehlo = format!("EHLO {name}\r\n");
+            let hello =
+                self.ask(wire, &ehlo, Stage::Helo, observer).await.map_err(Failure::Ehlo)?;
+            if hello.is_positive() {
+                return Ok(Capabilities::parse(&hello));
+            }
+            if hello.code == 421 {
+                return Err(Failure::Final(Response::reply(Stage::Helo, hello)));
+            }
+            // Some servers hang up after they have rejected EHLO (RFC 1869 section 4.7).
+            if hello.is_permanent() {
+                failure = Failure::Ehlo;
+            }
+            are_unknown = hello.is_transient();
+        }
+        let helo = format!("HELO {name}\r\n");
+        let hello = self.ask(wire, &helo, Stage::Helo, observer).await.map_err(failure)?;
+        if hello.is_positive() {
+            return Ok(Capabilities { are_unknown, ..Capabilities::default() });
+        }
+        Err(Failure::Final(Response::reply(Stage::Helo, hello)))
+    }
+
+    async fn start_tls(
+        &self,
+        mut wire: Wire,
+        hop: &Hop,
+        is_old: bool,
+        observer: Observer<'_>,
+    ) -> Result<Wire, Failure> {
+        let reply = self.ask(&mut wire, "STARTTLS\r\n", Stage::StartTls, observer).await;
+        match reply {
+            Ok(reply) if reply.is_positive() => {
+                self.secure(wire, hop, is_old).await.map_err(Failure::Tls)
+            }
+            Ok(reply) => Err(Failure::Tls(format!("the server rejected STARTTLS: {reply}").into())),
+            Err(Response { answer: Answer::Broken(why), .. }) => Err(Failure::Tls(why.into())),
+            Err(response) => Err(Failure::Final(response)),
+        }
+    }
+
+    /// The TLS handshake after STARTTLS was accepted.
+    async fn secure(&self, wire: Wire, hop: &Hop, is_old: bool) -> Result<Wire, TlsFault> {
+        let socket = wire.into_socket().map_err(str::to_owned)?;
+        let Socket::Plain(stream) = socket else {
+            return Err("the connection is already encrypted".to_owned().into());
+        };
+        let certificate = self.certificate.as_ref().filter(|_| hop.smtp.client_certificate);
+        let handshake = self.tls.connect(hop, is_old, certificate, stream);
+        let Ok(secured) = timeout(self.limits.tls_handshake_timeout, handshake).await else {
+            return Err("TLS handshake timed out".to_owned().into());
+        };
+        let socket = secured?;
+        let version = socket.tls_version().unwrap_or("none");
+        METRICS.tls_handshakes_total.with_label_values(&["out", version, "ok"]).inc();
+        Ok(Wire::new(socket, &self.limits))
+    }
+
+    pub(super) async fn ask(
+        &self,
+        wire: &mut Wire,
+        command: &str,
+        stage: Stage,
+        observer: Observer<'_>,
+    ) -> Result<Reply, Response> {
+        let within = self.limits.reply_timeout;
+        observer(Progress::Sent(command.trim_end()));
+        wire.write(command.as_bytes(), within).await.map_err(broken(stage))?;
+        self.read(wire, stage, observer).await
+    }
+
+    async fn read(
+        &self,
+        wire: &mut Wire,
+        stage: Stage,
+        observer: Observer<'_>,
+    ) -> Result<Reply, Response> {
+        let within = self.limits.reply_timeout;
+        let mut reply = wire.read_reply(within).await.map_err(broken(stage))?;
+        // Replies that arrive before the handshake could be injected, so they are not accepted.
+        while stage != Stage::StartTls
+            && let Some(more) = wire.received()
+        {
+            reply.code = more.code;
+            reply.lines.extend(more.lines);
+        }
+        if wire.has_late_replies && matches!(stage, Stage::Banner | Stage::Helo) {
+            for _ in 0..LATE_REPLIES_MAX {
+                let Ok(more) = wire.read_reply(SILENCE).await else { break };
+                reply.lines.extend(more.lines);
+            }
+        }
+        observer(Progress::Received(&reply));
+        Ok(reply)
+    }
+}
+
+fn broken<E: std::fmt::Display>(stage: Stage) -> impl Fn(E) -> Response {
+    move |error| Response::broken(stage, error.to_string())
+}
+
+/// The domain requires TLS, so the message waits. RFC 3463 section 3.8: 4.7.4 is an unsupported
+/// feature, 4.7.5 a cryptographic failure.
+fn tls_required(enhanced: Enhanced, why: &str) -> Response {
+    let text = format!("TLS is required for this domain: {why}");
+    Response::unsupported(Stage::StartTls, enhanced, text)
+}

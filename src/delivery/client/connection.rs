@@ -1,0 +1,219 @@
+//! A connection that delivers one message after the other.
+
+mod exchange;
+mod introduce;
+mod retry;
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+
+use super::capabilities::Capabilities;
+use super::commands::Request;
+use super::connect::{IGNORE, Opened};
+use super::dialog::{Before, Ending, Transaction};
+use super::introduce::{Introduction, require_xclient};
+use super::wire::Wire;
+use super::workarounds::Workarounds;
+use super::{Client, Hop, Outgoing, Text};
+use crate::base::config::Limits;
+use crate::base::smtp::{Address, Answer, Envelope, Response, Stage};
+use crate::base::telemetry::metrics::METRICS;
+pub use retry::broke_over_tls;
+
+/// An open connection to one server.
+#[derive(Debug)]
+pub struct Connection {
+    wire: Wire,
+    client: Client,
+    hop: Hop,
+    capabilities: Capabilities,
+    limits: Arc<Limits>,
+    workarounds: Workarounds,
+    /// The workarounds are new, and not proven to help.
+    is_trial: bool,
+    before: Before,
+    transactions: u32,
+    /// Number of rejections on this connection.
+    refusals: usize,
+    closed: bool,
+    /// The server accepted a message on this connection.
+    has_delivered: bool,
+    /// How the last transaction ended.
+    ending: Ending,
+    /// The original client that the connection belongs to.
+    introduced: Option<Introduction>,
+    has_sent_xclient: bool,
+    /// Why the connection is not encrypted although the server offers TLS.
+    no_tls: Option<String>,
+    /// A buffer for commands, kept to avoid allocations.
+    out: Vec<u8>,
+    _counted: Counted,
+}
+
+impl Client {
+    /// Connect to a hop. An `Err` is the response for every recipient of the message.
+    pub async fn connect(&self, hop: &Hop) -> Result<Connection, Response> {
+        // In a box: this future is large, and most messages are sent over an open connection.
+        let opening = Box::pin(self.open_any(hop, self.known_workarounds(hop), None, IGNORE));
+        let connection = Connection::new(self.clone(), hop.clone(), opening.await?);
+        if hop.smtp.xclient
+            && let Err(response) = require_xclient(connection.capabilities.xclient.as_deref())
+        {
+            connection.quit().await;
+            return Err(response);
+        }
+        Ok(connection)
+    }
+}
+
+impl Connection {
+    pub(super) fn new(client: Client, hop: Hop, opened: Opened) -> Self {
+        let Opened { wire, capabilities, workarounds, is_trial, no_tls } = opened;
+        Self {
+            wire,
+            limits: Arc::clone(&client.limits),
+            client,
+            hop,
+            capabilities,
+            workarounds,
+            is_trial,
+            before: Before::Fresh,
+            transactions: 0,
+            refusals: 0,
+            closed: false,
+            has_delivered: false,
+            ending: Ending::Clean,
+            introduced: None,
+            has_sent_xclient: false,
+            no_tls,
+            out: Vec::new(),
+            _counted: Counted::new(),
+        }
+    }
+
+    /// Deliver one message. There is a response for each recipient, in the order of the request.
+    /// `NotTried` recipients were not sent to the server, or only on a connection that it had
+    /// closed. They can go into another transaction at once, on another connection if this one is
+    /// no longer usable.
+    pub async fn deliver(&mut self, outgoing: Outgoing<'_>) -> Vec<Response> {
+        let Outgoing { envelope, recipients, bytes, text, broke_over_tls } = outgoing;
+        let (request, mut text) = (Request { envelope, recipients, bytes }, Some(text));
+        // In a box: this future is large, and rarely needed.
+        if broke_over_tls
+            && let Some(responses) = Box::pin(self.try_plaintext(request, &mut text)).await
+        {
+            return responses;
+        }
+        self.transact(request, text).await
+    }
+
+    /// Ask whether the server accepts mail for a recipient: MAIL FROM:<> and RCPT TO. `NotTried` as
+    /// in [`Connection::deliver`].
+    pub async fn verify(&mut self, recipient: &Address) -> Response {
+        self.verify_from(None, recipient).await
+    }
+
+    /// The same for mail from this sender.
+    pub(super) async fn verify_from(
+        &mut self,
+        sender: Option<Address>,
+        recipient: &Address,
+    ) -> Response {
+        let envelope = Envelope { mail_from: sender, ..Envelope::question(recipient) };
+        let request = Request { envelope: &envelope, recipients: &[0], bytes: 0 };
+        let untried = Response { stage: Stage::Rcpt, answer: Answer::NotTried };
+        self.transact(request, None).await.pop().unwrap_or(untried)
+    }
+
+    async fn attempt(
+        &mut self,
+        request: Request<'_>,
+        is_callout: bool,
+        text: &mut Option<Text>,
+    ) -> Vec<Response> {
+        let (batch_max, before) = (self.limits.pipelined_commands_max, self.before);
+        // If the caller drops this future, the state of the connection is unknown.
+        let was_closed = std::mem::replace(&mut self.closed, true);
+        self.ending = Ending::Clean;
+        let capabilities = self.capabilities.clone();
+        let begun = match is_callout {
+            false => Transaction::new(request, &capabilities, batch_max, before),
+            true => Transaction::question(request, &capabilities, batch_max, before),
+        };
+        match begun {
+            Err(response) => {
+                self.closed = was_closed;
+                vec![response; request.recipients.len()]
+            }
+            Ok(transaction) => {
+                let refusals_max = self.limits.rejections_per_connection_max.max(1);
+                let refusals_left = refusals_max.saturating_sub(self.refusals).max(1);
+                let mut transaction = transaction.cautious(refusals_left, self.refusals > 0);
+                if before == Before::Fresh {
+                    self.wire.skip_lines();
+                }
+                if was_closed || !self.wire.is_quiet() {
+                    transaction.fail(&self.wire.disturbance());
+                }
+                self.run(transaction, text).await
+            }
+        }
+    }
+
+    /// Whether another message can be sent: the connection is open and in sync, and below its
+    /// limits of transactions and rejections.
+    pub fn is_usable(&mut self) -> bool {
+        let max = self.workarounds.transactions_max.or(self.capabilities.transactions_max);
+        let worn = max.is_some_and(|max| self.transactions >= max)
+            || self.refusals >= self.limits.rejections_per_connection_max;
+        !self.closed && !worn && !self.wire.is_in_doubt() && self.wire.is_quiet()
+    }
+
+    /// The server as logs show it: `name[ip]:port`.
+    pub fn relay(&self) -> String {
+        self.hop.relay()
+    }
+
+    /// Whether the server sends DSNs itself (RFC 3461). If not, the sender who asked for a DSN of
+    /// success gets one from us ("relayed").
+    pub fn offers_dsn(&self) -> bool {
+        self.capabilities.dsn
+    }
+
+    /// Send QUIT and close, without waiting long for the reply. Returns whether it came.
+    pub async fn quit(mut self) -> bool {
+        let answered = self.send_quit().await;
+        self.wire.close().await;
+        answered
+    }
+
+    async fn send_quit(&mut self) -> bool {
+        let mut answered = false;
+        if !self.closed && self.wire.is_quiet() {
+            let within = self.limits.last_reply_timeout;
+            if self.wire.write(&b"QUIT\r\n"[..], within).await.is_ok() {
+                let reply = self.wire.read_reply(within).await;
+                answered = reply.is_ok_and(|reply| reply.is_positive());
+            }
+        }
+        answered
+    }
+}
+
+/// Counts open connections in the gauge.
+#[derive(Debug)]
+struct Counted(());
+
+impl Counted {
+    fn new() -> Self {
+        METRICS.delivery_connections.inc();
+        Self(())
+    }
+}
+
+impl Drop for Counted {
+    fn drop(&mut self) {
+        METRICS.delivery_connections.dec();
+    }
+}

@@ -1,0 +1,218 @@
+//! The input and output of one transaction.
+
+use std::time::Duration;
+
+use bytes::{Buf as _, Bytes};
+
+use super::Connection;
+use crate::base::smtp::{Enhanced, Garbage, Reply, Response, Stage};
+use crate::delivery::client::dialog::{Before, Ending, MISMATCH, Step, Transaction};
+use crate::delivery::client::wire::WireError;
+use crate::delivery::client::{Text, TextError};
+
+/// A text is written in blocks of this size, each with its own timeout.
+const BLOCK_BYTES: usize = 64 * 1024;
+/// How long a surplus reply is awaited after DATA was deferred. The next server waits meanwhile.
+const AFTER_DEFERRAL: Duration = Duration::from_millis(200);
+
+impl Connection {
+    pub(super) async fn run(
+        &mut self,
+        mut transaction: Transaction<'_>,
+        text: &mut Option<Text>,
+    ) -> Vec<Response> {
+        let mut broken = false;
+        loop {
+            self.out.clear();
+            let sent = match transaction.next(&mut self.out) {
+                Step::Done => break,
+                Step::Read(stage) => {
+                    self.receive(stage, &mut transaction).await;
+                    continue;
+                }
+                Step::ReadSurplus { is_deferred } => {
+                    let usual = self.limits.last_reply_timeout;
+                    let within = if is_deferred { usual.min(AFTER_DEFERRAL) } else { usual };
+                    transaction.surplus(self.wire.read_reply(within).await.ok());
+                    continue;
+                }
+                Step::Send => {
+                    // A rejection before a surplus reply may belong to another recipient. If the
+                    // client has waited for late replies, the server repeats those to RCPT.
+                    let has_surplus = self.wire.skip_surplus();
+                    if has_surplus && transaction.refusals() > 0 && !self.workarounds.waits {
+                        transaction.out_of_step(MISMATCH);
+                        continue;
+                    }
+                    self.wire.write(&self.out[..], self.limits.reply_timeout).await
+                }
+                Step::SendText => match self.send_text(text.take()).await {
+                    Ok(()) => Ok(()),
+                    Err(TextFailure::Wire(error)) => Err(error),
+                    Err(TextFailure::Source(error)) => {
+                        tracing::error!(%error, "cannot read the text of a message");
+                        transaction.abandon(
+                            Enhanced(4, 3, 0),
+                            "our copy of the message could not be read",
+                        );
+                        continue;
+                    }
+                },
+            };
+            if let Err(error) = sent {
+                broken = true;
+                // The server may have replied before it closed. Only a rejection counts, because
+                // the server has not received everything.
+                match self.last_words().await {
+                    Some(reply) if reply.code >= 400 => transaction.answer(reply),
+                    _ => transaction.hang_up(&error.to_string()),
+                }
+            }
+        }
+        self.transactions += 1;
+        self.refusals += transaction.refusals();
+        let (responses, ending) = transaction.finish();
+        self.before = match ending {
+            Ending::NeedsReset => Before::Unfinished,
+            Ending::Clean if self.workarounds.resets => Before::Unfinished,
+            _ => Before::Kept,
+        };
+        self.ending = ending;
+        self.closed = broken || !matches!(ending, Ending::Clean | Ending::NeedsReset);
+        responses
+    }
+
+    /// Read the reply to the oldest command.
+    async fn receive(&mut self, stage: Stage, transaction: &mut Transaction<'_>) {
+        let is_grouped = transaction.is_grouped();
+        match self.read(stage, is_grouped).await {
+            Ok(reply) => transaction.answer(reply),
+            Err(WireError::Garbage(Garbage::NotAReply(text))) if stage == Stage::FinalDot => {
+                transaction.unclear(text);
+            }
+            Err(error @ WireError::Garbage(_)) if is_grouped => {
+                transaction.out_of_step(&error.to_string());
+            }
+            Err(error @ (WireError::Closed | WireError::Io(_))) => {
+                transaction.hang_up(&error.to_string());
+            }
+            // It may not answer for one recipient, for example while a directory lookup hangs.
+            Err(error @ WireError::Timeout) if !is_grouped => {
+                transaction.hang_up(&error.to_string())
+            }
+            Err(error) => transaction.fail(&error.to_string()),
+        }
+    }
+
+    async fn read(&mut self, stage: Stage, is_grouped: bool) -> Result<Reply, WireError> {
+        match stage {
+            Stage::Data => self.wire.read_reply(self.limits.data_reply_timeout).await,
+            Stage::FinalDot => self.read_final_reply().await,
+            _ if is_grouped => self.wire.read_one_of_several(self.limits.reply_timeout).await,
+            _ => self.wire.read_reply(self.limits.reply_timeout).await,
+        }
+    }
+
+    /// Read the reply to the final dot. A misread success would create another copy, so everything
+    /// that an administrator would read as success is one.
+    async fn read_final_reply(&mut self) -> Result<Reply, WireError> {
+        let within = self.limits.final_reply_timeout;
+        let reply = match self.wire.read_final_reply(within).await {
+            Ok(reply) if reply.code / 100 == 3 => reply,
+            // A server that stops, or takes the text for commands, may not have stored the message.
+            Ok(reply) if reply.code == 221 => {
+                return Err(Garbage::NotAReply(reply.to_string()).into());
+            }
+            result => return result,
+        };
+        // A repeated 354. Either the reply to the final dot follows, or the server still waits for
+        // the end of the text. Another dot is harmless in both cases.
+        let next = match self.wire.read_reply(self.limits.last_reply_timeout).await {
+            Err(WireError::Timeout) => match self.send_block(Bytes::new(), b".\r\n").await {
+                Ok(()) => self.wire.read_final_reply(within).await,
+                Err(error) => Err(error),
+            },
+            next => next,
+        };
+        match next {
+            Ok(next) if next.code / 100 != 3 && !matches!(next.code, 221 | 500..=504) => Ok(next),
+            _ => Err(Garbage::NotAReply(reply.to_string()).into()),
+        }
+    }
+
+    async fn last_words(&mut self) -> Option<Reply> {
+        let within = self.limits.last_reply_timeout;
+        self.wire.read_reply(within).await.ok()
+    }
+
+    /// Write the text and the final dot. A small text needs one write.
+    async fn send_text(&mut self, text: Option<Text>) -> Result<(), TextFailure> {
+        let mut text = text.unwrap_or(Text::Whole(Bytes::new()));
+        let mut block = text.next().await?.unwrap_or_default();
+        let mut tail = Tail::default();
+        loop {
+            let following = text.next().await?;
+            while block.len() > BLOCK_BYTES {
+                let first = block.split_to(BLOCK_BYTES);
+                tail.see(&first);
+                self.send_block(first, b"").await?;
+            }
+            tail.see(&block);
+            let Some(following) = following else {
+                // A reply that arrives before the final dot does not confirm the message.
+                self.wire.skip_surplus();
+                // The write would succeed, and the message would count as possibly delivered.
+                if self.wire.has_ended() {
+                    return Err(WireError::Closed.into());
+                }
+                return Ok(self.send_block(block, tail.end()).await?);
+            };
+            self.send_block(block, b"").await?;
+            block = following;
+        }
+    }
+
+    async fn send_block(&mut self, block: Bytes, end: &'static [u8]) -> Result<(), WireError> {
+        let within = self.limits.data_block_timeout;
+        self.wire.write(block.chain(end), within).await
+    }
+}
+
+enum TextFailure {
+    Source(TextError),
+    Wire(WireError),
+}
+
+impl From<TextError> for TextFailure {
+    fn from(error: TextError) -> Self {
+        Self::Source(error)
+    }
+}
+
+impl From<WireError> for TextFailure {
+    fn from(error: WireError) -> Self {
+        Self::Wire(error)
+    }
+}
+
+/// The last two bytes of a text, which determine the line end before the final dot.
+#[derive(Default)]
+struct Tail(Option<u8>, Option<u8>);
+
+impl Tail {
+    fn see(&mut self, block: &[u8]) {
+        match block {
+            [] => {}
+            [only] => *self = Self(self.1, Some(*only)),
+            [.., first, second] => *self = Self(Some(*first), Some(*second)),
+        }
+    }
+
+    /// If the text does not end with a line end, one is added (RFC 5321 section 4.1.1.4).
+    fn end(&self) -> &'static [u8] {
+        match (self.0, self.1) {
+            (_, None) | (Some(b'\r'), Some(b'\n')) => b".\r\n",
+            _ => b"\r\n.\r\n",
+        }
+    }
+}

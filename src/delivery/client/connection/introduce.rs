@@ -1,0 +1,91 @@
+//! Passes on the original client, if the customer wants it.
+//!
+//! **Invariant:** a connection belongs to one client. The header of the PROXY protocol comes first
+//! on it, and after XCLIENT a server no longer trusts it.
+
+use super::Connection;
+use crate::base::smtp::{Origin, Response, Stage};
+use crate::delivery::client::Client;
+use crate::delivery::client::connect::IGNORE;
+use crate::delivery::client::introduce::{ClientName, Introduction, require_xclient};
+
+impl Connection {
+    /// Whether the server sees the original client of the last message instead of this host.
+    pub fn is_introduced(&self) -> bool {
+        self.introduced.is_some()
+    }
+
+    /// Whether XCLIENT has tied the connection to another client than this one.
+    pub fn is_for_other_client(&self, origin: &Origin) -> bool {
+        self.hop.smtp.xclient
+            && self.is_introduced()
+            && self.introduced != Introduction::of(origin, self.hop.smtp)
+    }
+
+    /// Let the server see the client of a message. An `Err` is the response for its recipients.
+    pub(super) async fn introduce(&mut self, origin: &Origin) -> Result<(), Response> {
+        if self.closed {
+            return Ok(()); // nothing will be sent
+        }
+        let wanted = Introduction::of(origin, self.hop.smtp);
+        if self.introduced != wanted {
+            let is_fresh = self.introduced.is_none() && !self.hop.smtp.proxy_protocol;
+            self.introduced = wanted;
+            if !is_fresh {
+                self.send_quit().await;
+                // What helped with the last client may weaken the connection of this one.
+                self.try_reopen(self.client.known_workarounds(&self.hop)).await?;
+            }
+        }
+        match self.introduced.clone() {
+            // In a box: this future is large, and rarely needed.
+            Some(client) if self.hop.smtp.xclient && !self.has_sent_xclient => {
+                Box::pin(self.send_xclient(&client)).await
+            }
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    async fn send_xclient(&mut self, introduction: &Introduction) -> Result<(), Response> {
+        let client = self.client.clone();
+        let name = client.name_of(introduction).await;
+        let attributes = require_xclient(self.capabilities.xclient.as_deref())?;
+        let command = introduction.xclient(&name, attributes);
+        // If this fails, or the caller drops this future, it is unknown whom the server sees.
+        self.closed = true;
+        let reply = client.ask(&mut self.wire, &command, Stage::Banner, IGNORE).await?;
+        if !reply.is_positive() {
+            return Err(Response::reply(Stage::Banner, reply));
+        }
+        // The server has begun again with its greeting.
+        let without = self.workarounds.without.and(self.hop.smtp.without);
+        let greeted = client.greet(&mut self.wire, &introduction.helo(), without, IGNORE).await?;
+        // It may have been lowered for this message.
+        let recipients_max = self.capabilities.recipients_max;
+        self.capabilities = greeted.without(without);
+        self.capabilities.recipients_max =
+            recipients_max.into_iter().chain(self.capabilities.recipients_max).min();
+        (self.closed, self.has_sent_xclient) = (false, true);
+        Ok(())
+    }
+}
+
+impl Client {
+    /// The name of a client. If it had none at arrival, the lookup may have failed or been left
+    /// out, so the resolver is asked. Usually it still has the result.
+    async fn name_of(&self, client: &Introduction) -> ClientName {
+        if let Some(name) = &client.name {
+            return ClientName::Confirmed(name.clone());
+        }
+        let ip = client.ip;
+        let Some(dns) = self.dns.clone().filter(|_| !ip.is_loopback()) else {
+            return ClientName::Missing;
+        };
+        // A lookup that takes too long goes on, so that the next attempt finds its result.
+        let lookup = tokio::spawn(async move { dns.confirmed_name(ip).await });
+        match tokio::time::timeout(self.limits.authentication_timeout, lookup).await {
+            Ok(Ok(Ok(name))) => name.map_or(ClientName::Missing, ClientName::Confirmed),
+            Ok(Ok(Err(_)) | Err(_)) | Err(_) => ClientName::Unknown,
+        }
+    }
+}

@@ -1,0 +1,457 @@
+//! The dialog of one mail transaction. Pure: it takes replies, and returns commands and steps.
+//!
+//! With PIPELINING all commands up to DATA are sent in one write, and replies are matched to them
+//! in order (RFC 2920 section 3.1). Without it they are sent one at a time.
+
+use std::collections::VecDeque;
+
+use super::capabilities::Capabilities;
+use super::commands::{self, Request};
+use crate::base::smtp::{Answer, Enhanced, Reply, Response, Stage};
+
+/// The most surplus replies that are read before the connection is given up.
+const SURPLUS_MAX: usize = 50;
+
+/// Why no reply of a transaction counts.
+pub(crate) const MISMATCH: &str = "the server's replies do not match the commands";
+
+/// What the connection does next.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Step {
+    /// Write the commands in the buffer.
+    Send,
+    /// Read one reply and pass it to [`Transaction::answer`].
+    Read(Stage),
+    /// Read a further reply, if there is one soon, and pass it to [`Transaction::surplus`]. After a
+    /// deferral, missing one does no harm.
+    ReadSurplus { is_deferred: bool },
+    /// Write the text and the final dot.
+    SendText,
+    /// Nothing. [`Transaction::finish`] returns the responses.
+    Done,
+}
+
+/// The state of the connection before a transaction.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Before {
+    /// New.
+    Fresh,
+    /// Used before. The server may have closed it since, which is no failure.
+    Kept,
+    /// Used before, and the server still has an open transaction.
+    Unfinished,
+}
+
+/// The state of the connection after a transaction.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Ending {
+    /// Ready for the next MAIL.
+    Clean,
+    /// The server still has an open transaction, so RSET must come before the next MAIL.
+    NeedsReset,
+    /// Closed, or no longer in sync.
+    Closed,
+    /// Closed by the server at this recipient of the request.
+    ClosedAt(usize),
+    /// The server sent more or fewer replies than it received commands.
+    OutOfStep,
+    /// MAIL was rejected because of the previous message on this connection.
+    Confused,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Command {
+    Rset,
+    Mail,
+    Rcpt(usize),
+    Data,
+    /// Text and final dot.
+    Text,
+}
+
+impl Command {
+    fn stage(self) -> Stage {
+        match self {
+            Self::Rset | Self::Mail => Stage::Mail,
+            Self::Rcpt(_) => Stage::Rcpt,
+            Self::Data => Stage::Data,
+            Self::Text => Stage::FinalDot,
+        }
+    }
+}
+
+/// One transaction in progress.
+#[derive(Debug)]
+pub(crate) struct Transaction<'a> {
+    request: Request<'a>,
+    capabilities: &'a Capabilities,
+    before: Before,
+    /// Maximum number of commands that are sent together.
+    batch_max: usize,
+    /// Commands that are not sent yet, in order.
+    script: VecDeque<Command>,
+    /// Sent commands without a reply.
+    pending: VecDeque<Command>,
+    /// The answer for each recipient, if known.
+    answers: Vec<Option<Answer>>,
+    stages: Vec<Stage>,
+    accepted: Vec<bool>,
+    /// A callout, which ends after the replies to RCPT.
+    is_question: bool,
+    /// Number of rejections after which no more recipients are sent.
+    refusals_max: usize,
+    /// Send DATA only after a recipient was accepted.
+    hold_data: bool,
+    /// Rejections so far, of any command.
+    refusals: usize,
+    /// The rejection of MAIL, which applies to every recipient.
+    mail_refused: Option<Reply>,
+    /// The server has an open transaction.
+    open: bool,
+    closed: bool,
+    /// How it ends if it is closed.
+    closing: Ending,
+    /// A reply to DATA that may belong to an earlier command.
+    doubtful: Option<Reply>,
+    /// Number of surplus replies.
+    surplus: usize,
+    /// The text was written completely, with the final dot.
+    text_sent: bool,
+}
+
+impl<'a> Transaction<'a> {
+    /// Start a transaction. An `Err` means that the server does not support the message.
+    pub(crate) fn new(
+        request: Request<'a>,
+        capabilities: &'a Capabilities,
+        batch_max: usize,
+        before: Before,
+    ) -> Result<Self, Response> {
+        commands::check_fit(&request, capabilities)?;
+        let count = request.recipients.len();
+        let taken = count.min(capabilities.recipients_max.unwrap_or(count));
+        let mut script = VecDeque::with_capacity(taken + 3);
+        let reset = before == Before::Unfinished;
+        script.extend(reset.then_some(Command::Rset));
+        script.push_back(Command::Mail);
+        let (mut answers, mut stages) = (vec![None; count], vec![Stage::Rcpt; count]);
+        for (at, index) in request.recipients.iter().enumerate().take(taken) {
+            if commands::is_unspeakable(request.envelope, *index, capabilities) {
+                let unsupported = commands::needs_smtputf8(capabilities);
+                (answers[at], stages[at]) = (Some(unsupported.answer), unsupported.stage);
+            } else {
+                script.push_back(Command::Rcpt(at));
+            }
+        }
+        script.push_back(Command::Data);
+        Ok(Self {
+            request,
+            capabilities,
+            before,
+            batch_max: if capabilities.pipelining { batch_max.max(1) } else { 1 },
+            script,
+            pending: VecDeque::with_capacity(taken + 3),
+            answers,
+            stages,
+            accepted: vec![false; count],
+            is_question: false,
+            refusals_max: usize::MAX,
+            hold_data: false,
+            refusals: 0,
+            mail_refused: None,
+            open: reset,
+            closed: false,
+            closing: Ending::Closed,
+            doubtful: None,
+            surplus: 0,
+            text_sent: false,
+        })
+    }
+
+    /// Ask about the recipients without sending a message.
+    pub(crate) fn question(
+        request: Request<'a>,
+        capabilities: &'a Capabilities,
+        batch_max: usize,
+        before: Before,
+    ) -> Result<Self, Response> {
+        let mut question = Self::new(request, capabilities, batch_max, before)?;
+        question.script.retain(|command| *command != Command::Data);
+        question.is_question = true;
+        Ok(question)
+    }
+
+    /// Stop sending recipients after `refusals_max` rejections. Servers slow down or disconnect
+    /// clients that try many unknown recipients, which would delay mail for the valid ones.
+    /// `was_refused`: there was a rejection on this connection, so DATA waits until a recipient is
+    /// accepted, because it would be another error.
+    pub(crate) fn cautious(mut self, refusals_max: usize, was_refused: bool) -> Self {
+        self.refusals_max = refusals_max;
+        self.hold_data = was_refused;
+        self
+    }
+
+    /// Number of rejections so far.
+    pub(crate) fn refusals(&self) -> usize {
+        self.refusals
+    }
+
+    /// The next step. Commands are appended to `out`.
+    pub(crate) fn next(&mut self, out: &mut Vec<u8>) -> Step {
+        if self.closed {
+            return Step::Done;
+        }
+        if let Some(last) = &self.doubtful {
+            return Step::ReadSurplus { is_deferred: last.is_transient() && self.refusals == 1 };
+        }
+        if let Some(command) = self.pending.front() {
+            self.text_sent |= *command == Command::Text;
+            return Step::Read(command.stage());
+        }
+        if self.mail_refused.is_some() {
+            self.script.clear();
+        }
+        if self.refusals >= self.refusals_max {
+            self.script.retain(|command| !matches!(command, Command::Rcpt(_)));
+        }
+        match self.script.front() {
+            None => Step::Done,
+            Some(Command::Text) => {
+                self.pending.extend(self.script.pop_front());
+                Step::SendText
+            }
+            Some(Command::Data) if !self.accepted.contains(&true) => Step::Done,
+            Some(_) => {
+                // The more recipients are accepted, the more are sent together.
+                let accepted = self.accepted.iter().filter(|accepted| **accepted).count();
+                let refusals_left = self.refusals_max.saturating_sub(self.refusals);
+                let mut rcpt_left = refusals_left.saturating_add(accepted);
+                while self.pending.len() < self.batch_max
+                    && let Some(command) = self.script.pop_front_if(|command| match command {
+                        Command::Rcpt(_) => rcpt_left > 0,
+                        Command::Data => !self.hold_data || self.pending.is_empty(),
+                        _ => true,
+                    })
+                {
+                    rcpt_left -= usize::from(matches!(command, Command::Rcpt(_)));
+                    self.write(command, out);
+                    self.pending.push_back(command);
+                }
+                Step::Send
+            }
+        }
+    }
+
+    /// Process the reply to the oldest pending command.
+    pub(crate) fn answer(&mut self, reply: Reply) {
+        let Some(command) = self.pending.pop_front() else { return };
+        self.refusals += usize::from(reply.code >= 400);
+        if reply.code == 421 {
+            return self.close(command, &reply);
+        }
+        match command {
+            // If RSET fails, the connection cannot be used for another message.
+            Command::Rset if !reply.is_positive() => self.closed = true,
+            Command::Rset => self.open = false,
+            Command::Mail if reply.is_positive() => self.open = true,
+            // It may be about the previous message, so it counts only on a new connection.
+            Command::Mail if self.before != Before::Fresh && is_about_connection(&reply) => {
+                (self.closed, self.closing) = (true, Ending::Confused);
+            }
+            Command::Mail => self.mail_refused = Some(reply),
+            Command::Rcpt(index) => self.recipient(index, reply),
+            Command::Data => self.data(reply),
+            Command::Text => {
+                self.open = false;
+                self.settle_from(Stage::FinalDot, &Answer::Reply(reply));
+            }
+        }
+    }
+
+    /// Whether the replies to several commands are expected.
+    pub(crate) fn is_grouped(&self) -> bool {
+        self.pending.len() > 1
+    }
+
+    /// Process what followed a reply to DATA other than 354. If the server sent a surplus reply
+    /// before, all later ones were taken for the reply to the next command.
+    pub(crate) fn surplus(&mut self, next: Option<Reply>) {
+        let Some(last) = self.doubtful.take() else { return };
+        // 221 announces the end of the connection, and is no reply to a command.
+        let next = next.filter(|reply| reply.code != 221);
+        self.surplus += 1;
+        // Then it does not matter which reply belongs to which command.
+        let all_accepted = self.refusals == 0 && self.accepted.contains(&true);
+        match next {
+            None if last.code >= 400 => self.settle_from(Stage::Data, &Answer::Reply(last)),
+            Some(next) if next.code / 100 == 3 && all_accepted => {
+                self.script.push_back(Command::Text);
+            }
+            Some(next) if self.surplus < SURPLUS_MAX && next.is_positive() && all_accepted => {
+                self.doubtful = Some(next);
+            }
+            Some(next) if self.surplus < SURPLUS_MAX && next.code >= 400 && last.code >= 400 => {
+                self.doubtful = Some(last);
+            }
+            _ => self.out_of_step(MISMATCH),
+        }
+    }
+
+    /// It is unknown which reply belongs to which command, so none of them counts.
+    pub(crate) fn out_of_step(&mut self, why: &str) {
+        let stage = self.pending.front().map_or(Stage::Data, |command| command.stage());
+        (self.closed, self.closing, self.mail_refused) = (true, Ending::OutOfStep, None);
+        for (answer, at) in self.answers.iter_mut().zip(&mut self.stages) {
+            if !matches!(answer, Some(Answer::Unsupported { .. })) {
+                (*answer, *at) = (Some(Answer::Broken(why.to_owned())), stage);
+            }
+        }
+    }
+
+    /// The server received the text, and its reply cannot be understood.
+    pub(crate) fn unclear(&mut self, reply: String) {
+        self.closed = true;
+        self.settle_from(Stage::FinalDot, &Answer::Unclear(reply));
+    }
+
+    /// The server closed the connection, or did not reply to a single command.
+    pub(crate) fn hang_up(&mut self, why: &str) {
+        self.note_recipient(self.pending.front().copied());
+        self.fail(why);
+    }
+
+    /// The connection failed while a reply or the text was pending.
+    pub(crate) fn fail(&mut self, why: &str) {
+        let stage = match self.pending.front() {
+            // Without the final dot the server cannot have accepted the message.
+            Some(Command::Text) if !self.text_sent => Stage::Data,
+            command => command.map_or(Stage::Mail, |command| command.stage()),
+        };
+        self.closed = true;
+        if self.mail_refused.is_none() && !self.is_untouched(stage) {
+            self.settle_from(stage, &Answer::Broken(why.to_owned()));
+        }
+    }
+
+    /// Stop because of a local error. The connection must be closed without a final dot.
+    pub(crate) fn abandon(&mut self, enhanced: Enhanced, text: &str) {
+        self.closed = true;
+        self.settle_from(Stage::Data, &Answer::Unsupported { enhanced, text: text.to_owned() });
+    }
+
+    /// The response for each recipient, in the order of the request, and the state of the
+    /// connection.
+    pub(crate) fn finish(mut self) -> (Vec<Response>, Ending) {
+        if let Some(reply) = self.mail_refused.take() {
+            self.settle_from(Stage::Mail, &Answer::Reply(reply));
+        }
+        let ending = match (self.closed, self.open) {
+            (true, _) => self.closing,
+            (false, true) => Ending::NeedsReset,
+            (false, false) => Ending::Clean,
+        };
+        let answers = self.answers.into_iter().map(|answer| answer.unwrap_or(Answer::NotTried));
+        let response = |(stage, answer)| Response { stage, answer };
+        (self.stages.into_iter().zip(answers).map(response).collect(), ending)
+    }
+
+    fn write(&self, command: Command, out: &mut Vec<u8>) {
+        match command {
+            Command::Rset => out.extend_from_slice(b"RSET\r\n"),
+            Command::Mail => commands::write_mail(&self.request, self.capabilities, out),
+            Command::Rcpt(index) => {
+                let recipient = self.request.recipients.get(index);
+                commands::write_rcpt(self.request.envelope, recipient, self.capabilities, out);
+            }
+            Command::Data => out.extend_from_slice(b"DATA\r\n"),
+            Command::Text => {}
+        }
+    }
+
+    fn recipient(&mut self, index: usize, reply: Reply) {
+        if self.mail_refused.is_some() {
+            return; // the server has no transaction
+        }
+        if self.is_question {
+            self.answers[index] = Some(Answer::Reply(reply));
+        } else if reply.is_positive() {
+            self.accepted[index] = true;
+        } else if is_too_many(&reply) && self.accepted.contains(&true) {
+            // RFC 5321 section 4.5.3.1.10: the others go into another transaction, at once.
+            self.script.retain(|command| !matches!(command, Command::Rcpt(_)));
+        } else {
+            self.answers[index] = Some(Answer::Reply(reply));
+        }
+    }
+
+    fn data(&mut self, reply: Reply) {
+        let any = self.accepted.contains(&true);
+        match reply.code / 100 {
+            3 if any => self.script.push_back(Command::Text),
+            // The server waits for a text, but rejected all recipients. RFC 2920 section 3.1 allows
+            // an empty text, but some servers would deliver it to recipients of earlier messages.
+            3 => self.closed = true,
+            // Without an accepted recipient the replies to RCPT count.
+            4 | 5 if !any => {}
+            _ => self.doubtful = Some(reply),
+        }
+    }
+
+    /// 421: the server closes the connection (RFC 5321 section 3.8).
+    fn close(&mut self, command: Command, reply: &Reply) {
+        self.closed = true;
+        self.note_recipient(Some(command));
+        let stage = command.stage();
+        if self.mail_refused.is_none() && !self.is_untouched(stage) {
+            self.settle_from(stage, &Answer::Reply(reply.clone()));
+        }
+    }
+
+    /// It may be one recipient too many.
+    fn note_recipient(&mut self, last: Option<Command>) {
+        if let Some(Command::Rcpt(index)) = last
+            && self.mail_refused.is_none()
+        {
+            self.closing = Ending::ClosedAt(index);
+        }
+    }
+
+    /// Whether the server closed an idle connection before it received MAIL. That means nothing
+    /// for the message or the server, so the caller uses a new connection.
+    fn is_untouched(&self, stage: Stage) -> bool {
+        self.before != Before::Fresh && stage == Stage::Mail
+    }
+
+    /// Set the answer of all recipients that have none yet. From DATA on it applies only to
+    /// accepted recipients.
+    fn settle_from(&mut self, stage: Stage, answer: &Answer) {
+        for (index, slot) in self.answers.iter_mut().enumerate() {
+            if slot.is_none() && (stage < Stage::Data || self.accepted[index]) {
+                *slot = Some(answer.clone());
+                self.stages[index] = stage;
+            }
+        }
+    }
+}
+
+/// Whether a rejection of MAIL on a used connection may be about the connection instead of the
+/// message: the server expects RSET first, or limits the messages on one connection.
+fn is_about_connection(reply: &Reply) -> bool {
+    const WORDS: [&str; 6] =
+        ["already", "nested", "reset", "rset", "this connection", "this session"];
+    let text = reply.text().to_ascii_lowercase();
+    matches!(reply.code, 500..=504) || WORDS.iter().any(|word| text.contains(word))
+}
+
+/// Whether the server limits the number of recipients: 452 4.5.3, its old form 552, or a text.
+fn is_too_many(reply: &Reply) -> bool {
+    let code = matches!(reply.code, 452 | 552);
+    code && match reply.enhanced {
+        Some(Enhanced(_, 5, 3)) => true,
+        Some(Enhanced(_, subject, _)) if subject != 0 => false,
+        _ => reply.text().to_ascii_lowercase().contains("too many"),
+    }
+}
+
+#[cfg(test)]
+mod tests;

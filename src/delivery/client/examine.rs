@@ -1,0 +1,289 @@
+//! Examines a server step by step, as a sender would see it, without sending a message.
+
+use std::time::Duration;
+
+use mxfleet_cluster::Extension::{Ehlo, StartTls};
+use mxfleet_cluster::TlsPolicy;
+use serde::{Deserialize, Serialize};
+use tokio::sync::mpsc;
+
+use super::capabilities::Capabilities;
+use super::connect::{Failure, Progress};
+use super::connection::Connection;
+use super::socket::Socket;
+use super::tls::old_chain;
+use super::wire::Wire;
+use super::workarounds::Workarounds;
+use super::{Client, Hop};
+use crate::base::smtp::{Address, Answer, Reply, Response, Stage, is_unprintable};
+
+/// Maximum length of a reply that is shown.
+const WORDS_MAX: usize = 300;
+
+/// The remark about a server that rejects MAIL FROM:<>.
+pub(super) const BOUNCES_REJECTED: &str =
+    "the server rejects bounces, which RFC 5321 section 4.5.5 does not allow";
+
+/// A step of the dialog.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Step {
+    /// The DNS lookup.
+    Resolve,
+    /// The TCP connection.
+    Connect,
+    /// The banner.
+    Banner,
+    /// EHLO.
+    Helo,
+    /// STARTTLS and the TLS handshake.
+    StartTls,
+    /// The certificate.
+    Certificate,
+    /// MAIL FROM:<>.
+    Mail,
+    /// RCPT TO.
+    Rcpt,
+    /// QUIT.
+    Quit,
+}
+
+/// The result of a step.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Grade {
+    /// Good.
+    Good,
+    /// Mail is delivered, but something could be better.
+    Fair,
+    /// Mail is not delivered.
+    Bad,
+}
+
+/// The finding of one step.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Finding {
+    /// The step.
+    pub step: Step,
+    /// Its result.
+    pub grade: Grade,
+    /// The server's reply or a description, without control characters. It is not trusted.
+    pub text: String,
+}
+
+impl Finding {
+    /// A finding. Long text is cut.
+    pub fn new(step: Step, grade: Grade, text: &str) -> Self {
+        let plain = text.chars().take(WORDS_MAX).map(|c| if is_unprintable(c) { '?' } else { c });
+        Self { step, grade, text: plain.collect() }
+    }
+}
+
+/// What an examination asks a server after the greeting.
+#[derive(Clone, Copy)]
+pub struct Question<'a> {
+    /// The recipient of RCPT TO.
+    pub recipient: &'a Address,
+    /// What a response means for mail, with a remark if the reply does not explain it.
+    pub judge: &'a (dyn Fn(&Response) -> (Grade, Option<&'static str>) + Sync),
+}
+
+impl Client {
+    /// Examine the server at `hop` within the time limit, and send each finding as soon as it is
+    /// known. It ends after RCPT TO, or when the receiver is dropped.
+    pub async fn examine(
+        &self,
+        hop: &Hop,
+        question: &Question<'_>,
+        within: Duration,
+        findings: &mpsc::Sender<Finding>,
+    ) {
+        let examination = Examination { client: self, hop, findings };
+        if tokio::time::timeout(within, examination.run(question)).await.is_err() {
+            let text = format!("timed out after {} seconds", within.as_secs());
+            examination.report(Step::Quit, Grade::Bad, &text);
+        }
+    }
+}
+
+struct Examination<'a> {
+    client: &'a Client,
+    hop: &'a Hop,
+    findings: &'a mpsc::Sender<Finding>,
+}
+
+impl Examination<'_> {
+    fn report(&self, step: Step, grade: Grade, text: &str) {
+        // The channel has room for all steps. An error means that the receiver was dropped.
+        let _ = self.findings.try_send(Finding::new(step, grade, text));
+    }
+
+    fn must_be_secure(&self) -> bool {
+        self.hop.tls != TlsPolicy::Opportunistic
+    }
+
+    async fn run(&self, question: &Question<'_>) {
+        // Any certificate is accepted to continue, and examined separately.
+        let any = Hop { tls: TlsPolicy::Opportunistic, ..self.hop.clone() };
+        let mut workarounds = Workarounds::default();
+        let opened = loop {
+            let is_first = workarounds == Workarounds::default();
+            let observer = |progress: Progress<'_>| {
+                if is_first || matches!(progress, Progress::Encrypted(_)) {
+                    self.observe(&progress);
+                }
+            };
+            match self.client.open(&any, workarounds, None, &observer).await {
+                Err(Failure::Ehlo(response)) if !workarounds.lacks(Ehlo) => {
+                    let why = format!("{}: mail is sent after HELO", response.answer);
+                    self.report(Step::Helo, Grade::Fair, &why);
+                    workarounds = workarounds.without(Ehlo);
+                }
+                Err(Failure::Tls(fault)) if fault.is_old && !workarounds.old_tls => {
+                    self.report(Step::StartTls, Grade::Fair, &fault.why);
+                    workarounds.old_tls = true;
+                }
+                Err(Failure::Tls(fault))
+                    if !self.must_be_secure() && !workarounds.lacks(StartTls) =>
+                {
+                    let why = format!("{}: mail is sent without encryption", fault.why);
+                    self.report(Step::StartTls, Grade::Fair, &why);
+                    workarounds = workarounds.without(StartTls);
+                }
+                opened => break opened,
+            }
+        };
+        match opened {
+            Ok(opened) => {
+                let connection = Connection::new(self.client.clone(), any, opened);
+                self.ask(connection, question).await;
+            }
+            Err(Failure::Final(response) | Failure::Ehlo(response)) => {
+                self.report(step(response.stage), grade(&response), &response.answer.to_string());
+            }
+            Err(Failure::Tls(fault)) => self.report(Step::StartTls, Grade::Bad, &fault.why),
+        }
+    }
+
+    fn observe(&self, progress: &Progress<'_>) {
+        match progress {
+            Progress::Connected => {
+                self.report(Step::Connect, Grade::Good, &self.hop.address.to_string());
+            }
+            Progress::Banner(banner) => self.report(Step::Banner, Grade::Good, &banner.to_string()),
+            Progress::Extensions(capabilities) => {
+                let (grade, offers) = extensions(capabilities);
+                self.report(Step::Helo, grade, &offers);
+                match (capabilities.starttls, self.must_be_secure()) {
+                    (true, _) => {}
+                    (false, true) => self.report(Step::StartTls, Grade::Bad, "not offered"),
+                    (false, false) => {
+                        let text = "not offered: mail is sent without encryption";
+                        self.report(Step::StartTls, Grade::Fair, text);
+                    }
+                }
+            }
+            Progress::Encrypted(wire) => self.examine_tls(wire),
+            Progress::Sent(_) | Progress::Received(_) | Progress::TlsFailed(_) => {}
+        }
+    }
+
+    fn examine_tls(&self, wire: &Wire) {
+        let chain = match wire.socket() {
+            Socket::Plain(_) => return,
+            Socket::Tls(stream) => {
+                self.report(Step::StartTls, Grade::Good, &version(wire));
+                stream.get_ref().1.peer_certificates().unwrap_or_default().to_vec()
+            }
+            Socket::OldTls(stream) => {
+                let what = format!("{} with an outdated cipher", version(wire));
+                self.report(Step::StartTls, Grade::Fair, &what);
+                old_chain(stream)
+            }
+        };
+        let (grade, finding) = match self.client.tls.verify(&chain, self.hop) {
+            Ok(name) => (Grade::Good, format!("valid for {name}")),
+            Err(why) if self.must_be_secure() => (Grade::Bad, why),
+            Err(why) => (Grade::Fair, why),
+        };
+        self.report(Step::Certificate, grade, &finding);
+    }
+
+    async fn ask(&self, mut connection: Connection, question: &Question<'_>) {
+        let mut response = connection.verify(question.recipient).await;
+        if response.stage == Stage::Mail && is_permanent(&response) {
+            // Other mail may be accepted nevertheless.
+            let sender = format!("postmaster@{}", self.client.hostname);
+            if let Ok(sender) = Address::parse(&sender, false) {
+                let text = format!("{} ({BOUNCES_REJECTED})", response.answer);
+                self.report(Step::Mail, Grade::Fair, &text);
+                response = connection.verify_from(Some(sender), question.recipient).await;
+            }
+        } else if response.stage != Stage::Mail {
+            self.report(Step::Mail, Grade::Good, "MAIL FROM:<> is accepted");
+        }
+        let (grade, remark) = (question.judge)(&response);
+        let text = match remark {
+            Some(remark) => format!("{} ({remark})", response.answer),
+            None => response.answer.to_string(),
+        };
+        self.report(step(response.stage), grade, &text);
+        if connection.quit().await {
+            self.report(Step::Quit, Grade::Good, "nothing was sent");
+        }
+    }
+}
+
+fn is_permanent(response: &Response) -> bool {
+    matches!(&response.answer, Answer::Reply(reply) if reply.is_permanent())
+}
+
+/// The grade of a reply. Temporary rejections are fair, because mail is delivered later.
+fn grade(response: &Response) -> Grade {
+    match &response.answer {
+        Answer::Reply(reply) => grade_of(reply),
+        _ => Grade::Bad,
+    }
+}
+
+pub(super) fn grade_of(reply: &Reply) -> Grade {
+    match reply {
+        reply if reply.is_positive() => Grade::Good,
+        reply if reply.is_transient() => Grade::Fair,
+        _ => Grade::Bad,
+    }
+}
+
+/// The extensions that matter for mail.
+fn extensions(capabilities: &Capabilities) -> (Grade, String) {
+    let mut offers = Vec::new();
+    for (offered, word) in [
+        (capabilities.starttls, "STARTTLS"),
+        (capabilities.pipelining, "PIPELINING"),
+        (capabilities.eight_bit_mime, "8BITMIME"),
+        (capabilities.smtputf8, "SMTPUTF8"),
+        (capabilities.dsn, "DSN"),
+    ] {
+        offers.extend(offered.then_some(word));
+    }
+    match offers[..] {
+        [] => (Grade::Fair, "no extensions".to_owned()),
+        _ => (Grade::Good, format!("offers {}", offers.join(", "))),
+    }
+}
+
+fn step(stage: Stage) -> Step {
+    match stage {
+        Stage::Connect => Step::Connect,
+        Stage::Banner => Step::Banner,
+        Stage::Helo => Step::Helo,
+        Stage::StartTls => Step::StartTls,
+        Stage::Mail => Step::Mail,
+        Stage::Rcpt | Stage::Data | Stage::FinalDot => Step::Rcpt,
+    }
+}
+
+/// The TLS version.
+pub(super) fn version(wire: &Wire) -> String {
+    wire.socket().tls_version().map_or("no TLS".to_owned(), |version| format!("TLS {version}"))
+}

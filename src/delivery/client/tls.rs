@@ -1,0 +1,273 @@
+//! TLS to customers' servers. A policy is opportunistic (any certificate), required (valid for the
+//! server's name) or pinned (valid for one of the configured names). RFC 3207, RFC 7435. TLS 1.2 is
+//! the minimum, except for servers that have nothing better ([`old`]).
+
+mod fault;
+mod old;
+
+use std::path::Path;
+use std::sync::{Arc, LazyLock};
+
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::client::{ResolvesClientCert, WebPkiServerVerifier};
+use rustls::crypto::CryptoProvider;
+use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::{
+    CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
+};
+use tokio::net::TcpStream;
+use tokio_rustls::TlsConnector;
+
+pub(crate) use self::fault::TlsFault;
+use self::old::OldTls;
+pub(crate) use self::old::chain as old_chain;
+use super::socket::Socket;
+use super::{ClientError, Hop, Roots};
+use crate::base::system::crypto;
+use mxfleet_cluster::TlsPolicy;
+
+const NO_ROOTS: &str = "no root certificates to verify the server with";
+
+/// One TLS configuration for each policy. They do not share sessions, so that an unverified session
+/// cannot be resumed where verification is required.
+pub(crate) struct Tls {
+    old: OldTls,
+    provider: Arc<CryptoProvider>,
+    opportunistic: Arc<ClientConfig>,
+    /// `None` without root certificates: then nothing can be verified.
+    verified: Option<(Arc<ClientConfig>, Arc<WebPkiServerVerifier>)>,
+}
+
+impl Tls {
+    pub(crate) fn new(roots: &Roots) -> Result<Self, ClientError> {
+        let provider = crypto::provider();
+        let opportunistic = config(&provider, Asks::Nothing.verifier(&provider))?;
+        let roots = load(roots)?;
+        let verified = if roots.is_empty() {
+            None
+        } else {
+            let verifier =
+                WebPkiServerVerifier::builder_with_provider(roots, Arc::clone(&provider))
+                    .build()
+                    .map_err(|error| ClientError::Tls(error.to_string()))?;
+            Some((config(&provider, verifier.clone())?, verifier))
+        };
+        let old = OldTls::new().map_err(|error| ClientError::Tls(error.to_string()))?;
+        Ok(Self { old, provider, opportunistic, verified })
+    }
+
+    /// The TLS handshake. `is_old`: with a server that has only old versions or ciphers.
+    pub(crate) async fn connect(
+        &self,
+        hop: &Hop,
+        is_old: bool,
+        certificate: Option<&Arc<dyn ResolvesClientCert>>,
+        stream: TcpStream,
+    ) -> Result<Socket, TlsFault> {
+        let name = hop.name.trim_end_matches('.');
+        if is_old {
+            let must_be_secure = hop.tls != TlsPolicy::Opportunistic;
+            let stream = self.old.connect(name, must_be_secure, stream).await?;
+            if must_be_secure {
+                self.verify(&old_chain(&stream), hop)?;
+            }
+            return Ok(Socket::OldTls(Box::new(stream)));
+        }
+        // Without a name there is no SNI. The handshake then uses the address, which rustls does
+        // not send (RFC 6066 section 3).
+        let name = ServerName::try_from(name.to_owned())
+            .unwrap_or_else(|_| ServerName::from(hop.address.ip()));
+        let mut config = self.config(hop)?;
+        if let Some(certificate) = certificate {
+            Arc::make_mut(&mut config).client_auth_cert_resolver = Arc::clone(certificate);
+        }
+        let connector = TlsConnector::from(config);
+        let stream = connector.connect(name, stream).await;
+        Ok(Socket::Tls(Box::new(stream.map_err(|error| TlsFault::from(&error))?)))
+    }
+
+    fn config(&self, hop: &Hop) -> Result<Arc<ClientConfig>, String> {
+        match (&hop.tls, &self.verified) {
+            (TlsPolicy::Opportunistic, _) => Ok(Arc::clone(&self.opportunistic)),
+            (_, None) => Err(NO_ROOTS.to_owned()),
+            (TlsPolicy::Require, Some((config, _))) => Ok(Arc::clone(config)),
+            (TlsPolicy::Pinned(names), Some((_, verifier))) => {
+                let names = names.iter().filter_map(|n| ServerName::try_from(n.clone()).ok());
+                let pinned = Asks::OneOf(names.collect(), Arc::clone(verifier));
+                config(&self.provider, pinned.verifier(&self.provider))
+                    .map_err(|error| error.to_string())
+            }
+        }
+    }
+
+    /// Verify a certificate chain for the name of a server, or one of its pinned names. Returns the
+    /// name, or why the certificate is not valid.
+    pub(crate) fn verify<'a>(
+        &self,
+        chain: &[CertificateDer<'_>],
+        hop: &'a Hop,
+    ) -> Result<&'a str, String> {
+        let (_, verifier) = self.verified.as_ref().ok_or(NO_ROOTS)?;
+        let (leaf, between) = chain.split_first().ok_or("the server has no certificate")?;
+        let names = match &hop.tls {
+            TlsPolicy::Pinned(names) => names.as_slice(),
+            TlsPolicy::Opportunistic | TlsPolicy::Require => std::slice::from_ref(&hop.name),
+        };
+        let mut why = "the server has no name to verify".to_owned();
+        for name in names {
+            let Ok(server) = ServerName::try_from(name.trim_end_matches('.')) else { continue };
+            match verifier.verify_server_cert(leaf, between, &server, &[], UnixTime::now()) {
+                Ok(_) => return Ok(name),
+                Err(Error::InvalidCertificate(fault)) => why = fault::certificate(&fault),
+                Err(error) => why = error.to_string(),
+            }
+        }
+        Err(why)
+    }
+}
+
+impl std::fmt::Debug for Tls {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Tls").field("can_verify", &self.verified.is_some()).finish_non_exhaustive()
+    }
+}
+
+fn config(
+    provider: &Arc<CryptoProvider>,
+    verifier: Arc<dyn ServerCertVerifier>,
+) -> Result<Arc<ClientConfig>, ClientError> {
+    let config = ClientConfig::builder_with_provider(Arc::clone(provider))
+        .with_protocol_versions(&[&rustls::version::TLS13, &rustls::version::TLS12])
+        .map_err(|error| ClientError::Tls(error.to_string()))?
+        .dangerous() // every verifier used here is in this file
+        .with_custom_certificate_verifier(verifier)
+        .with_no_client_auth();
+    Ok(Arc::new(config))
+}
+
+/// A configuration that requires a valid certificate for the server's name.
+pub(crate) fn verified(roots: &Roots) -> Result<Arc<ClientConfig>, ClientError> {
+    let provider = crypto::provider();
+    let config = ClientConfig::builder_with_provider(provider)
+        .with_protocol_versions(&[&rustls::version::TLS13, &rustls::version::TLS12])
+        .map_err(|error| ClientError::Tls(error.to_string()))?
+        .with_root_certificates(load(roots)?)
+        .with_no_client_auth();
+    Ok(Arc::new(config))
+}
+
+/// The root certificates of the system. Reading them takes a large part of a start.
+static SYSTEM_ROOTS: LazyLock<Arc<RootCertStore>> = LazyLock::new(|| {
+    let found = rustls_native_certs::load_native_certs();
+    for error in &found.errors {
+        tracing::warn!(%error, "cannot read a root certificate");
+    }
+    let mut store = RootCertStore::empty();
+    store.add_parsable_certificates(found.certs);
+    Arc::new(store)
+});
+
+fn load(roots: &Roots) -> Result<Arc<RootCertStore>, ClientError> {
+    match roots {
+        Roots::System => Ok(Arc::clone(&SYSTEM_ROOTS)),
+        Roots::File(path) => read_file(path).map(Arc::new),
+    }
+}
+
+/// Every certificate in the file must be valid. If one was skipped, mail would fail much later.
+fn read_file(path: &Path) -> Result<RootCertStore, ClientError> {
+    let mut store = RootCertStore::empty();
+    let bad = |why: String| ClientError::Roots { path: path.to_owned(), why };
+    let certificates =
+        CertificateDer::pem_file_iter(path).map_err(|error| bad(error.to_string()))?;
+    for certificate in certificates {
+        let certificate = certificate.map_err(|error| bad(error.to_string()))?;
+        store.add(certificate).map_err(|error| bad(error.to_string()))?;
+    }
+    if store.is_empty() { Err(bad("it contains no certificate".to_owned())) } else { Ok(store) }
+}
+
+/// Verifies certificates as `asks` demands. If any certificate is accepted, its key is not verified
+/// either: an attacker could send a certificate of his own, and the library rejects old formats and
+/// short keys (X.509 version 1, RSA with 1024 bits).
+#[derive(Debug)]
+struct Verifier {
+    asks: Asks,
+    provider: Arc<CryptoProvider>,
+}
+
+/// What a certificate must fulfill.
+#[derive(Debug)]
+enum Asks {
+    /// Anything is accepted (opportunistic TLS).
+    Nothing,
+    /// A valid chain for one of the names.
+    OneOf(Vec<ServerName<'static>>, Arc<WebPkiServerVerifier>),
+}
+
+impl Asks {
+    fn verifier(self, provider: &Arc<CryptoProvider>) -> Arc<Verifier> {
+        Arc::new(Verifier { asks: self, provider: Arc::clone(provider) })
+    }
+}
+
+impl ServerCertVerifier for Verifier {
+    fn verify_server_cert(
+        &self,
+        end_entity: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        _server_name: &ServerName<'_>,
+        ocsp_response: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        let Asks::OneOf(names, chain) = &self.asks else {
+            return Ok(ServerCertVerified::assertion());
+        };
+        let mut result = Err(Error::InvalidCertificate(CertificateError::NotValidForName));
+        for name in names {
+            result = chain.verify_server_cert(end_entity, intermediates, name, ocsp_response, now);
+            if result.is_ok() {
+                break;
+            }
+        }
+        result
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        cert: &CertificateDer<'_>,
+        dss: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        if matches!(self.asks, Asks::Nothing) {
+            return Ok(HandshakeSignatureValid::assertion());
+        }
+        let algorithms = &self.provider.signature_verification_algorithms;
+        rustls::crypto::verify_tls12_signature(message, cert, dss, algorithms)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        cert: &CertificateDer<'_>,
+        dss: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        if matches!(self.asks, Asks::Nothing) {
+            return Ok(HandshakeSignatureValid::assertion());
+        }
+        let algorithms = &self.provider.signature_verification_algorithms;
+        rustls::crypto::verify_tls13_signature(message, cert, dss, algorithms)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        let mut schemes = self.provider.signature_verification_algorithms.supported_schemes();
+        if matches!(self.asks, Asks::Nothing) {
+            schemes.extend([SignatureScheme::RSA_PKCS1_SHA1, SignatureScheme::ECDSA_SHA1_Legacy]);
+        }
+        schemes
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,198 @@
+//! Records a dialog with a server line by line, without sending a message.
+
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use tokio::time::timeout;
+
+use super::connect::{Observer, Progress};
+use super::examine::{BOUNCES_REJECTED, Grade, Question, grade_of, version};
+use super::{Client, Hop};
+use crate::base::smtp::{Answer, Reply, Response, Stage};
+
+/// Maximum number of recorded lines.
+const LINES_MAX: usize = 80;
+
+/// The author of a line.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Speaker {
+    /// This node, to the server.
+    Node,
+    /// The server.
+    Server,
+    /// A comment about the connection.
+    Note,
+}
+
+/// A line of a dialog.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct TranscriptLine {
+    /// Its author.
+    pub by: Speaker,
+    /// The text without line end. It is not trusted, and may contain control characters.
+    pub line: String,
+    /// What the reply means for mail; set on its last line.
+    pub grade: Option<Grade>,
+}
+
+impl Client {
+    /// Run a dialog with the server at `hop` as for a delivery: connect like [`Client::connect`],
+    /// then MAIL FROM:<>, RCPT TO, and QUIT. No message is sent. `within` limits the total time.
+    pub async fn transcript(
+        &self,
+        hop: &Hop,
+        question: &Question<'_>,
+        within: Duration,
+    ) -> Vec<TranscriptLine> {
+        let dialog = Dialog::default();
+        let observer = |progress: Progress<'_>| dialog.observe(&progress);
+        match timeout(within, self.talk(hop, question, &dialog, &observer)).await {
+            Ok(Ok(())) => {}
+            // The reply is recorded already.
+            Ok(Err(Response { answer: Answer::Reply(_), .. })) => {}
+            Ok(Err(response)) => {
+                dialog.add(Speaker::Note, &response.answer.to_string(), Some(Grade::Bad));
+            }
+            Err(_) => {
+                let text = format!("timed out after {} seconds", within.as_secs());
+                dialog.add(Speaker::Note, &text, Some(Grade::Bad));
+            }
+        }
+        dialog.lines.into_inner().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    async fn talk(
+        &self,
+        hop: &Hop,
+        question: &Question<'_>,
+        dialog: &Dialog,
+        observer: Observer<'_>,
+    ) -> Result<(), Response> {
+        let mut wire = self.open_any(hop, self.known_workarounds(hop), None, observer).await?.wire;
+        let own = format!("postmaster@{}", self.hostname);
+        for sender in ["", own.as_str()] {
+            let mail = format!("MAIL FROM:<{sender}>\r\n");
+            let reply = self.ask(&mut wire, &mail, Stage::Mail, observer).await?;
+            if reply.is_positive() {
+                let rcpt = format!("RCPT TO:<{}>\r\n", question.recipient);
+                let reply = self.ask(&mut wire, &rcpt, Stage::Rcpt, observer).await?;
+                dialog.judge((question.judge)(&Response::reply(Stage::Rcpt, reply)));
+                break;
+            }
+            if !reply.is_permanent() {
+                break;
+            }
+            if sender.is_empty() {
+                dialog.judge((Grade::Fair, Some(BOUNCES_REJECTED)));
+            }
+        }
+        // Some servers close the connection instead of replying, which does not matter.
+        let _ = self.ask(&mut wire, "QUIT\r\n", Stage::Rcpt, observer).await;
+        wire.close().await;
+        Ok(())
+    }
+}
+
+/// The lines so far.
+#[derive(Default)]
+struct Dialog {
+    lines: Mutex<Vec<TranscriptLine>>,
+}
+
+impl Dialog {
+    fn observe(&self, progress: &Progress<'_>) {
+        match progress {
+            Progress::Sent(line) => self.add(Speaker::Node, line, None),
+            Progress::Received(reply) => self.add_reply(reply),
+            Progress::Encrypted(wire) => {
+                let text = format!("{} from now on", version(wire));
+                self.add(Speaker::Note, &text, Some(Grade::Good));
+            }
+            Progress::TlsFailed(why) => {
+                let text = format!("{why}: retrying without encryption");
+                self.add(Speaker::Note, &text, Some(Grade::Fair));
+            }
+            Progress::Connected | Progress::Banner(_) | Progress::Extensions(_) => {}
+        }
+    }
+
+    fn add(&self, by: Speaker, line: &str, grade: Option<Grade>) {
+        let mut lines = self.lines.lock().unwrap_or_else(PoisonError::into_inner);
+        if lines.len() < LINES_MAX || grade.is_some() {
+            lines.push(TranscriptLine { by, line: line.to_owned(), grade });
+        }
+    }
+
+    /// Replace the grade of the last reply.
+    fn judge(&self, (grade, remark): (Grade, Option<&'static str>)) {
+        let mut lines = self.lines.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(last) = lines.last_mut() {
+            last.grade = Some(grade);
+        }
+        drop(lines);
+        if let Some(remark) = remark {
+            self.add(Speaker::Note, remark, None);
+        }
+    }
+
+    fn add_reply(&self, reply: &Reply) {
+        let mut text = Vec::new();
+        reply.write_to(&mut text);
+        let text = String::from_utf8_lossy(&text);
+        let last = reply.lines.len().saturating_sub(1);
+        for (place, line) in text.lines().enumerate() {
+            let grade = (place == last).then(|| grade_of(reply));
+            self.add(Speaker::Server, line, grade);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use mxfleet_cluster::TlsPolicy;
+
+    use super::super::testing::{Server, client};
+    use super::*;
+    use crate::base::smtp::Address;
+
+    const OFFER: &str = "> 220 mx\n< EHLO\n> 250-mx\n> 250 STARTTLS\n";
+    const BROKEN: &str = "< STARTTLS\n> 220 go\n> this is not TLS at all";
+
+    async fn lines(server: &Server, tls: TlsPolicy) -> Vec<(Speaker, String, Option<Grade>)> {
+        let postmaster = Address::parse("postmaster@example.test", false).unwrap();
+        let within = Duration::from_secs(20);
+        let judge = |_: &Response| (Grade::Fair, Some("a remark"));
+        let question = Question { recipient: &postmaster, judge: &judge };
+        let lines = client().transcript(&server.hop(tls), &question, within).await;
+        lines.into_iter().map(|line| (line.by, line.line, line.grade)).collect()
+    }
+
+    #[tokio::test]
+    async fn a_dialog_continues_without_tls_like_a_delivery() {
+        let clear = "< MAIL FROM:<>\n> 250 ok\n< RCPT TO:<postmaster@example.test>\n> 450 busy\n\
+                     < QUIT\n> 221 bye";
+        let scripts = [format!("{OFFER}{BROKEN}"), format!("{OFFER}{clear}")];
+        let server = Server::start(&scripts.each_ref().map(|script| script.as_str())).await;
+        let lines = lines(&server, TlsPolicy::Opportunistic).await;
+        let (last, note) = (&lines[lines.len() - 4..], &lines[6]);
+        assert_eq!(last[0].1, "450 busy", "{lines:?}");
+        assert_eq!(last[0].2, Some(Grade::Fair));
+        let after = last[1..].iter().map(|(_, line, _)| &**line);
+        assert_eq!(after.collect::<Vec<_>>(), ["a remark", "QUIT", "221 bye"]);
+        assert_eq!((note.0, note.2), (Speaker::Note, Some(Grade::Fair)), "{lines:?}");
+        assert!(note.1.ends_with(": retrying without encryption"), "{lines:?}");
+        server.seen().await;
+    }
+
+    #[tokio::test]
+    async fn a_dialog_ends_if_required_tls_fails() {
+        let server = Server::start(&[&format!("{OFFER}{BROKEN}")]).await;
+        let lines = lines(&server, TlsPolicy::Require).await;
+        let last = lines.last().unwrap();
+        assert_eq!((last.0, last.2), (Speaker::Note, Some(Grade::Bad)), "{lines:?}");
+        assert!(last.1.starts_with("TLS is required for this domain: "), "{lines:?}");
+        assert!(lines.iter().all(|(_, line, _)| !line.starts_with("MAIL")), "{lines:?}");
+    }
+}

@@ -1,0 +1,289 @@
+//! Reads replies and writes bytes, with timeouts.
+
+use std::future::poll_fn;
+use std::io;
+use std::pin::Pin;
+use std::task::{Context, Poll, Waker};
+use std::time::Duration;
+
+use bytes::{Buf, BytesMut};
+use tokio::io::{AsyncRead as _, AsyncReadExt as _, AsyncWrite as _, AsyncWriteExt as _, ReadBuf};
+use tokio::time::{Instant, timeout, timeout_at};
+
+use super::socket::Socket;
+use crate::base::config::Limits;
+use crate::base::smtp::parse::reply_without_code;
+use crate::base::smtp::{Garbage, Reply, ReplyParser};
+
+/// Size of the receive buffer. The replies to one batch of commands fit into one read.
+const READ_BYTES: usize = 4096;
+/// Longest pause before the rest of a reply that is odd or whose code is known.
+const REST_TIMEOUT: Duration = Duration::from_secs(10);
+/// The same after the final dot if the result is still open: the server may be scanning the text.
+const RESULT_TIMEOUT: Duration = Duration::from_mins(2);
+
+/// The description of a timeout in [`Answer::Broken`](crate::base::smtp::Answer::Broken).
+pub const TIMED_OUT: &str = "timed out";
+
+/// Why a read or write failed.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum WireError {
+    /// The server closed the connection.
+    #[error("lost connection")]
+    Closed,
+    /// A network or TLS error.
+    #[error("lost connection: {0}")]
+    Io(io::Error),
+    /// A timeout.
+    #[error("{TIMED_OUT}")]
+    Timeout,
+    /// The data is not SMTP.
+    #[error(transparent)]
+    Garbage(#[from] Garbage),
+}
+
+/// A socket with the data that was received but not parsed yet.
+#[derive(Debug)]
+pub(crate) struct Wire {
+    socket: Socket,
+    parser: ReplyParser,
+    inbox: BytesMut,
+    /// Whether data has arrived since the last write, which would have acknowledged it.
+    is_unacknowledged: bool,
+    /// The server may send session tickets after the TLS handshake, and more only when they are
+    /// acknowledged.
+    has_tickets: bool,
+    is_in_doubt: bool,
+    has_ended: bool,
+    /// Whether the server sends surplus replies late, so that the client waits for them.
+    pub(crate) has_late_replies: bool,
+}
+
+impl Wire {
+    /// Wrap a socket.
+    pub(crate) fn new(socket: Socket, limits: &Limits) -> Self {
+        Self {
+            has_tickets: socket.tls_version().is_some(),
+            socket,
+            parser: ReplyParser::new(limits.reply_bytes_max, limits.reply_lines_max),
+            inbox: BytesMut::new(),
+            is_unacknowledged: false,
+            is_in_doubt: false,
+            has_ended: false,
+            has_late_replies: false,
+        }
+    }
+
+    /// The socket, for inspection.
+    pub(crate) fn socket(&self) -> &Socket {
+        &self.socket
+    }
+
+    /// The socket, for the upgrade to TLS. Data that arrived before the handshake is not protected
+    /// by it, so it means an attack or a broken server (CVE-2011-0411). Empty lines are dropped.
+    pub(crate) fn into_socket(self) -> Result<Socket, &'static str> {
+        if self.inbox.trim_ascii().is_empty() && !self.parser.is_midway() {
+            Ok(self.socket)
+        } else {
+            Err("the server sent data between its reply to STARTTLS and the handshake")
+        }
+    }
+
+    /// Read one reply. The timeout covers the whole reply. One that the server does not complete
+    /// counts if its code is known.
+    pub(crate) async fn read_reply(&mut self, within: Duration) -> Result<Reply, WireError> {
+        self.read(within, false).await
+    }
+
+    /// Read one of several expected replies. A line without a code may be one of them, and then the
+    /// next reply belongs to the next command, so it is an error.
+    pub(crate) async fn read_one_of_several(
+        &mut self,
+        within: Duration,
+    ) -> Result<Reply, WireError> {
+        let reply = self.read(within, false).await?;
+        match self.parser.last_noise() {
+            Some(text) => Err(Garbage::NotAReply(text.to_owned()).into()),
+            None => Ok(reply),
+        }
+    }
+
+    /// Read the reply to the end of a text. An incomplete one has a shorter timeout.
+    pub(crate) async fn read_final_reply(&mut self, within: Duration) -> Result<Reply, WireError> {
+        self.read(within, true).await
+    }
+
+    async fn read(&mut self, within: Duration, is_final: bool) -> Result<Reply, WireError> {
+        let end = Instant::now() + within;
+        let error = loop {
+            match self.parse() {
+                Ok(Some(reply)) => return Ok(reply),
+                Ok(None) => {}
+                Err(garbage) if is_final => break garbage.into(),
+                Err(garbage) => return Err(garbage.into()),
+            }
+            let pause = rest_timeout(&self.parser, is_final);
+            let until = pause.map_or(end, |pause| end.min(Instant::now() + pause));
+            self.inbox.reserve(READ_BYTES);
+            if std::mem::take(&mut self.is_unacknowledged) {
+                self.socket.acknowledge();
+            }
+            match timeout_at(until, self.socket.read_buf(&mut self.inbox)).await {
+                Ok(Ok(0)) => break WireError::Closed,
+                Ok(Ok(_)) => self.is_unacknowledged = true,
+                Ok(Err(error)) => break WireError::Io(error),
+                Err(_) => break WireError::Timeout,
+            }
+        };
+        self.is_in_doubt |= self.parser.is_midway();
+        let noise = self.parser.noise().map(str::to_owned);
+        match (self.parser.interrupt(), noise) {
+            (Some(reply), _) => Ok(reply),
+            (None, Some(text)) => {
+                reply_without_code(&text).ok_or_else(|| Garbage::NotAReply(text).into())
+            }
+            (None, None) => Err(error),
+        }
+    }
+
+    /// Write all of `bytes`.
+    pub(crate) async fn write(
+        &mut self,
+        mut bytes: impl Buf,
+        within: Duration,
+    ) -> Result<(), WireError> {
+        self.is_unacknowledged = std::mem::take(&mut self.has_tickets);
+        let writing = async {
+            self.socket.write_all_buf(&mut bytes).await?;
+            self.socket.flush().await
+        };
+        timeout(within, writing).await.unwrap_or(Err(io::ErrorKind::TimedOut.into())).map_err(
+            |error| match error.kind() {
+                io::ErrorKind::TimedOut => WireError::Timeout,
+                _ => WireError::Io(error),
+            },
+        )
+    }
+
+    /// Whether another command can be sent: there is no unread reply, and the connection is not
+    /// closed. Needs no system call unless the kernel has reported something.
+    pub(crate) fn is_quiet(&mut self) -> bool {
+        loop {
+            let blank = self.inbox.iter().take_while(|byte| byte.is_ascii_whitespace()).count();
+            self.inbox.advance(blank);
+            if !self.inbox.is_empty() || self.parser.is_midway() {
+                return false;
+            }
+            match self.receive_now() {
+                Poll::Pending => return true,
+                Poll::Ready(true) => {}
+                Poll::Ready(false) => return false,
+            }
+        }
+    }
+
+    /// Add data that has arrived to the inbox, without waiting. `false` if the server has closed.
+    fn receive_now(&mut self) -> Poll<bool> {
+        let mut room = [0; 256];
+        let mut room = ReadBuf::new(&mut room);
+        let mut context = Context::from_waker(Waker::noop());
+        let read = Pin::new(&mut self.socket).poll_read(&mut context, &mut room);
+        self.inbox.extend_from_slice(room.filled());
+        let has_data = read.map(|read| read.is_ok() && !room.filled().is_empty());
+        self.has_ended |= has_data == Poll::Ready(false);
+        has_data
+    }
+
+    /// A further reply that was received already. Some servers mark each line as the last one.
+    pub(crate) fn received(&mut self) -> Option<Reply> {
+        self.parse().ok().flatten()
+    }
+
+    /// Drop positive replies that belong to no command. Returns whether there was one.
+    pub(crate) fn skip_surplus(&mut self) -> bool {
+        while self.inbox.len() < READ_BYTES && self.receive_now() == Poll::Ready(true) {}
+        let mut has_surplus = false;
+        while self.inbox.first() == Some(&b'2') && self.received().is_some() {
+            has_surplus = true;
+        }
+        has_surplus
+    }
+
+    /// Drop complete lines that belong to no command, such as a welcome after the reply to EHLO.
+    /// Rejections are kept.
+    pub(crate) fn skip_lines(&mut self) {
+        self.parser.drop_lines();
+        while !self.is_quiet()
+            && let Some(end) = memchr::memchr(b'\n', &self.inbox)
+            && !matches!(self.inbox[..], [b'4' | b'5', b'0'..=b'9', b'0'..=b'9', ..])
+        {
+            self.inbox.advance(end + 1);
+        }
+    }
+
+    /// Why the connection is not quiet.
+    pub(crate) fn disturbance(&mut self) -> String {
+        match self.received() {
+            Some(reply) => format!("unexpected reply: {reply}"),
+            None if self.parser.is_midway() => "unexpected data".to_owned(),
+            None => WireError::Closed.to_string(),
+        }
+    }
+
+    /// Whether a reply was incomplete, so that the next data may belong to it.
+    pub(crate) fn is_in_doubt(&self) -> bool {
+        self.is_in_doubt
+    }
+
+    /// Whether [`Wire::skip_surplus`] has found that the server closed the connection.
+    pub(crate) fn has_ended(&self) -> bool {
+        self.has_ended
+    }
+
+    /// Close the connection, without waiting.
+    pub(crate) async fn close(&mut self) {
+        poll_fn(|context| {
+            let _ = Pin::new(&mut self.socket).poll_shutdown(context);
+            Poll::Ready(())
+        })
+        .await;
+    }
+
+    fn parse(&mut self) -> Result<Option<Reply>, Garbage> {
+        if self.inbox.is_empty() {
+            return Ok(None);
+        }
+        let (taken, reply) = self.parser.push(&self.inbox)?;
+        self.inbox.advance(taken);
+        Ok(reply)
+    }
+}
+
+/// How long to wait for the rest of an incomplete reply; `None` for the whole timeout.
+fn rest_timeout(parser: &ReplyParser, is_final: bool) -> Option<Duration> {
+    let is_warning = parser.noise().is_some_and(|text| reply_without_code(text).is_none());
+    if is_final && (parser.expects_line() || (is_warning && !parser.has_code())) {
+        return Some(RESULT_TIMEOUT);
+    }
+    (parser.noise().is_some() || (is_final && parser.has_code())).then_some(REST_TIMEOUT)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_client_waits_longer_while_the_result_of_a_delivery_is_open() {
+        for (received, expected) in [
+            ("", None),
+            ("250-scanning\r\n", Some(RESULT_TIMEOUT)),
+            ("WARNING: the virus database is old\r\n", Some(RESULT_TIMEOUT)),
+            ("250 ok", Some(REST_TIMEOUT)),
+            ("Ok: queued\r\n", Some(REST_TIMEOUT)),
+        ] {
+            let mut parser = ReplyParser::new(1000, 10);
+            parser.push(received.as_bytes()).unwrap();
+            assert_eq!(rest_timeout(&parser, true), expected, "{received:?}");
+        }
+    }
+}

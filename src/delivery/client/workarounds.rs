@@ -1,0 +1,255 @@
+//! What servers get wrong, and what helps.
+//!
+//! [`suggest`] decides from the answers of a server whether to try again in another way. What
+//! helped is kept for a while in [`Known`], so that the next connection starts with it.
+
+use std::collections::HashMap;
+use std::fmt;
+use std::net::SocketAddr;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use mxfleet_cluster::{Extension, Extensions};
+
+use super::Hop;
+use crate::base::smtp::{Answer, Enhanced, Reply, Response, Stage};
+
+/// The servers that are remembered.
+const SERVERS_MAX: usize = 10_000;
+/// How long a workaround is used first. The fault may have been a coincidence.
+const FIRST_LIFETIME: Duration = Duration::from_hours(1);
+/// How long it is used if it is needed again. TLS is tried every hour, since it protects mail.
+const LIFETIME: Duration = Duration::from_hours(24);
+/// How long a workaround is kept that could not be tried, because the server refused the second
+/// connection. The next attempt comes within this time.
+const UNTRIED_LIFETIME: Duration = Duration::from_mins(10);
+
+/// Deviations from the usual dialog that a server needs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Workarounds {
+    /// Extensions that are not used.
+    pub without: Extensions,
+    /// RSET before each further message.
+    pub resets: bool,
+    /// A pause after the banner and the reply to EHLO, since more replies follow late.
+    pub waits: bool,
+    /// Old versions and ciphers of TLS.
+    pub old_tls: bool,
+    /// The most messages on one connection.
+    pub transactions_max: Option<u32>,
+}
+
+impl Workarounds {
+    pub(crate) fn lacks(self, extension: Extension) -> bool {
+        self.without.contains(extension)
+    }
+
+    #[must_use]
+    pub(crate) fn without(self, extension: Extension) -> Self {
+        Self { without: self.without.with(extension), ..self }
+    }
+
+    /// The same, but the extension is used again.
+    #[must_use]
+    pub(crate) fn with(self, extension: Extension) -> Self {
+        Self { without: self.without.except(extension), ..self }
+    }
+}
+
+impl fmt::Display for Workarounds {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let without = (!self.without.is_empty()).then(|| format!("without {}", self.without));
+        let resets = self.resets.then(|| "RSET before each message".to_owned());
+        let waits = self.waits.then(|| "waiting for late replies".to_owned());
+        let old_tls = self.old_tls.then(|| "outdated TLS".to_owned());
+        let limit = self.transactions_max.map(|max| format!("messages per connection: {max}"));
+        let all = [without, resets, waits, old_tls, limit];
+        let all: Vec<String> = all.into_iter().flatten().collect();
+        f.write_str(&all.join(", "))
+    }
+}
+
+/// The workarounds that helped, by name and address of the server.
+#[derive(Debug, Default)]
+pub(crate) struct Known(Mutex<HashMap<(String, SocketAddr), (Workarounds, Instant)>>);
+
+impl Known {
+    /// The workarounds for a server, and until when they are used.
+    pub(crate) fn get(&self, hop: &Hop, now: Instant) -> Option<(Workarounds, Instant)> {
+        let known = self.lock().get(&key(hop)).copied();
+        known.filter(|(_, until)| *until > now)
+    }
+
+    /// Remember what helped.
+    pub(crate) fn learn(&self, hop: &Hop, helped: Workarounds, now: Instant) {
+        let before = self.lock().get(&key(hop)).map(|(before, _)| *before);
+        let allows_tls = !helped.lacks(Extension::StartTls) && !helped.lacks(Extension::Ehlo);
+        let is_long = before == Some(helped) && allows_tls;
+        self.keep(hop, helped, now, if is_long { LIFETIME } else { FIRST_LIFETIME });
+    }
+
+    /// Remember what may help, for the next attempt.
+    pub(crate) fn suppose(&self, hop: &Hop, untried: Workarounds, now: Instant) {
+        self.keep(hop, untried, now, UNTRIED_LIFETIME);
+    }
+
+    fn keep(&self, hop: &Hop, workarounds: Workarounds, now: Instant, lifetime: Duration) {
+        let mut known = self.lock();
+        if known.len() >= SERVERS_MAX {
+            known.retain(|_, (_, until)| *until > now);
+        }
+        if known.len() >= SERVERS_MAX {
+            let first = known.iter().min_by_key(|(_, (_, until))| *until).map(|(key, _)| key);
+            if let Some(first) = first.cloned() {
+                known.remove(&first);
+            }
+        }
+        known.insert(key(hop), (workarounds, now + lifetime));
+    }
+
+    pub(crate) fn forget(&self, hop: &Hop) {
+        self.lock().remove(&key(hop));
+    }
+
+    fn lock(&self) -> MutexGuard<'_, HashMap<(String, SocketAddr), (Workarounds, Instant)>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn key(hop: &Hop) -> (String, SocketAddr) {
+    (hop.name.clone(), hop.address)
+}
+
+/// A transaction whose text was not sent.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Tried<'a> {
+    /// The server's answer to the first recipient that has one.
+    pub(crate) response: &'a Response,
+    /// The extensions whose parameters were sent at this stage.
+    pub(crate) parameters: Extensions,
+    /// Several commands were sent together.
+    pub(crate) was_grouped: bool,
+    /// No transaction on this connection has succeeded.
+    pub(crate) is_first: bool,
+    /// The connection is encrypted, and need not be.
+    pub(crate) may_drop_tls: bool,
+    /// TLS failed on this attempt.
+    pub(crate) did_tls_fail: bool,
+    /// What is used already.
+    pub(crate) workarounds: Workarounds,
+}
+
+/// What to try next, if the server may accept the same message in another way.
+pub(crate) fn suggest(tried: &Tried<'_>) -> Option<Workarounds> {
+    let Response { stage, answer } = tried.response;
+    let now = tried.workarounds;
+    let with_tls = now.with(Extension::StartTls).with(Extension::Ehlo);
+    match answer {
+        Answer::Broken(_) if !tried.is_first => None,
+        Answer::Broken(_) if *stage == Stage::Mail && tried.may_drop_tls => {
+            Some(now.without(Extension::StartTls))
+        }
+        Answer::Broken(_) if tried.was_grouped => Some(now.without(Extension::Pipelining)),
+        Answer::Broken(_) => tried.may_drop_tls.then(|| now.without(Extension::StartTls)),
+        Answer::Reply(reply) if reply.is_positive() => None,
+        Answer::Reply(reply) if needs_tls(reply) => {
+            (with_tls != now && !tried.did_tls_fail).then_some(with_tls)
+        }
+        // A server may identify this relay by its certificate.
+        Answer::Reply(reply) if denies_relaying(reply) && with_tls != now => {
+            (!tried.did_tls_fail).then_some(with_tls)
+        }
+        Answer::Reply(reply) if tried.may_drop_tls && is_tls_failure(*stage, reply) => {
+            Some(now.without(Extension::StartTls))
+        }
+        // EHLO may have failed only once, and the server may have the missing extension.
+        Answer::Unsupported { .. } if now.lacks(Extension::Ehlo) => Some(now.with(Extension::Ehlo)),
+        // The server may offer it only with TLS.
+        Answer::Unsupported { enhanced: Enhanced(5, 6, _), .. }
+            if now.lacks(Extension::StartTls) && !tried.did_tls_fail =>
+        {
+            Some(now.with(Extension::StartTls))
+        }
+        Answer::Reply(reply) if tried.was_grouped && is_about_order(*stage, reply) => {
+            Some(now.without(Extension::Pipelining))
+        }
+        Answer::Reply(reply) if is_about_parameters(reply) => {
+            let rejected = rejected(tried.parameters, reply);
+            let without = now.without.and(rejected);
+            (!rejected.is_empty()).then_some(Workarounds { without, ..now })
+        }
+        Answer::Reply(_) | Answer::Unclear(_) | Answer::Unsupported { .. } | Answer::NotTried => {
+            None
+        }
+    }
+}
+
+/// Whether a server accepts no mail without TLS (RFC 3207 section 4, RFC 5248 for X.7.10).
+pub(crate) fn needs_tls(reply: &Reply) -> bool {
+    const PHRASES: [&str; 5] = [
+        "issue a starttls",
+        "tls required",
+        "tls is required",
+        "encryption required",
+        "encryption is required",
+    ];
+    reply.code == 530
+        || matches!(reply.enhanced, Some(Enhanced(5, 7, 10)))
+        || (reply.code >= 400 && mentions(reply, &PHRASES))
+}
+
+/// Whether a reply denies relaying or asks for a certificate.
+fn denies_relaying(reply: &Reply) -> bool {
+    mentions(reply, &["relay access", "relaying", "relay not", "to relay", "certificate"])
+}
+
+/// Whether a server reports after the handshake that TLS has failed, as Sendmail and Exim do.
+fn is_tls_failure(stage: Stage, reply: &Reply) -> bool {
+    stage == Stage::Mail
+        && mentions(reply, &["tls handshake", "tls not available", "security failure"])
+}
+
+/// Whether a reply contains one of these phrases, which are in lower case.
+fn mentions(reply: &Reply, phrases: &[&str]) -> bool {
+    let text = reply.text().to_ascii_lowercase();
+    phrases.iter().any(|phrase| text.contains(phrase))
+}
+
+/// Whether a server that received several commands at once lost some, or objects to it.
+fn is_about_order(stage: Stage, reply: &Reply) -> bool {
+    (reply.code == 503 && stage >= Stage::Rcpt) || mentions(reply, &["pipelin", "synchroni"])
+}
+
+/// Whether a rejection may be about the parameters of MAIL or RCPT. One that is about an address
+/// has a status code x.1.x.
+pub(crate) fn is_about_parameters(reply: &Reply) -> bool {
+    let is_address = matches!(reply.enhanced, Some(Enhanced(_, 1, _)));
+    match reply.code {
+        555 => true,
+        500..=504 => !is_address,
+        505..600 => !is_address && mentions(reply, &["parameter", "option"]),
+        _ => false,
+    }
+}
+
+/// The extension that a rejection names, or else all that were used. A message that has SMTPUTF8
+/// needs it.
+fn rejected(parameters: Extensions, reply: &Reply) -> Extensions {
+    let text = reply.text().to_ascii_uppercase();
+    if text.contains("SMTPUTF8") {
+        return Extensions::default();
+    }
+    let words = |extension| match extension {
+        Extension::Size => &["SIZE"][..],
+        Extension::EightBitMime => &["BODY", "8BITMIME"],
+        Extension::Dsn => &["NOTIFY", "ORCPT", "ENVID", "RET=", " RET"],
+        Extension::SmtpUtf8 | Extension::Pipelining | Extension::StartTls | Extension::Ehlo => &[],
+    };
+    let is_named = |extension: &Extension| words(*extension).iter().any(|w| text.contains(w));
+    let named = parameters.iter().filter(is_named);
+    let named = named.fold(Extensions::default(), Extensions::with);
+    if named.is_empty() { parameters } else { named }
+}
+
+#[cfg(test)]
+mod tests;

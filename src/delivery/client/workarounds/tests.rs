@@ -1,0 +1,157 @@
+//! Answers of servers that do not work as they announce.
+
+use mxfleet_cluster::Extension::{Dsn, Ehlo, EightBitMime, Pipelining, Size, StartTls};
+use mxfleet_cluster::{SmtpOptions, TlsPolicy};
+
+use super::*;
+use crate::base::smtp::parse::parse_reply;
+
+fn suggested(response: &Response, change: impl Fn(&mut Tried<'_>)) -> Option<String> {
+    let mut tried = Tried {
+        response,
+        parameters: Extensions::default().with(Size).with(EightBitMime).with(Dsn),
+        was_grouped: true,
+        is_first: true,
+        may_drop_tls: false,
+        did_tls_fail: false,
+        workarounds: Workarounds::default(),
+    };
+    change(&mut tried);
+    suggest(&tried).map(|found| found.to_string())
+}
+
+fn reply(stage: Stage, line: &str) -> Response {
+    let reply = parse_reply(format!("{line}\r\n").as_bytes()).unwrap().unwrap();
+    Response::reply(stage, reply)
+}
+
+#[test]
+fn a_rejected_parameter_is_not_sent_again() {
+    for (line, expected) in [
+        ("555 5.5.4 unsupported option: BODY=8BITMIME", Some("without 8bitmime")),
+        ("501 RET= is not supported", Some("without dsn")),
+        ("555 what?", Some("without size,8bitmime,dsn")),
+        ("500 syntax error", Some("without size,8bitmime,dsn")),
+        ("550 5.5.4 bad SIZE parameter", Some("without size")),
+        ("501 5.1.7 bad sender address", None),
+        ("550 5.7.1 no", None),
+        ("555 5.5.4 SMTPUTF8 not supported", None),
+        ("452 4.3.1 disk full", None),
+    ] {
+        let expected = expected.map(str::to_owned);
+        assert_eq!(suggested(&reply(Stage::Mail, line), |_| ()), expected, "{line}");
+    }
+    let plain = |tried: &mut Tried<'_>| tried.parameters = Extensions::default();
+    assert_eq!(suggested(&reply(Stage::Mail, "501 syntax"), plain), None);
+}
+
+#[test]
+fn commands_that_a_server_loses_are_sent_one_by_one() {
+    let pipelining = Some("without pipelining".to_owned());
+    for response in [
+        Response::broken(Stage::Rcpt, "timed out"),
+        Response::broken(Stage::Data, "timed out"),
+        reply(Stage::Rcpt, "503 MAIL first"),
+        reply(Stage::Data, "503 RCPT first"),
+        reply(Stage::Mail, "554 SMTP synchronization error"),
+    ] {
+        assert_eq!(suggested(&response, |_| ()), pipelining, "{response:?}");
+        let alone = |tried: &mut Tried<'_>| {
+            (tried.was_grouped, tried.parameters) = (false, Extensions::default());
+        };
+        assert_eq!(suggested(&response, alone), None, "{response:?}");
+    }
+    let later = |tried: &mut Tried<'_>| tried.is_first = false;
+    assert_eq!(suggested(&Response::broken(Stage::Rcpt, "timed out"), later), None);
+}
+
+#[test]
+fn a_connection_that_dies_after_the_handshake_is_repeated_without_tls() {
+    let died = Response::broken(Stage::Mail, "lost connection");
+    let encrypted = |tried: &mut Tried<'_>| tried.may_drop_tls = true;
+    assert_eq!(suggested(&died, encrypted), Some("without starttls".to_owned()));
+    // The server may have got a valid certificate since.
+    let insists = reply(Stage::Mail, "530 5.7.0 Must issue a STARTTLS command first");
+    let plain = |tried: &mut Tried<'_>| {
+        tried.workarounds = Workarounds::default().without(StartTls).without(Size);
+    };
+    assert_eq!(suggested(&insists, plain), Some("without size".to_owned()));
+    let failed = |tried: &mut Tried<'_>| {
+        plain(tried);
+        tried.did_tls_fail = true;
+    };
+    assert_eq!(suggested(&insists, failed), None);
+}
+
+#[test]
+fn workarounds_are_remembered_for_a_limited_number_of_servers_and_time() {
+    let known = Known::default();
+    let hop = |n: u16| Hop {
+        name: "mx.example.test".to_owned(),
+        address: ([192, 0, 2, 1], n).into(),
+        server: ([192, 0, 2, 1], n).into(),
+        tls: TlsPolicy::Opportunistic,
+        smtp: SmtpOptions::default(),
+    };
+    let now = Instant::now();
+    let (slow, plain) =
+        (Workarounds::default().without(Pipelining), Workarounds::default().without(StartTls));
+    known.learn(&hop(1), plain, now);
+    known.learn(&hop(2), slow, now);
+    let helo = Workarounds::default().without(Ehlo);
+    known.learn(&hop(4), helo, now);
+    let later = now + FIRST_LIFETIME;
+    for (n, workarounds, next) in
+        [(1, plain, FIRST_LIFETIME), (2, slow, LIFETIME), (4, helo, FIRST_LIFETIME)]
+    {
+        assert_eq!(known.get(&hop(n), now), Some((workarounds, later)));
+        assert_eq!(known.get(&hop(n), later), None);
+        known.learn(&hop(n), workarounds, later);
+        assert_eq!(known.get(&hop(n), later), Some((workarounds, later + next)));
+    }
+    assert_eq!(known.get(&hop(3), now), None);
+    for n in 0..u16::try_from(SERVERS_MAX).unwrap() {
+        known.learn(&hop(10 + n), slow, later + Duration::from_secs(1));
+    }
+    assert_eq!(known.lock().len(), SERVERS_MAX);
+    assert_eq!(known.get(&hop(1), later), None, "the first to expire was forgotten");
+}
+
+#[test]
+fn a_workaround_ends_if_it_prevents_a_delivery() {
+    let no_smtputf8 = Response::unsupported(Stage::Mail, Enhanced(5, 6, 7), "no".to_owned());
+    for (extension, response) in [
+        (StartTls, reply(Stage::Rcpt, "451 5.7.3 STARTTLS is required to send mail")),
+        (StartTls, reply(Stage::Rcpt, "450 4.7.1 Session encryption is required")),
+        (StartTls, reply(Stage::Rcpt, "550 TLS required")),
+        (Ehlo, reply(Stage::Rcpt, "530 5.7.0 Must issue a STARTTLS command first")),
+        (StartTls, reply(Stage::Rcpt, "454 4.7.1 <a@b.test>: Relay access denied")),
+        (Ehlo, reply(Stage::Rcpt, "550 relay not permitted")),
+        (Ehlo, no_smtputf8.clone()),
+        (StartTls, no_smtputf8),
+    ] {
+        let used = |tried: &mut Tried<'_>| tried.workarounds = tried.workarounds.without(extension);
+        assert_eq!(suggested(&response, used), Some(String::new()), "{response:?}");
+        assert_eq!(suggested(&response, |_| ()), None, "{response:?}");
+    }
+}
+
+#[test]
+fn tls_that_fails_later_in_the_dialog_is_given_up_last() {
+    let encrypted = |tried: &mut Tried<'_>| tried.may_drop_tls = true;
+    let died = Response::broken(Stage::Data, "lost connection");
+    assert_eq!(suggested(&died, encrypted), Some("without pipelining".to_owned()));
+    for response in [
+        died,
+        Response::broken(Stage::Rcpt, "lost connection"),
+        reply(Stage::Mail, "403 4.7.0 TLS handshake failed."),
+        reply(Stage::Mail, "554 Security failure"),
+    ] {
+        for is_optional in [true, false] {
+            let found = suggested(&response, |tried| {
+                (tried.was_grouped, tried.may_drop_tls) = (false, is_optional);
+            });
+            assert_eq!(found.as_deref(), is_optional.then_some("without starttls"), "{response:?}");
+        }
+    }
+}

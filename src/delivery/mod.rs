@@ -1,0 +1,16 @@
+//! From the spool to the customer's server.
+//!
+//! 1. [`schedule`] decides which message is due next, for each destination.
+//! 2. [`route`] finds the servers of a domain.
+//! 3. [`client`] speaks SMTP with one of them, and [`attempt`] sends it one message.
+//! 4. [`verdict`] interprets the reply for each recipient.
+//!
+//! [`worker`] runs these steps, and [`queue`] describes what is waiting.
+
+pub mod attempt;
+pub mod client;
+pub mod queue;
+pub mod route;
+pub mod schedule;
+pub mod verdict;
+pub mod worker;

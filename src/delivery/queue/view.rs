@@ -1,0 +1,374 @@
+//! The queue as operators see it.
+
+use std::borrow::Cow;
+use std::time::{Duration, Instant};
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::base::smtp::Destination;
+use crate::base::system::clock::timestamp;
+use crate::base::system::queue_clock::Timeline;
+use crate::base::telemetry::metrics::METRICS;
+use crate::delivery::schedule::{self, Census, DestinationSummary, JobState, ServerSummary};
+use crate::delivery::worker::{OperateError, QueueManager, Rejection};
+use crate::spool::{EntryId, Message, Outcome};
+
+/// Messages that are listed under one lock.
+const PAGE: usize = 1000;
+
+/// The queue at a glance.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct QueueSummary {
+    /// Messages.
+    pub messages: u64,
+    /// Recipients that are still to be delivered.
+    pub recipients: u64,
+    /// Messages that an operator set aside.
+    pub held: u64,
+    /// Messages that would be lost with this host, if `spool.copies` is not off.
+    #[serde(default)]
+    pub without_copy: u64,
+    /// Bytes of the texts.
+    pub bytes: u64,
+    /// Age of the oldest message.
+    pub oldest_seconds: Option<u64>,
+    /// Connections to customers' servers.
+    pub connections: usize,
+    /// Destinations, those with the most messages first.
+    pub destinations: Vec<DestinationView>,
+}
+
+/// The queue in numbers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct QueueGauges {
+    /// Recipients that are still to be delivered.
+    pub recipients: u64,
+    /// Age of the oldest message; 0 when there is none.
+    pub oldest_seconds: u64,
+    /// How the destinations do.
+    pub destinations: Census,
+}
+
+/// One destination at a glance.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct DestinationView {
+    /// The domain, or another text form of a [`Destination`].
+    pub domain: String,
+    /// `ok`, `stalled` (the server answers, and yet nothing moves), `rejected` (the server rejects
+    /// this relay), `failing` (the last connection failed) or `dead` (several probes failed).
+    pub state: Cow<'static, str>,
+    /// Messages, those held and running included.
+    pub messages: usize,
+    /// Their recipients at this domain.
+    pub recipients: u64,
+    /// Messages that are due.
+    pub due: usize,
+    /// Messages being delivered.
+    pub running: u32,
+    /// Messages that an operator set aside.
+    pub held: u32,
+    /// Age of the oldest message that is neither held nor running.
+    pub oldest_seconds: Option<u64>,
+    /// When the first of those that wait for their time is due.
+    pub next_due_seconds: Option<u64>,
+    /// Connections now.
+    pub connections: u32,
+    /// The server that the mail goes to, which other destinations may share. Absent until a
+    /// connection was tried.
+    pub server: Option<ServerView>,
+    /// How long it has been failing.
+    pub failing_seconds: Option<u64>,
+    /// Since when the server has rejected this relay: milliseconds since 1970, UTC.
+    #[serde(default)]
+    pub rejected_since_ms: Option<u64>,
+    /// When it is probed next.
+    pub next_probe_seconds: Option<u64>,
+    /// What went wrong last with the destination itself.
+    pub error: Option<String>,
+    /// The last reply about the oldest message, if the destination itself works.
+    #[serde(default)]
+    pub last_reply: Option<String>,
+}
+
+/// The connections of this host to a server, for all its destinations.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct ServerView {
+    /// An address and port that identify it.
+    pub address: String,
+    /// Connections now.
+    pub connections: u32,
+    /// Connections that it may have now. This adapts to what the server accepts.
+    pub window: u32,
+    /// The part of `limit` that this host may use.
+    pub share: u32,
+    /// The maximum for the whole fleet.
+    pub limit: u32,
+}
+
+impl From<ServerSummary> for ServerView {
+    fn from(server: ServerSummary) -> Self {
+        let ServerSummary { address, connections, window, share, limit } = server;
+        Self { address: address.to_string(), connections, window, share, limit }
+    }
+}
+
+/// One message.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct EntryView {
+    /// Its queue id.
+    #[schemars(with = "String")]
+    pub id: EntryId,
+    /// When its data had come, RFC 3339.
+    pub received_at: String,
+    /// How long it has been here.
+    pub age_seconds: u64,
+    /// Bytes of its text.
+    pub bytes: u64,
+    /// MAIL FROM; empty is the null reverse-path.
+    pub mail_from: String,
+    /// The client that handed it to us.
+    pub client: Option<String>,
+    /// An operator set it aside.
+    pub held: bool,
+    /// Its recipients, those done with included.
+    pub recipients: Vec<RecipientView>,
+}
+
+/// One recipient of a message.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct RecipientView {
+    /// The address.
+    pub address: String,
+    /// `due`, `waiting`, `held`, `running`, or the outcome: `delivered`, `failed`, `suppressed`,
+    /// `removed`.
+    pub state: Cow<'static, str>,
+    /// Attempts so far.
+    pub attempts: u32,
+    /// When it is due, if it waits for its time.
+    pub due_seconds: Option<u64>,
+    /// The last status code.
+    pub dsn: Option<String>,
+    /// The last reply, or the error of its destination.
+    pub last_reply: Option<String>,
+}
+
+impl RecipientView {
+    /// Whether there is no result for it yet.
+    pub fn is_waiting(&self) -> bool {
+        matches!(self.state.as_ref(), "due" | "waiting" | "held" | "running")
+    }
+}
+
+impl QueueManager {
+    /// Whether this destination failed at the last attempt.
+    pub fn is_failing(&self, destination: &Destination) -> bool {
+        self.schedule(|schedule| schedule.error_of(destination).is_some())
+    }
+
+    /// The queue at a glance.
+    pub fn summary(&self) -> QueueSummary {
+        let (stats, timeline) = (self.spool().stats(), self.timeline());
+        let connections = self.schedule(|schedule| schedule.counts().connections);
+        QueueSummary {
+            messages: stats.messages,
+            recipients: stats.recipients,
+            held: stats.held,
+            without_copy: u64::try_from(METRICS.messages_without_copy.get()).unwrap_or(0),
+            bytes: stats.bytes,
+            oldest_seconds: stats.oldest_us.map(|oldest_us| timeline.age(oldest_us).as_secs()),
+            connections,
+            destinations: self.destinations(|_| true),
+        }
+    }
+
+    /// A summary with the last reply about the oldest message of each destination, for the first
+    /// `replies_max` destinations that work.
+    pub async fn summary_with_replies(
+        &self,
+        replies_max: usize,
+    ) -> Result<QueueSummary, OperateError> {
+        let mut summary = self.summary();
+        let answering = summary.destinations.iter_mut().filter(|found| found.error.is_none());
+        for destination in answering.take(replies_max) {
+            let oldest = self.list(Some(&destination.domain.as_str().into()), None, 1).await?;
+            let recipients = oldest.into_iter().flat_map(|entry| entry.recipients);
+            let mut waiting = recipients.filter(RecipientView::is_waiting);
+            destination.last_reply = waiting.find_map(|recipient| recipient.last_reply);
+        }
+        Ok(summary)
+    }
+
+    /// The destinations that are wanted, those with the most messages first.
+    pub fn destinations(&self, is_wanted: impl Fn(&Destination) -> bool) -> Vec<DestinationView> {
+        let (now, timeline) = (Instant::now(), self.timeline());
+        let after = self.limits().stalled_after;
+        let mut found: Vec<DestinationView> = self.schedule(|schedule| {
+            let wanted =
+                schedule::summary(schedule).filter(|summary| is_wanted(&summary.destination));
+            wanted.map(|summary| view(summary, now, &timeline, after)).collect()
+        });
+        let mut rejecting = self.rejecting_servers();
+        for view in found.iter_mut().filter(|view| view.messages > 0) {
+            if let Some(Rejection { since_ms, reply }) = rejecting.remove(&view.domain) {
+                view.state = "rejected".into();
+                (view.rejected_since_ms, view.error) = (Some(since_ms), Some(reply));
+            }
+        }
+        found.sort_by(|a, b| b.messages.cmp(&a.messages).then_with(|| a.domain.cmp(&b.domain)));
+        found
+    }
+
+    /// The queue in numbers, for the metrics.
+    pub fn gauges(&self) -> QueueGauges {
+        let (stats, timeline) = (self.spool().stats(), self.timeline());
+        let after = self.limits().stalled_after;
+        let destinations =
+            self.schedule(|schedule| schedule::census(schedule, Instant::now(), after));
+        QueueGauges {
+            recipients: stats.recipients,
+            oldest_seconds: stats
+                .oldest_us
+                .map_or(0, |oldest_us| timeline.age(oldest_us).as_secs()),
+            destinations,
+        }
+    }
+
+    /// The first `limit` messages after `after`, oldest first; for one destination or for all.
+    pub async fn list(
+        &self,
+        destination: Option<&Destination>,
+        after: Option<EntryId>,
+        limit: usize,
+    ) -> Result<Vec<EntryView>, OperateError> {
+        let (mut entries, mut after) = (Vec::new(), after);
+        while entries.len() < limit {
+            // A message has a job for each destination.
+            let wanted = limit - entries.len();
+            let jobs = self.schedule(|schedule| schedule.jobs.list(destination, after, wanted));
+            let is_end = jobs.len() < wanted;
+            let mut ids: Vec<EntryId> = jobs.into_iter().map(|job| job.id).collect();
+            ids.dedup();
+            after = ids.last().copied().or(after);
+            for id in ids {
+                match self.show(id).await {
+                    Ok(entry) => entries.push(entry),
+                    // It was delivered meanwhile.
+                    Err(OperateError::NotFound(_)) => {}
+                    Err(error) => return Err(error),
+                }
+            }
+            if is_end {
+                break;
+            }
+        }
+        Ok(entries)
+    }
+
+    /// The messages queued for `destination`, or all, oldest first.
+    pub fn ids(&self, destination: Option<&Destination>) -> Vec<EntryId> {
+        let mut ids: Vec<EntryId> = Vec::new();
+        loop {
+            let after = ids.last().copied();
+            let page = self.schedule(|schedule| schedule.jobs.list(destination, after, PAGE));
+            let is_end = page.len() < PAGE;
+            ids.extend(page.into_iter().map(|job| job.id));
+            ids.dedup();
+            if is_end {
+                return ids;
+            }
+        }
+    }
+
+    /// One message with its envelope, its recipients and their last replies.
+    pub async fn show(&self, id: EntryId) -> Result<EntryView, OperateError> {
+        let message = self.read(id).await?.filter(|message| !message.hold.is_copy());
+        Ok(entry(self, &message.ok_or(OperateError::NotFound(id))?))
+    }
+}
+
+fn entry(queue: &QueueManager, message: &Message) -> EntryView {
+    let envelope = &message.envelope;
+    let recipients = (0..message.states.len()).map(|index| recipient(queue, message, index));
+    EntryView {
+        id: message.id,
+        received_at: timestamp(message.received_at_us / 1000).to_string(),
+        age_seconds: queue.timeline().age(message.id.micros()).as_secs(),
+        bytes: message.bytes,
+        mail_from: envelope.mail_from.as_ref().map(ToString::to_string).unwrap_or_default(),
+        client: envelope.origin.ip.map(|ip| format!("{}[{ip}]", envelope.origin.helo)),
+        held: message.hold.is_held(),
+        recipients: recipients.flatten().collect(),
+    }
+}
+
+fn recipient(queue: &QueueManager, message: &Message, index: usize) -> Option<RecipientView> {
+    let recipient = message.envelope.recipients.get(index)?;
+    let state = message.states.get(index)?;
+    let destination = message.envelope.destination(recipient);
+    let (job, error) = queue.schedule(|schedule| {
+        let error = schedule.error_of(&destination);
+        (schedule.jobs.state(message.id, &destination), error)
+    });
+    let name = match (state.outcome, job) {
+        (Some(Outcome::Delivered), _) => "delivered",
+        (Some(Outcome::Failed), _) => "failed",
+        (Some(Outcome::Suppressed), _) => "suppressed",
+        (Some(Outcome::Removed), _) => "removed",
+        (None, Some(JobState::Waiting(_))) => "waiting",
+        (None, Some(JobState::Held)) => "held",
+        (None, Some(JobState::Running)) => "running",
+        (None, Some(JobState::Due) | None) => "due",
+    };
+    let due = match job {
+        Some(JobState::Waiting(due)) if state.outcome.is_none() => Some(due),
+        _ => None,
+    };
+    Some(RecipientView {
+        address: recipient.address.to_string(),
+        state: name.into(),
+        attempts: state.attempts,
+        due_seconds: due.map(|due| until(due, Instant::now())),
+        dsn: state.dsn.map(|dsn| dsn.to_string()),
+        last_reply: state.last_reply.clone().or(error.filter(|_| state.outcome.is_none())),
+    })
+}
+
+fn view(
+    summary: DestinationSummary<EntryId>,
+    now: Instant,
+    timeline: &Timeline,
+    stalled_after: Duration,
+) -> DestinationView {
+    let stuck = summary.stuck_since.map(|since| now.saturating_duration_since(since));
+    let failing = summary.failing;
+    DestinationView {
+        domain: summary.destination.to_string(),
+        state: match &failing {
+            None if stuck.is_some_and(|stuck| stuck >= stalled_after) => "stalled",
+            None => "ok",
+            Some(failing) if failing.dead => "dead",
+            Some(_) => "failing",
+        }
+        .into(),
+        messages: summary.messages,
+        recipients: summary.recipients,
+        due: summary.due,
+        running: summary.running,
+        held: summary.held,
+        oldest_seconds: summary.oldest.map(|id| timeline.age(id.micros()).as_secs()),
+        next_due_seconds: summary.next_due.map(|due| until(due, now)),
+        connections: summary.connections,
+        server: summary.server.map(ServerView::from),
+        failing_seconds: failing.as_ref().map(|failing| until(now, failing.since)),
+        rejected_since_ms: None,
+        next_probe_seconds: failing.as_ref().map(|failing| until(failing.next_probe, now)),
+        error: failing.map(|failing| failing.error),
+        last_reply: None,
+    }
+}
+
+/// Whole seconds from `now` to `then`, none if it is past.
+fn until(then: Instant, now: Instant) -> u64 {
+    then.saturating_duration_since(now).as_secs()
+}

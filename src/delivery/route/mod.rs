@@ -1,0 +1,367 @@
+//! Stage 6: finds the servers of a domain, in the order in which to try them.
+//!
+//! A fixed route is part of the domain's configuration. An `mx` route uses the domain's MX records
+//! that are better than our own. `plan` sorts and filters the results. It is pure.
+//!
+//! **Invariant:** no route leads back to this node, or to another host of the fleet.
+//!
+//! **Invariant:** names in DNS lead only to public addresses, and to the networks that the
+//! configuration allows.
+//!
+//! **Invariant:** only generated mail is sent to domains that belong to no customer. It uses a
+//! customer's route and options only while the domain is verified (`ownership`).
+
+mod aliases;
+mod change;
+mod identity;
+mod ownership;
+mod plan;
+#[cfg(test)]
+mod tests;
+
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use mxfleet_cluster::{Cluster, Domain, Route, Server, SmtpOptions, State, TlsPolicy};
+use tokio::task::JoinSet;
+
+use crate::base::config::Limits;
+use crate::base::resolver::{Dns, LookupError};
+use crate::base::smtp::Destination;
+use crate::base::smtp::Enhanced;
+use crate::base::system::random::random_u64;
+use crate::delivery::client::{Hop, LoopDetector};
+
+pub use aliases::Aliases;
+pub use change::{RouteInUse, is_unchanged};
+pub use identity::{FleetIdentity, HostIdentity, interface_addresses};
+pub use ownership::{Ownership, PROOF_LABEL, ownership_record};
+use plan::{Exchanger, Located, PlanBounds, Target};
+
+/// An alias must outlast the next lookup of the route, or the message would find it again.
+const ALIAS_LIFETIME_MIN: Duration = Duration::from_secs(1);
+
+/// Why there is no server to try.
+///
+/// Mail to customers is kept as long as the problem can be repaired. If a zone or a configured
+/// domain has disappeared, we retry until `queue.lifetime` is over, where other relays would return
+/// the message at once (RFC 5321 section 5.1 allows both).
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum RouteFailure {
+    /// The domain belongs to no customer any more.
+    #[error("domain {0} belongs to no customer")]
+    NotServed(String),
+    /// The domain accepts no mail (RFC 7505).
+    #[error("the domain does not accept mail (null MX)")]
+    NullMx,
+    /// The best MX record points to this fleet. The records can be repaired.
+    #[error("no MX record is preferred to those that point to this relay (mail loop)")]
+    LoopsBack,
+    /// All servers of a fixed route belong to the fleet. The configuration can be repaired.
+    #[error("the route of {0} points back to this relay (mail loop)")]
+    RouteLoopsBack(String),
+    /// The DNS lookup failed.
+    #[error(transparent)]
+    Dns(#[from] LookupError),
+    /// No server has a usable address.
+    #[error("{0} has no usable address")]
+    NoAddress(String),
+    /// DNS has only addresses outside the public Internet. They are not named, because a customer
+    /// could look up our internal names that way.
+    #[error(
+        "{0} has no public address, and its network is not in this relay's \
+         delivery.allowed_networks"
+    )]
+    NotPublic(String),
+}
+
+impl RouteFailure {
+    /// The status code for the recipients. 5.x.x is permanent.
+    pub fn dsn(&self) -> Enhanced {
+        match self {
+            // RFC 7505 section 4.
+            Self::NullMx => Enhanced(5, 1, 10),
+            Self::LoopsBack | Self::RouteLoopsBack(_) => Enhanced::LOOP,
+            Self::Dns(_) => Enhanced(4, 4, 3),
+            Self::NotServed(_) | Self::NoAddress(_) | Self::NotPublic(_) => Enhanced(4, 4, 4),
+        }
+    }
+
+    /// Whether the mail would come back to the fleet.
+    pub fn is_loop(&self) -> bool {
+        self.dsn() == Enhanced::LOOP
+    }
+
+    /// Whether the failure is permanent.
+    pub fn is_permanent(&self) -> bool {
+        self.dsn().0 == 5
+    }
+}
+
+/// A customer's server with its addresses.
+#[derive(Debug, Clone)]
+pub struct ServerAt {
+    /// Its name, or its address if the route has no name.
+    pub name: String,
+    /// Its usable addresses. None of them belongs to the fleet.
+    pub addresses: Result<Vec<SocketAddr>, RouteFailure>,
+}
+
+/// How the address of a server is found.
+#[derive(Debug, Clone, Copy)]
+enum Lookup {
+    /// Servers in MX records are names in DNS, which are the same on all hosts.
+    Dns,
+    /// An operator who configures a server may write any address, or name it in `/etc/hosts`.
+    Configured,
+}
+
+/// Finds the servers of a domain.
+#[derive(Clone)]
+pub struct Router {
+    cluster: Cluster,
+    dns: Dns,
+    own: Arc<HostIdentity>,
+    mx_port: u16,
+    bounds: PlanBounds,
+    /// How long an alias is avoided: it is tested again as often as a failing server.
+    alias_lifetime: Duration,
+    has_route: fn(SocketAddr) -> bool,
+    /// Domains must be verified.
+    verifies: bool,
+}
+
+impl Router {
+    /// Create a router. `mx_port` is the port of MX hosts: 25, except in tests.
+    pub fn new(
+        cluster: Cluster,
+        dns: Dns,
+        own: HostIdentity,
+        mx_port: u16,
+        limits: &Limits,
+    ) -> Self {
+        let bounds = PlanBounds {
+            targets_max: limits.servers_per_attempt_max,
+            addresses_per_host_max: limits.addresses_per_host_max,
+        };
+        let (has_route, alias_lifetime) =
+            (identity::has_route, limits.probe_pause_max.max(ALIAS_LIFETIME_MIN));
+        let own = Arc::new(own);
+        Self { cluster, dns, own, mx_port, bounds, alias_lifetime, has_route, verifies: true }
+    }
+
+    /// The servers to try for a destination, in order. There is at least one. Generated mail may go
+    /// to any domain.
+    pub async fn hops(&self, destination: &Destination) -> Result<Vec<Hop>, RouteFailure> {
+        let view = self.cluster.view();
+        let domain = destination.domain();
+        let is_relayed = destination.relayed_domain().is_some();
+        let row = match view.domains().get(domain) {
+            Some(row) if is_relayed => return self.by_route(row, row.smtp, &view).await,
+            Some(row) => row,
+            None if is_relayed => return Err(RouteFailure::NotServed(domain.to_owned())),
+            None => return self.by_dns(domain, &view).await,
+        };
+        match self.ownership(row).await {
+            Ok(Ownership::Mx | Ownership::Txt | Ownership::Assumed) => {
+                // Generated mail has no original client.
+                self.by_route(row, SmtpOptions { xclient: false, ..row.smtp }, &view).await
+            }
+            Ok(Ownership::Unverified) => self.by_dns(domain, &view).await,
+            // The MX hosts of a domain may always have its mail. If there are none, it waits.
+            Err(unknown) => self.by_dns(domain, &view).await.map_err(|_| unknown),
+        }
+    }
+
+    /// The servers of a customer's domain, with its options.
+    async fn by_route(
+        &self,
+        row: &Domain,
+        smtp: SmtpOptions,
+        fleet: &State,
+    ) -> Result<Vec<Hop>, RouteFailure> {
+        let targets = match &row.route {
+            Route::Servers(servers) => self.fixed(&row.name, servers, fleet).await?,
+            Route::Mx => self.by_mx(&row.name, fleet).await?,
+        };
+        Ok(targets.into_iter().map(|target| hop(target, &row.tls, smtp)).collect())
+    }
+
+    /// The servers that any sender would use.
+    async fn by_dns(&self, domain: &str, fleet: &State) -> Result<Vec<Hop>, RouteFailure> {
+        let targets = self.by_mx(domain, fleet).await?;
+        let (tls, smtp) = (TlsPolicy::Opportunistic, SmtpOptions::default());
+        Ok(targets.into_iter().map(|target| hop(target, &tls, smtp)).collect())
+    }
+
+    /// All servers of a customer's domain in order, including those without an address.
+    pub async fn servers(&self, domain: &str) -> Result<Vec<ServerAt>, RouteFailure> {
+        let view = self.cluster.view();
+        let row = view.domains().get(domain);
+        let row = row.ok_or_else(|| RouteFailure::NotServed(domain.to_owned()))?;
+        let mut located = match &row.route {
+            Route::Servers(servers) => {
+                let mut exchangers: Vec<Exchanger> = servers.iter().map(exchanger).collect();
+                exchangers.sort_by_key(|exchanger| exchanger.preference);
+                self.locate(exchangers, Lookup::Configured).await
+            }
+            Route::Mx => self.located_by_mx(domain, self.us(&view)).await?,
+        };
+        located.truncate(self.bounds.targets_max);
+        Ok(located.into_iter().map(|located| self.server_at(located, self.us(&view))).collect())
+    }
+
+    /// Whether `ip` is an address of a server that receives the mail of a customer's domain.
+    /// `false` if the lookup fails.
+    pub async fn is_server_of(&self, domain: &str, ip: IpAddr) -> bool {
+        let view = self.cluster.view();
+        let located = match view.domains().get(domain).map(|row| &row.route) {
+            None => return false,
+            Some(Route::Servers(servers)) => {
+                self.locate(servers.iter().map(exchanger).collect(), Lookup::Configured).await
+            }
+            Some(Route::Mx) => self.located_by_mx(domain, self.us(&view)).await.unwrap_or_default(),
+        };
+        let mut addresses = located.iter().filter_map(|at| at.addresses.as_ref().ok()).flatten();
+        addresses.any(|address| address.to_canonical() == ip.to_canonical())
+    }
+
+    /// Those of these MX hosts that have an address of the fleet.
+    pub async fn leading_to_fleet(&self, hosts: &[&str]) -> Vec<String> {
+        let exchanger =
+            |host: &str| Exchanger { preference: 0, host: host.to_owned(), port: self.mx_port };
+        let exchangers =
+            hosts.iter().copied().take(2 * self.bounds.targets_max).map(exchanger).collect();
+        let located = self.locate(exchangers, Lookup::Dns).await;
+        let view = self.cluster.view();
+        let ours = located.into_iter().filter(|located| plan::is_us(located, self.us(&view)));
+        ours.map(|located| located.exchanger.host).collect()
+    }
+
+    /// Whether this is the name of a host or an MX name of the fleet.
+    pub fn is_name_of_fleet(&self, name: &str) -> bool {
+        self.us(&self.cluster.view()).is_named(name)
+    }
+
+    fn us<'a>(&'a self, fleet: &'a State) -> FleetIdentity<'a> {
+        FleetIdentity { own: &self.own, fleet }
+    }
+
+    fn server_at(&self, located: Located, us: FleetIdentity<'_>) -> ServerAt {
+        let Exchanger { host, port, .. } = located.exchanger;
+        let most = self.bounds.addresses_per_host_max;
+        let addresses = located.addresses.and_then(|found| {
+            let tried = plan::interleave(&found, most).into_iter();
+            let addresses: Vec<_> = tried
+                .map(|ip| SocketAddr::new(ip, port))
+                .filter(|at| us.may_send_to(*at))
+                .collect();
+            match addresses[..] {
+                [] => Err(RouteFailure::NoAddress(host.clone())),
+                _ => Ok(addresses),
+            }
+        });
+        ServerAt { name: host, addresses }
+    }
+
+    async fn fixed(
+        &self,
+        domain: &str,
+        servers: &[Server],
+        fleet: &State,
+    ) -> Result<Vec<Target>, RouteFailure> {
+        let mut exchangers: Vec<Exchanger> = servers.iter().map(exchanger).collect();
+        plan::sort(&mut exchangers, random_u64());
+        let located = self.locate(exchangers, Lookup::Configured).await;
+        plan::targets(located, self.us(fleet), self.bounds, random_u64()).map_err(|failure| {
+            match failure {
+                RouteFailure::LoopsBack => RouteFailure::RouteLoopsBack(domain.to_owned()),
+                other => other,
+            }
+        })
+    }
+
+    async fn by_mx(&self, domain: &str, fleet: &State) -> Result<Vec<Target>, RouteFailure> {
+        let us = self.us(fleet);
+        plan::targets(self.located_by_mx(domain, us).await?, us, self.bounds, random_u64())
+    }
+
+    /// The MX hosts that are better than this fleet, by name and address, in order.
+    async fn located_by_mx(
+        &self,
+        domain: &str,
+        us: FleetIdentity<'_>,
+    ) -> Result<Vec<Located>, RouteFailure> {
+        let records = self.dns.exchangers(domain).await?;
+        let named = plan::exchangers(domain, records, self.mx_port)?;
+        let mut better = plan::better_than_us(named, |e| e.preference, |e| us.is_named(&e.host))?;
+        plan::sort(&mut better, random_u64());
+        // Look up more than will be tried: some may have no address, or belong to the fleet.
+        better.truncate(2 * self.bounds.targets_max);
+        let located = self.locate(better, Lookup::Dns).await;
+        let is_us = |located: &Located| plan::is_us(located, us);
+        plan::better_than_us(located, |l| l.exchanger.preference, is_us)
+    }
+
+    /// Look up the addresses of all hosts at once. The order is kept.
+    async fn locate(&self, exchangers: Vec<Exchanger>, by: Lookup) -> Vec<Located> {
+        let mut lookups = JoinSet::new();
+        for (place, exchanger) in exchangers.into_iter().enumerate() {
+            let router = self.clone();
+            lookups.spawn(async move {
+                let addresses = router.addresses(&exchanger, by).await;
+                (place, Located { exchanger, addresses })
+            });
+        }
+        let mut located = mxfleet_cluster::results_of(lookups).await;
+        located.sort_by_key(|(place, _)| *place);
+        let located = located.into_iter().map(|(_, located)| located).collect();
+        plan::routable(located, self.has_route)
+    }
+
+    async fn addresses(&self, of: &Exchanger, by: Lookup) -> Result<Vec<IpAddr>, RouteFailure> {
+        let configured = match by {
+            Lookup::Dns => None,
+            Lookup::Configured => self.dns.written_addresses(&of.host),
+        };
+        if let Some(addresses) = configured {
+            return Ok(addresses);
+        }
+        let found = self.dns.addresses(&of.host).await?;
+        plan::allowed(of, found, self.us(&self.cluster.view()))
+    }
+}
+
+/// From now on, routes treat the address as they treat those of hosts. So MX hosts that are not
+/// better than it get no mail either (RFC 5321 section 5.1).
+impl LoopDetector for Router {
+    fn detect(&self, address: SocketAddr, greeting: &str) -> bool {
+        let is_ours = self.us(&self.cluster.view()).is_greeting(greeting, address.port());
+        if is_ours {
+            tracing::debug!(%address, greeting, "this address leads back to the fleet");
+            self.own.aliases.insert(address, Instant::now() + self.alias_lifetime);
+        }
+        is_ours
+    }
+}
+
+impl std::fmt::Debug for Router {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Router").field("own", &self.own).finish_non_exhaustive()
+    }
+}
+
+fn exchanger(server: &Server) -> Exchanger {
+    Exchanger { preference: server.preference, host: server.host.clone(), port: server.port }
+}
+
+fn hop(target: Target, tls: &TlsPolicy, smtp: SmtpOptions) -> Hop {
+    Hop {
+        name: target.host,
+        address: target.address,
+        server: target.server,
+        tls: tls.clone(),
+        smtp,
+    }
+}

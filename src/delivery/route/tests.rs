@@ -1,0 +1,313 @@
+//! The router with a configured domain and a local DNS server.
+
+use std::collections::HashSet;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use hickory_proto::rr::rdata::{A, AAAA, CNAME, MX};
+use hickory_proto::rr::{Name, RData};
+use mxfleet_cluster::{
+    ClusterCommand, Command, Customer, CustomerCommand, CustomerStatus, Domain, DomainCommand,
+    HostCommand, NameCommand, RecipientPolicy, Request, SettingCommand,
+};
+
+use super::*;
+use crate::base::resolver::testing::{Zone, serve};
+use crate::base::system::public_address::AllowedAddresses;
+use crate::fleet::tests::new_host;
+
+fn mx(preference: u16, host: &str) -> RData {
+    RData::MX(MX::new(preference, Name::from_ascii(host).unwrap()))
+}
+
+fn a(address: &str) -> RData {
+    RData::A(A(address.parse().unwrap()))
+}
+
+fn aaaa(address: &str) -> RData {
+    RData::AAAA(AAAA(address.parse().unwrap()))
+}
+
+fn cname(target: &str) -> RData {
+    RData::CNAME(CNAME(Name::from_ascii(target).unwrap()))
+}
+
+/// A router for one domain, with this route and these zones.
+async fn router(
+    route: &str,
+    zones: &[(&str, Zone)],
+) -> (Router, Arc<AtomicUsize>, tempfile::TempDir) {
+    let dir = tempfile::tempdir().unwrap();
+    let cluster = Cluster::detached();
+    let customer = Customer {
+        id: "acme".into(),
+        name: "Acme".into(),
+        contacts: vec!["ops@acme.test".into()],
+        status: CustomerStatus::Active,
+    };
+    let domain = Domain {
+        name: "acme.test".into(),
+        customer: "acme".into(),
+        route: route.parse().unwrap(),
+        tls: TlsPolicy::Opportunistic,
+        connections_max: None,
+        copies: None,
+        smtp: SmtpOptions::default(),
+        recipients: RecipientPolicy::default(),
+        filter: Default::default(),
+    };
+    let commands = [
+        Command::Customer(CustomerCommand::Add(customer)),
+        Command::Domain(DomainCommand::Add(domain)),
+    ];
+    for (id, command) in (1..).zip(commands) {
+        let request = Request::new(id, "test", 1, command);
+        cluster.propose(request).await.unwrap().unwrap();
+    }
+    let zones = zones.iter().map(|(name, zone)| ((*name).to_owned(), zone.clone())).collect();
+    let limits = Limits { dns_timeout: Duration::from_millis(600), ..Limits::default() };
+    let (server, asked) = serve(zones).await;
+    let dns = Dns::new(&[server], &limits);
+    let own = HostIdentity {
+        names: HashSet::from(["mx-a.relay.test".to_owned()]),
+        addresses: HashSet::from(["192.0.2.2".parse().unwrap()]),
+        listeners: vec!["127.0.0.1:2525".parse().unwrap()],
+        allow_loopback: false,
+        allowed: AllowedAddresses { networks: vec!["10.1.0.0/16".parse().unwrap()], is_test: true },
+        ..HostIdentity::default()
+    };
+    let mut router = Router::new(cluster, dns, own, 25, &limits);
+    router.has_route = |_| true;
+    (router, asked, dir)
+}
+
+async fn hops(route: &str, zones: &[(&str, Zone)]) -> Result<Vec<String>, RouteFailure> {
+    let (router, _, _dir) = router(route, zones).await;
+    Ok(router.hops(&"acme.test".into()).await?.iter().map(Hop::relay).collect())
+}
+
+#[tokio::test]
+async fn mail_goes_to_better_servers_in_order() {
+    let zones = [
+        (
+            "acme.test",
+            Zone::Has(vec![
+                mx(20, "backup.acme.test."),
+                mx(30, "mx-a.relay.test."),
+                mx(10, "mail.acme.test."),
+            ]),
+        ),
+        ("mail.acme.test", Zone::Has(vec![a("198.51.100.1"), aaaa("2001:db8::1")])),
+        ("backup.acme.test", Zone::Has(vec![a("198.51.100.2")])),
+    ];
+    let expected = [
+        "mail.acme.test[2001:db8::1]:25",
+        "mail.acme.test[198.51.100.1]:25",
+        "backup.acme.test[198.51.100.2]:25",
+    ];
+    assert_eq!(hops("mx", &zones).await.unwrap(), expected);
+}
+
+#[tokio::test]
+async fn an_alias_of_a_server_is_followed() {
+    let zones = [
+        ("acme.test", Zone::Has(vec![mx(10, "mail.acme.test.")])),
+        ("mail.acme.test", Zone::Has(vec![cname("real.acme.test.")])),
+        ("real.acme.test", Zone::Has(vec![a("198.51.100.1")])),
+    ];
+    assert_eq!(hops("mx", &zones).await.unwrap(), ["mail.acme.test[198.51.100.1]:25"]);
+}
+
+#[tokio::test]
+async fn an_alias_of_a_domain_is_followed() {
+    let zones = [
+        ("acme.test", Zone::Has(vec![cname("other.test.")])),
+        ("other.test", Zone::Has(vec![mx(10, "mail.other.test.")])),
+        ("mail.other.test", Zone::Has(vec![a("198.51.100.1")])),
+    ];
+    assert_eq!(hops("mx", &zones).await.unwrap(), ["mail.other.test[198.51.100.1]:25"]);
+}
+
+#[tokio::test]
+async fn without_mx_records_mail_goes_to_the_domain_itself() {
+    let zones = [("acme.test", Zone::Has(vec![a("198.51.100.9")]))];
+    assert_eq!(hops("mx", &zones).await.unwrap(), ["acme.test[198.51.100.9]:25"]);
+}
+
+#[tokio::test]
+async fn permanent_failures_are_distinguished() {
+    let us_by_address = [
+        ("acme.test", Zone::Has(vec![mx(10, "our-other-name.test.")])),
+        ("our-other-name.test", Zone::Has(vec![a("192.0.2.2")])),
+    ];
+    let loopback = [
+        ("acme.test", Zone::Has(vec![mx(10, "home.acme.test.")])),
+        ("home.acme.test", Zone::Has(vec![a("127.0.0.1")])),
+    ];
+    let broken_host = [
+        ("acme.test", Zone::Has(vec![mx(10, "mail.acme.test.")])),
+        ("mail.acme.test", Zone::ServFail),
+    ];
+    for (zones, dsn) in [
+        (&[("acme.test", Zone::Has(vec![mx(0, ".")]))][..], Enhanced(5, 1, 10)),
+        (&[("acme.test", Zone::Has(vec![mx(0, "mx-a.relay.test.")]))], Enhanced::LOOP),
+        (&us_by_address, Enhanced::LOOP),
+        (&loopback, Enhanced::LOOP),
+        (&[("acme.test", Zone::ServFail)], Enhanced(4, 4, 3)),
+        (&[("acme.test", Zone::Silent)], Enhanced(4, 4, 3)),
+        (&broken_host, Enhanced(4, 4, 3)),
+        (&[("acme.test", Zone::Has(vec![mx(10, "gone.acme.test.")]))], Enhanced(4, 4, 4)),
+        (&[], Enhanced(4, 4, 4)),
+    ] {
+        let failure = hops("mx", zones).await.unwrap_err();
+        assert_eq!(failure.dsn(), dsn, "{failure}");
+        assert_eq!(failure.is_permanent(), dsn.0 == 5);
+    }
+}
+
+#[tokio::test]
+async fn only_operators_can_lead_mail_into_a_private_network() {
+    let zones = |host: &str, addresses| {
+        [("acme.test", Zone::Has(vec![mx(10, host)])), ("mail.acme.test", Zone::Has(addresses))]
+    };
+    let private = || vec![a("10.0.0.5"), aaaa("::ffff:10.0.0.5"), aaaa("64:ff9b::a00:5")];
+    for (route, host) in
+        [("mx", "mail.acme.test."), ("mx", "10.0.0.5."), ("mail.acme.test:25", "mail.acme.test.")]
+    {
+        let failure = hops(route, &zones(host, private())).await.unwrap_err();
+        assert!(failure.to_string().contains("delivery.allowed_networks"), "{failure}");
+        assert!(!failure.is_permanent());
+    }
+    let mixed = zones("mail.acme.test.", vec![a("10.0.0.5"), a("10.1.0.5")]);
+    assert_eq!(hops("mx", &mixed).await.unwrap(), ["mail.acme.test[10.1.0.5]:25"]);
+    assert_eq!(hops("10.0.0.5:25", &[]).await.unwrap(), ["10.0.0.5[10.0.0.5]:25"]);
+}
+
+#[tokio::test]
+async fn a_fixed_route_has_an_order_and_ports() {
+    let zones = [("mail.acme.test", Zone::Has(vec![a("198.51.100.1")]))];
+    let route = "mail.acme.test:2526,203.0.113.5:25,[2001:db8::5]:24";
+    let expected = [
+        "mail.acme.test[198.51.100.1]:2526",
+        "203.0.113.5[203.0.113.5]:25",
+        "2001:db8::5[2001:db8::5]:24",
+    ];
+    assert_eq!(hops(route, &zones).await.unwrap(), expected);
+}
+
+#[tokio::test]
+async fn a_fixed_route_to_the_fleet_is_a_temporary_failure() {
+    let failure = hops("192.0.2.2:25", &[]).await.unwrap_err();
+    assert_eq!(failure, RouteFailure::RouteLoopsBack("acme.test".to_owned()));
+    assert!(!failure.is_permanent());
+    assert_eq!(hops("192.0.2.2:25,198.51.100.1:25", &[]).await.unwrap().len(), 1);
+}
+
+#[tokio::test]
+async fn a_removed_domain_is_a_temporary_failure() {
+    let (router, _, _dir) = router("mx", &[]).await;
+    let failure = router.hops(&"gone.test".into()).await.unwrap_err();
+    assert_eq!(failure.dsn(), Enhanced(4, 4, 4));
+}
+
+#[tokio::test]
+async fn answers_are_cached_for_their_ttl() {
+    let zones = [
+        ("acme.test", Zone::Has(vec![mx(10, "mail.acme.test.")])),
+        ("mail.acme.test", Zone::Has(vec![a("198.51.100.1")])),
+    ];
+    let (router, asked, _dir) = router("mx", &zones).await;
+    for _ in 0..100 {
+        router.hops(&"acme.test".into()).await.unwrap();
+    }
+    assert_eq!(asked.load(Ordering::Relaxed), 3, "MX, AAAA and A");
+}
+
+/// A host `mx9` of the fleet at 192.0.2.9, and an MX name that points to it.
+async fn add_host(router: &Router) {
+    let host = new_host(9);
+    let addresses = vec!["192.0.2.9".parse().unwrap()];
+    let (zone, name) = ("relay.test".to_owned(), "mx-c.relay.test".to_owned());
+    let commands = [
+        Command::Cluster(ClusterCommand::Bootstrap { host, seed: 1 }),
+        Command::Host(HostCommand::Set { name: "mx9".to_owned(), addresses }),
+        Command::Setting(SettingCommand::Set { name: "mx.zone".to_owned(), value: Some(zone) }),
+        Command::Name(NameCommand::Add { name, host: "mx9".to_owned(), from_ms: None }),
+    ];
+    for (id, command) in (100..).zip(commands) {
+        let request = Request::new(id, "test", 1, command);
+        router.cluster.propose(request).await.unwrap().unwrap();
+    }
+}
+
+#[tokio::test]
+async fn other_hosts_of_the_fleet_are_no_better_servers() {
+    let zones = [
+        (
+            "acme.test",
+            Zone::Has(vec![
+                mx(5, "mail.acme.test."),
+                mx(10, "mx-c.relay.test."),
+                mx(20, "worse.acme.test."),
+            ]),
+        ),
+        ("mail.acme.test", Zone::Has(vec![a("198.51.100.1")])),
+        ("mx-c.relay.test", Zone::Has(vec![a("192.0.2.9")])),
+        ("worse.acme.test", Zone::Has(vec![a("198.51.100.2")])),
+    ];
+    let (router, _, _dir) = router("mx", &zones).await;
+    add_host(&router).await;
+    let hops = router.hops(&"acme.test".into()).await.unwrap();
+    assert_eq!(hops.iter().map(|hop| hop.name.as_str()).collect::<Vec<_>>(), ["mail.acme.test"]);
+}
+
+#[tokio::test]
+async fn addresses_of_other_hosts_are_loops() {
+    let zones = [
+        ("acme.test", Zone::Has(vec![mx(5, "alias.acme.test.")])),
+        ("alias.acme.test", Zone::Has(vec![a("192.0.2.9")])),
+    ];
+    for (route, failure) in [
+        ("mx", RouteFailure::LoopsBack),
+        ("alias.acme.test:25", RouteFailure::RouteLoopsBack("acme.test".to_owned())),
+    ] {
+        let (router, _, _dir) = router(route, &zones).await;
+        add_host(&router).await;
+        assert_eq!(router.hops(&"acme.test".into()).await.unwrap_err(), failure, "{route}");
+    }
+}
+
+#[tokio::test]
+async fn only_records_that_lead_to_the_fleet_verify_a_domain() {
+    use Ownership::{Assumed, Mx, Unverified};
+    let named = || Zone::Has(vec![mx(10, "mail.acme.test.")]);
+    for (domain, host, expected) in [
+        (named(), Zone::Has(vec![a("192.0.2.2")]), Some(Mx)),
+        (named(), Zone::Has(vec![a("198.51.100.1")]), Some(Unverified)),
+        (named(), Zone::Has(vec![a("127.0.0.1")]), Some(Unverified)),
+        (named(), Zone::Has(vec![]), Some(Unverified)),
+        (named(), Zone::ServFail, None),
+        (Zone::ServFail, Zone::Has(vec![]), None),
+        (Zone::Has(vec![mx(0, ".")]), Zone::Has(vec![]), Some(Unverified)),
+        (Zone::Has(vec![a("10.0.0.5")]), Zone::Has(vec![]), Some(Unverified)),
+        (Zone::Has(vec![]), Zone::Has(vec![]), Some(Assumed)),
+    ] {
+        let zones = [("acme.test", domain), ("mail.acme.test", host)];
+        let (router, _, _dir) = router("203.0.113.9:25", &zones).await;
+        let row = router.cluster.view().domains().get("acme.test").unwrap().clone();
+        assert_eq!(router.ownership(&row).await.ok(), expected);
+        let hops = router.hops(&"generated:acme.test".into()).await.unwrap_or_default();
+        let uses_route = hops.iter().any(|hop| hop.name == "203.0.113.9");
+        assert_eq!(uses_route, matches!(expected, Some(Mx | Assumed)), "{expected:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_domain_without_records_is_not_verified_if_it_could_be_somebody_elses() {
+    let (router, _, _dir) = router("203.0.113.9:25", &[]).await;
+    let row = router.cluster.view().domains().get("acme.test").unwrap().clone();
+    let has_contact_of_other = Domain { customer: "other".into(), ..row.clone() };
+    for row in [has_contact_of_other, Domain { name: "expired.org".into(), ..row }] {
+        assert_eq!(router.ownership(&row).await, Ok(Ownership::Unverified));
+    }
+}

@@ -1,0 +1,278 @@
+//! The jobs of one destination, and which of them is started next.
+
+use std::hash::Hash;
+
+use super::heap::{Heap, Order};
+use super::job::{Lane, Slab};
+use super::pace::Pace;
+use super::terms::{Addressing, Fault, Limit};
+use crate::base::smtp::Destination;
+
+/// The order in which lanes with due jobs are served. Fresh mail gets half of the turns.
+const TURNS: [Lane; 4] = [Lane::Fresh, Lane::Waiting, Lane::Fresh, Lane::Backlog];
+
+/// Number of deferred jobs from which on the server is the cause, and not one of the messages.
+const DEFERRED_MIN: usize = 3;
+
+/// The window and failures of a destination that has been suspended. It is kept afterward, so that
+/// the backlog starts slowly.
+#[derive(Debug)]
+pub(super) struct Throttle {
+    pub(super) pace: Pace,
+    pub(super) fault: Fault,
+}
+
+/// The jobs of one destination.
+#[derive(Debug)]
+pub(super) struct DestinationQueue {
+    pub(super) destination: Destination,
+    /// The server that its connections lead to.
+    pub(super) server: u32,
+    pub(super) limit: Limit,
+    pub(super) addressing: Addressing,
+    /// Set once it has been suspended.
+    pub(super) throttle: Option<Box<Throttle>>,
+    fresh: Heap,
+    backlog: Heap,
+    waiting: Heap,
+    blocked: Heap,
+    age: Heap,
+    turn: usize,
+    pub(super) held: u32,
+    pub(super) running: u32,
+    pub(super) recipients: u64,
+    /// Total size of the messages.
+    pub(super) bytes: u64,
+    /// Current connections: opening, busy and idle.
+    pub(super) connections: u32,
+    /// Idle connections among them, oldest first.
+    pub(super) idle: Vec<u64>,
+    /// When a job was last started.
+    pub(super) started_ms: u64,
+    /// Since when the server has deferred everything.
+    pub(super) deferred_since_ms: Option<u64>,
+    /// The time of its next alarm.
+    pub(super) alarm_ms: u64,
+    /// It waits for a new connection.
+    pub(super) is_waiting: bool,
+    /// It has an idle connection and due jobs.
+    pub(super) is_resumable: bool,
+}
+
+impl DestinationQueue {
+    pub(super) fn new(destination: Destination, server: u32, limit: Limit) -> Self {
+        Self {
+            destination,
+            server,
+            limit,
+            addressing: Addressing::default(),
+            throttle: None,
+            fresh: Heap::new(Order::Lane(Lane::Fresh)),
+            backlog: Heap::new(Order::Lane(Lane::Backlog)),
+            waiting: Heap::new(Order::Lane(Lane::Waiting)),
+            blocked: Heap::new(Order::Lane(Lane::Blocked)),
+            age: Heap::new(Order::Age),
+            turn: 0,
+            held: 0,
+            running: 0,
+            recipients: 0,
+            bytes: 0,
+            connections: 0,
+            idle: Vec::new(),
+            started_ms: 0,
+            deferred_since_ms: None,
+            alarm_ms: u64::MAX,
+            is_waiting: false,
+            is_resumable: false,
+        }
+    }
+
+    /// Add a job to a lane. It must be in none.
+    pub(super) fn enter<K: Copy + Ord + Hash>(
+        &mut self,
+        slab: &mut Slab<K>,
+        slot: u32,
+        lane: Lane,
+    ) {
+        match lane {
+            Lane::Held => self.held += 1,
+            Lane::Running | Lane::RunningToHold => self.running += 1,
+            Lane::Vacant => {}
+            Lane::Fresh | Lane::Backlog | Lane::Waiting | Lane::Blocked => {
+                self.lane(lane).push(slab, slot);
+                self.age.push(slab, slot);
+                return; // the heap has stored the position
+            }
+        }
+        slab[slot].place = super::job::Place::new(lane, 0);
+    }
+
+    /// Remove a job from its lane.
+    pub(super) fn leave<K: Copy + Ord + Hash>(&mut self, slab: &mut Slab<K>, slot: u32) {
+        match slab[slot].place.lane() {
+            Lane::Held => self.held -= 1,
+            Lane::Running | Lane::RunningToHold => self.running -= 1,
+            Lane::Vacant => {}
+            lane => {
+                self.lane(lane).remove(slab, slot);
+                self.age.remove(slab, slot);
+            }
+        }
+    }
+
+    /// The next job that is due. It stays in its lane. A probe may use the jobs that were deferred
+    /// because of the server before they are due.
+    pub(super) fn choose<K>(&mut self, slab: &Slab<K>, now_ms: u64, is_probe: bool) -> Option<u32> {
+        for step in 0..TURNS.len() {
+            let turn = (self.turn + step) % TURNS.len();
+            if let Some(slot) = self.head(slab, TURNS[turn], now_ms, is_probe) {
+                self.turn = (turn + 1) % TURNS.len();
+                return Some(slot);
+            }
+        }
+        None
+    }
+
+    /// Whether [`DestinationQueue::choose`] finds a job.
+    pub(super) fn has_due<K>(&self, slab: &Slab<K>, now_ms: u64, is_probe: bool) -> bool {
+        !self.fresh.is_empty()
+            || !self.backlog.is_empty()
+            || self.head(slab, Lane::Waiting, now_ms, is_probe).is_some()
+    }
+
+    /// Its own window and failures, if it has been suspended.
+    pub(super) fn pace(&self) -> Option<&Pace> {
+        self.throttle.as_ref().map(|throttle| &throttle.pace)
+    }
+
+    pub(super) fn pace_mut(&mut self) -> Option<&mut Pace> {
+        self.throttle.as_mut().map(|throttle| &mut throttle.pace)
+    }
+
+    pub(super) fn is_suspended(&self) -> bool {
+        self.pace().is_some_and(|pace| pace.failing().is_some())
+    }
+
+    /// Whether it has a job for a new connection, and may have one. `is_probe`: its server fails.
+    pub(super) fn needs_connection<K>(&self, slab: &Slab<K>, now_ms: u64, is_probe: bool) -> bool {
+        self.pace().is_none_or(|pace| pace.may_open(now_ms))
+            && self.has_due(slab, now_ms, is_probe || self.is_suspended())
+    }
+
+    /// When it may need a connection if nothing changes before: a job or a probe is due.
+    pub(super) fn next_alarm_ms<K>(&self, slab: &Slab<K>, now_ms: u64) -> Option<u64> {
+        let probe_ms = self.pace().and_then(Pace::failing).map(|failing| failing.probe_ms);
+        self.next_due_ms(slab).into_iter().chain(probe_ms).filter(|at_ms| *at_ms > now_ms).min()
+    }
+
+    /// The first `count` due jobs of each lane.
+    pub(super) fn upcoming<K: Ord>(
+        &self,
+        slab: &Slab<K>,
+        now_ms: u64,
+        count: usize,
+    ) -> impl Iterator<Item = u32> {
+        let due = [&self.fresh, &self.backlog].map(|lane| lane.first(slab, count));
+        let waiting = [&self.waiting, &self.blocked].map(|lane| lane.first(slab, count));
+        let is_due = move |slot: &u32| slab[*slot].due_ms <= now_ms;
+        due.into_iter().flatten().chain(waiting.into_iter().flatten().filter(is_due))
+    }
+
+    /// The first job of a lane, if it is due. Blocked jobs take the turns of waiting ones.
+    fn head<K>(&self, slab: &Slab<K>, lane: Lane, now_ms: u64, is_probe: bool) -> Option<u32> {
+        let is_due = |slot: &u32| slab[*slot].due_ms <= now_ms;
+        match lane {
+            Lane::Fresh => self.fresh.peek(),
+            Lane::Waiting => {
+                let blocked = || self.blocked.peek().filter(|slot| is_probe || is_due(slot));
+                self.waiting.peek().filter(is_due).or_else(blocked)
+            }
+            _ => self.backlog.peek(),
+        }
+    }
+
+    /// Make all waiting jobs due.
+    pub(super) fn wake_all<K: Copy + Ord + Hash>(&mut self, slab: &mut Slab<K>, now_ms: u64) {
+        let waiting = std::mem::replace(&mut self.waiting, Heap::new(Order::Lane(Lane::Waiting)));
+        self.make_due(&waiting, slab, now_ms);
+        self.wake_blocked(slab, now_ms);
+    }
+
+    /// Make the jobs due that were deferred because of the server.
+    pub(super) fn wake_blocked<K: Copy + Ord + Hash>(&mut self, slab: &mut Slab<K>, now_ms: u64) {
+        let blocked = std::mem::replace(&mut self.blocked, Heap::new(Order::Lane(Lane::Blocked)));
+        self.make_due(&blocked, slab, now_ms);
+    }
+
+    fn make_due<K: Copy + Ord + Hash>(&mut self, jobs: &Heap, slab: &mut Slab<K>, now_ms: u64) {
+        for slot in jobs.iter() {
+            slab[slot].due_ms = slab[slot].due_ms.min(now_ms);
+            self.backlog.push(slab, slot);
+        }
+    }
+
+    /// The oldest job, if it may expire. A job that is due gets an attempt first, unless the
+    /// destination fails.
+    pub(super) fn oldest_to_expire<K>(&self, slab: &Slab<K>, is_failing: bool) -> Option<u32> {
+        let slot = self.age.peek()?;
+        let waits = matches!(slab[slot].place.lane(), Lane::Waiting | Lane::Blocked);
+        (waits || is_failing).then_some(slot)
+    }
+
+    /// The first job that was accepted while the destination worked, and was not attempted.
+    pub(super) fn first_fresh(&self) -> Option<u32> {
+        self.fresh.peek()
+    }
+
+    /// The oldest job that is neither held nor running.
+    pub(super) fn oldest(&self) -> Option<u32> {
+        self.age.peek()
+    }
+
+    /// Jobs that are neither held nor running.
+    pub(super) fn queued(&self) -> usize {
+        self.age.len()
+    }
+
+    /// Jobs that are due.
+    pub(super) fn due(&self) -> usize {
+        self.fresh.len() + self.backlog.len()
+    }
+
+    /// When the first waiting job is due.
+    pub(super) fn next_due_ms<K>(&self, slab: &Slab<K>) -> Option<u64> {
+        let heads = [&self.waiting, &self.blocked].into_iter().filter_map(Heap::peek);
+        heads.map(|slot| slab[slot].due_ms).min()
+    }
+
+    /// Since when no mail has been delivered although the server answers: due jobs are not started,
+    /// or all are deferred. This is in the future while no job is due.
+    pub(super) fn stuck_since_ms<K>(&self, slab: &Slab<K>) -> Option<u64> {
+        let heads = [&self.fresh, &self.backlog, &self.waiting, &self.blocked];
+        let due_ms = heads.into_iter().filter_map(Heap::peek).map(|slot| slab[slot].due_ms).min();
+        let not_started = due_ms.map(|due_ms| due_ms.max(self.started_ms));
+        let is_several = self.waiting.len() + self.blocked.len() >= DEFERRED_MIN;
+        let deferred = self.deferred_since_ms.filter(|_| is_several);
+        not_started.into_iter().chain(deferred).min()
+    }
+
+    /// Whether the destination can be removed.
+    pub(super) fn is_empty(&self) -> bool {
+        self.queued() == 0 && self.held == 0 && self.running == 0 && self.connections == 0
+    }
+
+    #[cfg(test)]
+    pub(super) fn bytes(&self) -> usize {
+        let heaps = [&self.fresh, &self.backlog, &self.waiting, &self.blocked, &self.age];
+        heaps.into_iter().map(Heap::len).sum::<usize>() * size_of::<u32>()
+    }
+
+    fn lane(&mut self, lane: Lane) -> &mut Heap {
+        match lane {
+            Lane::Fresh => &mut self.fresh,
+            Lane::Waiting => &mut self.waiting,
+            Lane::Blocked => &mut self.blocked,
+            _ => &mut self.backlog,
+        }
+    }
+}

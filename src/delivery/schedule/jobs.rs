@@ -1,0 +1,254 @@
+//! The queued jobs and their destinations.
+
+use std::collections::{BinaryHeap, HashMap, HashSet};
+use std::time::Instant;
+
+use super::destination::DestinationQueue;
+use super::index::Index;
+use super::job::{Lane, Place, Recipients, Slab};
+use super::summary::{JobState, JobSummary};
+use super::table::Table;
+use super::{Arrival, Epoch, Id, Ticket};
+use crate::base::smtp::Destination;
+
+/// All jobs, by destination.
+#[derive(Debug)]
+pub struct Jobs<I> {
+    epoch: Epoch,
+    pub(super) slab: Slab<I>,
+    index: Index,
+    pub(super) destinations: Table<DestinationQueue>,
+    pub(super) numbers: HashMap<Destination, u32>,
+    /// The slots of jobs that have started.
+    running: HashSet<u32>,
+    /// Those of them that an operator wants to be attempted again at once.
+    repeated: HashSet<u32>,
+    /// Messages whose delivery began since [`Jobs::take_active`] was last called, with the number
+    /// of the destination; `None` before the first call.
+    started: Option<HashSet<(I, u32)>>,
+    /// The slot at which [`Jobs::sweep`] continues.
+    pub(super) sweep_cursor: u32,
+}
+
+impl<I: Id> Jobs<I> {
+    pub(super) fn new(epoch: Epoch) -> Self {
+        Self {
+            epoch,
+            slab: Slab::new(),
+            index: Index::new(),
+            destinations: Table::new(),
+            numbers: HashMap::new(),
+            running: HashSet::new(),
+            repeated: HashSet::new(),
+            started: None,
+            sweep_cursor: 0,
+        }
+    }
+
+    /// The slot of the job of a message at a destination.
+    pub(super) fn find(&self, id: I, destination: &Destination) -> Option<u32> {
+        self.index.find(&self.slab, id, *self.numbers.get(destination)?)
+    }
+
+    /// Add a job to the destination with this number. `false` if the message is already queued for
+    /// it.
+    pub(super) fn add(
+        &mut self,
+        number: u32,
+        arrival: Arrival<'_, I>,
+        lane: Lane,
+        due_ms: u64,
+    ) -> bool {
+        let Arrival { id, recipients, bytes, .. } = arrival;
+        if self.index.find(&self.slab, id, number).is_some() {
+            return false;
+        }
+        let Some(destination) = self.destinations.get_mut(number) else { return false };
+        destination.recipients += recipients.as_slice().len() as u64;
+        let slot = self.slab.insert(id, number, recipients, bytes, due_ms);
+        destination.bytes += u64::from(self.slab[slot].bytes);
+        self.index.insert(&self.slab, slot);
+        destination.enter(&mut self.slab, slot, lane);
+        true
+    }
+
+    /// Move a job to another lane.
+    pub(super) fn place(&mut self, slot: u32, lane: Lane) {
+        self.place_due(slot, lane, self.slab[slot].due_ms);
+    }
+
+    /// The same, with a new time at which the job is due.
+    pub(super) fn place_due(&mut self, slot: u32, lane: Lane, due_ms: u64) {
+        let number = self.slab[slot].destination;
+        let Some(destination) = self.destinations.get_mut(number) else { return };
+        destination.leave(&mut self.slab, slot);
+        // Not earlier: the lane that the job leaves is sorted by this time.
+        self.slab[slot].due_ms = due_ms;
+        destination.enter(&mut self.slab, slot, lane);
+    }
+
+    pub(super) fn start(&mut self, slot: u32) -> Ticket<I> {
+        let job = &self.slab[slot];
+        let ticket = Ticket {
+            slot,
+            id: job.id,
+            recipients: self.slab.recipients(slot),
+            due: self.epoch.instant(job.due_ms),
+            is_blocked: job.place.lane() == Lane::Blocked,
+        };
+        self.place(slot, Lane::Running);
+        self.running.insert(slot);
+        if let Some(started) = &mut self.started {
+            started.insert((ticket.id, self.slab[slot].destination));
+        }
+        ticket
+    }
+
+    /// Attempt a running job again when its attempt ends.
+    pub(super) fn repeat(&mut self, slot: u32) {
+        self.repeated.insert(slot);
+    }
+
+    /// The same for all running jobs of a destination.
+    pub(super) fn repeat_all(&mut self, destination: u32) {
+        let is_meant = |slot: &&u32| self.slab[**slot].destination == destination;
+        self.repeated.extend(self.running.iter().filter(is_meant));
+    }
+
+    /// Whether a job whose attempt ends must be attempted again.
+    pub(super) fn is_repeated(&self, slot: u32) -> bool {
+        self.repeated.contains(&slot)
+    }
+
+    /// A running job waits again: in `lane`, unless an operator has held it.
+    pub(super) fn stop(&mut self, slot: u32, lane: Lane, due_ms: u64) {
+        self.running.remove(&slot);
+        self.repeated.remove(&slot);
+        let is_held = self.slab[slot].place.lane() == Lane::RunningToHold;
+        self.place_due(slot, if is_held { Lane::Held } else { lane }, due_ms);
+    }
+
+    pub(super) fn set_recipients(&mut self, slot: u32, recipients: Recipients) {
+        if let Some(destination) = self.destinations.get_mut(self.slab[slot].destination) {
+            destination.recipients -= self.slab.recipient_count(slot);
+            destination.recipients += recipients.as_slice().len() as u64;
+        }
+        self.slab.set_recipients(slot, recipients);
+    }
+
+    pub(super) fn remove(&mut self, slot: u32) {
+        if let Some(destination) = self.destinations.get_mut(self.slab[slot].destination) {
+            destination.leave(&mut self.slab, slot);
+            destination.recipients -= self.slab.recipient_count(slot);
+            destination.bytes -= u64::from(self.slab[slot].bytes);
+        }
+        self.running.remove(&slot);
+        self.repeated.remove(&slot);
+        self.index.remove(&self.slab, slot);
+        self.slab.remove(slot);
+    }
+
+    /// Hold a job until it is released; one that is running, when its attempt ends. `false` if
+    /// there is none, or it is held already.
+    pub fn hold(&mut self, id: I, destination: &Destination) -> bool {
+        let Some(slot) = self.find(id, destination) else { return false };
+        match self.slab[slot].place.lane() {
+            Lane::Running => self.slab[slot].place = Place::new(Lane::RunningToHold, 0),
+            Lane::RunningToHold | Lane::Held => return false,
+            _ => self.place(slot, Lane::Held),
+        }
+        true
+    }
+
+    /// The messages that were being delivered at any time since the last call, and those that are
+    /// probably next: at each destination, twice the number that has started since then.
+    /// Only destinations that are `wanted` count.
+    pub fn take_active(
+        &mut self,
+        now: Instant,
+        wanted: impl Fn(&Destination) -> bool,
+    ) -> HashSet<I> {
+        let running = self.running.iter().map(|slot| &self.slab[*slot]);
+        let (mut jobs, mut ahead) = (Vec::new(), HashMap::new());
+        for job in running {
+            jobs.push((job.id, job.destination));
+            ahead.insert(job.destination, 1);
+        }
+        for (id, destination) in self.started.replace(HashSet::new()).into_iter().flatten() {
+            jobs.push((id, destination));
+            *ahead.entry(destination).or_default() += 2;
+        }
+        let destinations = &self.destinations;
+        ahead.retain(|number, _| {
+            destinations.get(*number).is_some_and(|to| wanted(&to.destination))
+        });
+        jobs.retain(|(_, number)| ahead.contains_key(number));
+        let mut active: HashSet<I> = jobs.into_iter().map(|(id, _)| id).collect();
+        for (number, count) in ahead {
+            let Some(destination) = self.destinations.get(number) else { continue };
+            let next = destination.upcoming(&self.slab, self.epoch.floor_ms(now), count);
+            active.extend(next.map(|slot| self.slab[slot].id));
+        }
+        active
+    }
+
+    /// The total message size of each destination, in no order.
+    pub fn sizes(&self) -> Vec<(Destination, u64)> {
+        let all = self.destinations.iter().filter(|found| found.bytes > 0);
+        all.map(|found| (found.destination.clone(), found.bytes)).collect()
+    }
+
+    /// The first `limit` jobs after the message `after`, by ID; of one destination or all.
+    pub fn list(
+        &self,
+        destination: Option<&Destination>,
+        after: Option<I>,
+        limit: usize,
+    ) -> Vec<JobSummary<I>> {
+        let number = match destination {
+            Some(destination) => match self.numbers.get(destination) {
+                Some(number) => Some(*number),
+                None => return Vec::new(),
+            },
+            None => None,
+        };
+        // A heap of the `limit` lowest, to avoid sorting all jobs.
+        let mut least: BinaryHeap<(I, u32)> = BinaryHeap::new();
+        for (slot, job) in self.slab.iter() {
+            let wanted = number.is_none_or(|number| job.destination == number)
+                && after.is_none_or(|after| job.id > after);
+            if wanted && (least.len() < limit || least.peek().is_some_and(|top| job.id < top.0)) {
+                least.push((job.id, slot));
+                if least.len() > limit {
+                    least.pop();
+                }
+            }
+        }
+        let found = least.into_sorted_vec();
+        found.into_iter().filter_map(|(_, slot)| self.summary(slot)).collect()
+    }
+
+    /// The state of the job of a message at a destination.
+    pub fn state(&self, id: I, destination: &Destination) -> Option<JobState> {
+        self.summary(self.find(id, destination)?).map(|summary| summary.state)
+    }
+
+    fn summary(&self, slot: u32) -> Option<JobSummary<I>> {
+        let job = &self.slab[slot];
+        let queue = self.destinations.get(job.destination)?;
+        let state = match job.place.lane() {
+            Lane::Fresh | Lane::Backlog => JobState::Due,
+            Lane::Waiting | Lane::Blocked => JobState::Waiting(self.epoch.instant(job.due_ms)),
+            Lane::Held => JobState::Held,
+            Lane::Running | Lane::RunningToHold | Lane::Vacant => JobState::Running,
+        };
+        Some(JobSummary { id: job.id, destination: queue.destination.clone(), state })
+    }
+
+    /// Memory that jobs use, without unused capacity.
+    #[cfg(test)]
+    pub(super) fn bytes(&self) -> usize {
+        let heaps: usize = self.destinations.iter().map(DestinationQueue::bytes).sum();
+        self.slab.bytes() + self.index.bytes() + heaps
+    }
+}

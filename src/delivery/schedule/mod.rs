@@ -1,0 +1,293 @@
+//! Stage 5: decides which messages are delivered next. Pure.
+//!
+//! A *job* is one message for one destination. The worker adds jobs, asks [`Schedule::next`] what
+//! to start, and reports the results. The schedule limits the connections to each server, and
+//! probes servers that fail. It does no I/O and has no clock: callers pass the time.
+//!
+//! Jobs wait in the queue of their destination. Destinations whose mail goes to the same server
+//! share its connections, and wait together while it cannot be reached. Other failures suspend only
+//! one destination (`suspension.rs`). At first, nothing is known about the server of a destination;
+//! [`Schedule::enter`] reports it before the first connection is opened.
+//!
+//! **Invariant:** a job is in exactly one lane (fresh, backlog, waiting, blocked, held or running).
+//! A [`Ticket`] exists for each running job and for no other.
+//!
+//! **Invariant:** a server never waits for another, unless all connections of the node are in use.
+//! Then each gets a fair share. The destinations of one server take turns.
+
+mod backup;
+mod connections;
+mod destination;
+mod heap;
+mod index;
+mod job;
+mod jobs;
+mod load;
+mod obstacle;
+mod operate;
+mod pace;
+pub mod retry;
+mod server;
+mod servers;
+mod summary;
+mod suspended;
+mod suspension;
+mod sweep;
+mod table;
+mod terms;
+#[cfg(test)]
+mod tests;
+mod upkeep;
+
+use std::cmp::Reverse;
+use std::collections::{BTreeSet, BinaryHeap, HashMap, VecDeque};
+use std::time::{Duration, Instant};
+
+use connections::Connection;
+use job::Lane;
+use pace::PaceBounds;
+use servers::Servers;
+
+use crate::base::smtp::Destination;
+
+pub use backup::avoid_failing;
+pub use job::Recipients;
+pub use jobs::Jobs;
+pub use load::{ServerLoad, loads};
+pub use operate::Removal;
+pub use summary::{
+    Census, Counts, DestinationSummary, FailingSummary, JobState, JobSummary, ServerSummary,
+    census, summary,
+};
+pub use suspended::Suspended;
+pub use suspension::{set_addressing, suspend};
+pub use sweep::Swept;
+pub use terms::{
+    Addressing, Arrival, Bounds, Cause, Due, Fault, Id, Limit, Next, Permit, Rest, Start, Ticket,
+};
+
+/// The queued jobs, and the connections that deliver them.
+#[derive(Debug)]
+pub struct Schedule<I> {
+    epoch: Epoch,
+    seed: u64,
+    connections_max: usize,
+    /// The jobs by destination.
+    pub jobs: Jobs<I>,
+    servers: Servers,
+    /// Destinations that are suspended, and several of whose probes have failed.
+    dead: BTreeSet<u32>,
+    /// Connections by number.
+    open: HashMap<u64, Connection>,
+    /// Idle connections among them.
+    idle: BTreeSet<u64>,
+    /// The number of the newest connection.
+    serial: u64,
+    /// Destinations with due jobs and an idle connection.
+    resumable: VecDeque<u32>,
+    /// When to update a destination.
+    alarms: BinaryHeap<Reverse<(u64, u32)>>,
+    /// The destination at which [`Schedule::expired`] continues.
+    expiry_cursor: u32,
+}
+
+impl<I: Id> Schedule<I> {
+    /// An empty schedule. `epoch` must be before all times that are passed later; `seed` determines
+    /// the jitter.
+    pub fn new(bounds: &Bounds, epoch: Instant, seed: u64) -> Self {
+        let epoch = Epoch(epoch);
+        Self {
+            epoch,
+            seed,
+            connections_max: bounds.connections_max.max(1),
+            jobs: Jobs::new(epoch),
+            servers: Servers::new(PaceBounds {
+                window_start: bounds.window_start,
+                probe_pause_min: bounds.probe_pause_min,
+                probe_pause_max: bounds.probe_pause_max,
+            }),
+            dead: BTreeSet::new(),
+            open: HashMap::new(),
+            idle: BTreeSet::new(),
+            serial: 0,
+            resumable: VecDeque::new(),
+            alarms: BinaryHeap::new(),
+            expiry_cursor: 0,
+        }
+    }
+
+    /// Add a job; `false` if the message is already queued for this destination.
+    pub fn add(&mut self, arrival: Arrival<'_, I>, now: Instant) -> bool {
+        let now_ms = self.epoch.floor_ms(now);
+        let number = self.intern(arrival.destination, arrival.limit);
+        let due_ms = match arrival.due {
+            Due::At(at) => self.epoch.ceil_ms(at),
+            Due::Fresh | Due::Held => now_ms,
+        };
+        let is_failing = self.obstacle(number).is_some();
+        let lane = match arrival.due {
+            Due::Held => Lane::Held,
+            Due::Fresh if !is_failing => Lane::Fresh,
+            _ if due_ms > now_ms => Lane::Waiting,
+            _ => Lane::Backlog,
+        };
+        let is_new = self.jobs.add(number, arrival, lane, due_ms);
+        self.update(number, now_ms);
+        is_new
+    }
+
+    /// What to start next. Call this after each change until it returns `None`.
+    pub fn next(&mut self, now: Instant) -> Option<Start<I>> {
+        let now_ms = self.epoch.floor_ms(now);
+        self.fire_alarms(now_ms);
+        while let Some(number) = self.resumable.pop_front() {
+            let Some(destination) = self.jobs.destinations.get_mut(number) else { continue };
+            destination.is_resumable = false;
+            // The newest: servers close connections that have been idle for long.
+            let Some(serial) = destination.idle.last().copied() else { continue };
+            if let Some(ticket) = self.start(number, now_ms, false) {
+                self.stop_idling(serial);
+                self.update(number, now_ms);
+                return Some(Start::Resume(serial, ticket));
+            }
+        }
+        while self.open.len() < self.connections_max {
+            let server = self.servers.ready.pop_front()?;
+            let started = self.start_at(server, now_ms);
+            if started.is_some() {
+                return started;
+            }
+        }
+        None
+    }
+
+    /// Remove a job, or keep what is left of it.
+    #[expect(clippy::needless_pass_by_value, reason = "a ticket is used once")]
+    pub fn finish(&mut self, ticket: Ticket<I>, rest: Option<Rest>, now: Instant) {
+        let (number, now_ms) = (self.jobs.slab[ticket.slot].destination, self.epoch.floor_ms(now));
+        if let Some(Rest { recipients, due, cause }) = rest {
+            let is_repeated = self.jobs.is_repeated(ticket.slot);
+            let (lane, due_ms) = match cause {
+                _ if is_repeated => (Lane::Backlog, now_ms),
+                Cause::Message => (Lane::Waiting, self.epoch.ceil_ms(due)),
+                Cause::Server => (Lane::Blocked, self.epoch.ceil_ms(due)),
+            };
+            self.jobs.set_recipients(ticket.slot, recipients);
+            self.stop(ticket.slot, lane, due_ms, now_ms);
+        } else {
+            self.jobs.remove(ticket.slot);
+            self.update(number, now_ms);
+        }
+    }
+
+    /// Return a job that was not attempted. It stays due.
+    pub fn give_back(&mut self, ticket: Ticket<I>, now: Instant) {
+        self.put_back(ticket, Lane::Backlog, now);
+    }
+
+    /// Return a job that was started for another purpose than its delivery, and is due as before.
+    pub fn restore(&mut self, ticket: Ticket<I>, now: Instant) {
+        let lane = if ticket.is_blocked { Lane::Blocked } else { Lane::Waiting };
+        self.put_back(ticket, lane, now);
+    }
+
+    #[expect(clippy::needless_pass_by_value, reason = "a ticket is used once")]
+    fn put_back(&mut self, ticket: Ticket<I>, lane: Lane, now: Instant) {
+        let due_ms = self.jobs.slab[ticket.slot].due_ms;
+        self.stop(ticket.slot, lane, due_ms, self.epoch.floor_ms(now));
+    }
+
+    /// An attempt has ended, and the job waits again.
+    fn stop(&mut self, slot: u32, lane: Lane, due_ms: u64, now_ms: u64) {
+        let number = self.jobs.slab[slot].destination;
+        if self.jobs.is_repeated(slot)
+            && let Some(queue) = self.jobs.destinations.get_mut(number)
+        {
+            self.servers.probe_now(queue, now_ms);
+        }
+        self.jobs.stop(slot, lane, due_ms);
+        self.update(number, now_ms);
+    }
+
+    /// When to call [`Schedule::next`] again if nothing changes before.
+    pub fn next_wake(&self) -> Option<Instant> {
+        let destination_ms = self.alarms.peek().map(|Reverse((at_ms, _))| *at_ms);
+        let next_ms = destination_ms.into_iter().chain(self.servers.next_alarm_ms()).min();
+        next_ms.map(|at_ms| self.epoch.instant(at_ms))
+    }
+
+    /// Start the jobs that have expired, so that they can be ended. Looks at up to `budget`
+    /// destinations or jobs; the next call continues there.
+    pub fn expired(
+        &mut self,
+        is_expired: impl Fn(&Destination, I) -> bool,
+        budget: usize,
+    ) -> Vec<(Destination, Ticket<I>)> {
+        let mut found = Vec::new();
+        let mut left = self.jobs.destinations.end();
+        for _ in 0..budget {
+            if left == 0 {
+                break;
+            }
+            if self.expiry_cursor >= self.jobs.destinations.end() {
+                self.expiry_cursor = 0;
+            }
+            if let Some(started) = self.start_expired(self.expiry_cursor, &is_expired) {
+                found.push(started);
+            } else {
+                self.expiry_cursor += 1;
+                left -= 1;
+            }
+        }
+        // A destination with many expired jobs must not delay the others.
+        self.expiry_cursor += u32::from(found.len() == budget);
+        found
+    }
+
+    /// Start the oldest job of a destination if it has expired.
+    fn start_expired(
+        &mut self,
+        number: u32,
+        is_expired: &impl Fn(&Destination, I) -> bool,
+    ) -> Option<(Destination, Ticket<I>)> {
+        let is_failing = self.obstacle(number).is_some();
+        let queue = self.jobs.destinations.get(number)?;
+        let slot = queue.oldest_to_expire(&self.jobs.slab, is_failing)?;
+        if !is_expired(&queue.destination, self.jobs.slab[slot].id) {
+            return None;
+        }
+        let destination = queue.destination.clone();
+        Some((destination, self.jobs.start(slot)))
+    }
+
+    /// Start the next job of a destination.
+    fn start(&mut self, number: u32, now_ms: u64, is_probe: bool) -> Option<Ticket<I>> {
+        let destination = self.jobs.destinations.get_mut(number)?;
+        let slot = destination.choose(&self.jobs.slab, now_ms, is_probe)?;
+        destination.started_ms = now_ms;
+        Some(self.jobs.start(slot))
+    }
+}
+
+/// The beginning of the schedule's time, which it counts in milliseconds.
+#[derive(Debug, Clone, Copy)]
+struct Epoch(Instant);
+
+impl Epoch {
+    fn floor_ms(self, at: Instant) -> u64 {
+        u64::try_from(at.saturating_duration_since(self.0).as_millis()).unwrap_or(u64::MAX)
+    }
+
+    fn ceil_ms(self, at: Instant) -> u64 {
+        ceil_ms(at.saturating_duration_since(self.0))
+    }
+
+    fn instant(self, at_ms: u64) -> Instant {
+        self.0.checked_add(Duration::from_millis(at_ms)).unwrap_or(self.0)
+    }
+}
+
+/// Rounded up, so that no job is due too early.
+fn ceil_ms(duration: Duration) -> u64 {
+    u64::try_from(duration.as_micros().div_ceil(1000)).unwrap_or(u64::MAX)
+}

@@ -1,0 +1,121 @@
+//! Changes that operators make to the queue.
+
+use std::collections::HashMap;
+use std::net::SocketAddr;
+use std::time::Instant;
+
+use super::job::{Lane, Place, Recipients};
+use super::{Id, Limit, Schedule};
+use crate::base::smtp::Destination;
+
+/// The result of [`Schedule::remove`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Removal {
+    /// The job was removed. The caller is responsible for these recipients.
+    Removed(Recipients),
+    /// The job is being delivered, so it was not removed.
+    Running,
+    /// There is no such job.
+    Absent,
+}
+
+impl<I: Id> Schedule<I> {
+    /// Everything that waits for a destination is due now, and its server is probed now if it
+    /// fails. Returns the numbers of due and of held jobs.
+    pub fn retry_destination(&mut self, destination: &Destination, now: Instant) -> (usize, usize) {
+        let now_ms = self.epoch.floor_ms(now);
+        let Some(number) = self.jobs.numbers.get(destination).copied() else { return (0, 0) };
+        let Some(queue) = self.jobs.destinations.get_mut(number) else { return (0, 0) };
+        queue.wake_all(&mut self.jobs.slab, now_ms);
+        let counts = (queue.queued(), queue.held as usize);
+        self.servers.probe_now(queue, now_ms);
+        self.jobs.repeat_all(number);
+        self.update(number, now_ms);
+        counts
+    }
+
+    /// Everything is due now except held jobs. Returns the numbers of due and of held jobs.
+    pub fn retry_all(&mut self, now: Instant) -> (usize, usize) {
+        self.retry_where(|_| true, now)
+    }
+
+    /// The same for some destinations.
+    pub fn retry_where(
+        &mut self,
+        is_meant: impl Fn(&Destination) -> bool,
+        now: Instant,
+    ) -> (usize, usize) {
+        let names = self.jobs.numbers.keys().filter(|name| is_meant(name));
+        let names: Vec<_> = names.cloned().collect();
+        names
+            .iter()
+            .map(|name| self.retry_destination(name, now))
+            .fold((0, 0), |all, counts| (all.0 + counts.0, all.1 + counts.1))
+    }
+
+    /// One job is due now; `false` if there is none, or it is held.
+    pub fn retry(&mut self, id: I, destination: &Destination, now: Instant) -> bool {
+        let now_ms = self.epoch.floor_ms(now);
+        let Some(slot) = self.jobs.find(id, destination) else { return false };
+        match self.jobs.slab[slot].place.lane() {
+            Lane::Held | Lane::RunningToHold => return false,
+            Lane::Waiting | Lane::Blocked => self.jobs.place_due(slot, Lane::Backlog, now_ms),
+            Lane::Running => self.jobs.repeat(slot),
+            Lane::Fresh | Lane::Backlog | Lane::Vacant => {}
+        }
+        let number = self.jobs.slab[slot].destination;
+        if let Some(queue) = self.jobs.destinations.get_mut(number) {
+            self.servers.probe_now(queue, now_ms);
+        }
+        self.update(number, now_ms);
+        true
+    }
+
+    /// A held job is due now; `false` if there is none, or it is not held.
+    pub fn release(&mut self, id: I, destination: &Destination, now: Instant) -> bool {
+        let now_ms = self.epoch.floor_ms(now);
+        let Some(slot) = self.jobs.find(id, destination) else { return false };
+        match self.jobs.slab[slot].place.lane() {
+            Lane::Held => self.jobs.place_due(slot, Lane::Backlog, now_ms),
+            Lane::RunningToHold => self.jobs.slab[slot].place = Place::new(Lane::Running, 0),
+            _ => return false,
+        }
+        self.update(self.jobs.slab[slot].destination, now_ms);
+        true
+    }
+
+    /// Remove a job, unless it is being delivered.
+    pub fn remove(&mut self, id: I, destination: &Destination, now: Instant) -> Removal {
+        let Some(slot) = self.jobs.find(id, destination) else { return Removal::Absent };
+        let job = &self.jobs.slab[slot];
+        if matches!(job.place.lane(), Lane::Running | Lane::RunningToHold) {
+            return Removal::Running;
+        }
+        let (number, recipients) = (job.destination, self.jobs.slab.recipients(slot));
+        self.jobs.remove(slot);
+        self.update(number, self.epoch.floor_ms(now));
+        Removal::Removed(recipients)
+    }
+
+    /// New limits of connections for all destinations. `share`: as for [`Schedule::enter`].
+    pub fn set_limits(
+        &mut self,
+        limit: impl Fn(&Destination) -> Limit,
+        share: impl Fn(SocketAddr, u32) -> u32,
+        now: Instant,
+    ) {
+        let mut limits: HashMap<u32, Limit> = HashMap::new();
+        for queue in self.jobs.destinations.iter_mut() {
+            queue.limit = limit(&queue.destination);
+            let strictest = limits.entry(queue.server).or_insert(queue.limit);
+            *strictest = queue.limit.min(*strictest);
+        }
+        for (number, limit) in limits {
+            if let Some(server) = self.servers.rows.get_mut(number) {
+                server.pace.set_limit(limit);
+                server.update_share(&share);
+                self.servers.update(number, self.epoch.floor_ms(now));
+            }
+        }
+    }
+}

@@ -1,0 +1,199 @@
+//! The state of the schedule for operators and metrics.
+
+use std::net::SocketAddr;
+use std::time::{Duration, Instant};
+
+use super::obstacle::Obstacle;
+use super::server::Server;
+use super::{Fault, Id, Schedule};
+use crate::base::smtp::Destination;
+
+/// The state of a destination.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DestinationSummary<I> {
+    /// Where they are delivered.
+    pub destination: Destination,
+    /// Queued messages, including held and running ones.
+    pub messages: usize,
+    /// Their recipients at this destination.
+    pub recipients: u64,
+    /// Size of the messages.
+    pub bytes: u64,
+    /// Messages that are due.
+    pub due: usize,
+    /// Held messages.
+    pub held: u32,
+    /// Messages being delivered.
+    pub running: u32,
+    /// The oldest message that is neither held nor running.
+    pub oldest: Option<I>,
+    /// When the first waiting message is due.
+    pub next_due: Option<Instant>,
+    /// Connections now.
+    pub connections: u32,
+    /// The server that its mail goes to; `None` if that is not known yet, or there is none.
+    pub server: Option<ServerSummary>,
+    /// Since when no mail has been delivered although the server answers. May be in the future.
+    pub stuck_since: Option<Instant>,
+    /// Set if it is suspended, or its server fails.
+    pub failing: Option<FailingSummary>,
+}
+
+/// The state of a server, which several destinations may share.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ServerSummary {
+    /// An address that identifies it.
+    pub address: SocketAddr,
+    /// Connections of all destinations now.
+    pub connections: u32,
+    /// Connections that this host may have now.
+    pub window: u32,
+    /// The part of `limit` that this host may use.
+    pub share: u32,
+    /// The maximum number of connections of the whole fleet.
+    pub limit: u32,
+}
+
+/// Numbers of destinations by state.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Census {
+    /// Destinations that have jobs or connections.
+    pub all: usize,
+    /// Those that are suspended, or whose server fails.
+    pub throttled: usize,
+    /// Those of them that have failed several times.
+    pub dead: usize,
+    /// Those whose server answers while none of their mail is delivered.
+    pub stalled: usize,
+}
+
+/// A destination that fails.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct FailingSummary {
+    /// Since when.
+    pub since: Instant,
+    /// Several probes failed.
+    pub dead: bool,
+    /// When the next probe is due.
+    pub next_probe: Instant,
+    /// The kind of failure.
+    pub fault: Fault,
+    /// The last error.
+    pub error: String,
+}
+
+/// The state of a job.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum JobState {
+    /// It waits for a connection.
+    Due,
+    /// It waits until this time.
+    Waiting(Instant),
+    /// It is held.
+    Held,
+    /// It is being delivered.
+    Running,
+}
+
+/// A job for operators.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct JobSummary<I> {
+    /// The message.
+    pub id: I,
+    /// Where it is delivered.
+    pub destination: Destination,
+    /// Its state.
+    pub state: JobState,
+}
+
+/// Totals of a schedule.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Counts {
+    /// Jobs.
+    pub jobs: usize,
+    /// Upper bound for the number of destinations.
+    pub destinations: usize,
+    /// Destinations that are dead: several probes have failed. One that is suspended while its
+    /// server is dead, too, counts twice.
+    pub dead: usize,
+    /// Connections.
+    pub connections: usize,
+}
+
+impl<I: Id> Schedule<I> {
+    /// Totals.
+    pub fn counts(&self) -> Counts {
+        Counts {
+            jobs: self.jobs.slab.len(),
+            destinations: self.jobs.destinations.end() as usize,
+            dead: self.servers.dead + self.dead.len(),
+            connections: self.open.len(),
+        }
+    }
+
+    /// The last error of a destination that fails.
+    pub fn error_of(&self, destination: &Destination) -> Option<String> {
+        let number = *self.jobs.numbers.get(destination)?;
+        self.obstacle(number).map(|obstacle| obstacle.error())
+    }
+}
+
+/// Every destination of a schedule, in no order.
+pub fn summary<I: Id>(schedule: &Schedule<I>) -> impl Iterator<Item = DestinationSummary<I>> + '_ {
+    let Schedule { epoch, jobs, servers, .. } = schedule;
+    jobs.destinations.iter().map(|queue| {
+        let server = servers.rows.get(queue.server);
+        let obstacle = Obstacle::of(queue, &servers.rows);
+        let stuck_since_ms = queue.stuck_since_ms(&jobs.slab).filter(|_| obstacle.is_none());
+        DestinationSummary {
+            destination: queue.destination.clone(),
+            messages: queue.queued() + queue.held as usize + queue.running as usize,
+            recipients: queue.recipients,
+            bytes: queue.bytes,
+            due: queue.due(),
+            held: queue.held,
+            running: queue.running,
+            oldest: queue.oldest().map(|slot| jobs.slab[slot].id),
+            next_due: queue.next_due_ms(&jobs.slab).map(|ms| epoch.instant(ms)),
+            connections: queue.connections,
+            server: server.and_then(server_summary),
+            stuck_since: stuck_since_ms.map(|ms| epoch.instant(ms)),
+            failing: obstacle.map(|obstacle| FailingSummary {
+                since: epoch.instant(obstacle.failing.since_ms),
+                dead: obstacle.failing.is_dead(),
+                next_probe: epoch.instant(obstacle.failing.probe_ms),
+                fault: obstacle.fault,
+                error: obstacle.error(),
+            }),
+        }
+    })
+}
+
+/// Count the destinations of a schedule; those that are stuck for `stalled_after` have stalled.
+pub fn census<I: Id>(schedule: &Schedule<I>, now: Instant, stalled_after: Duration) -> Census {
+    let now_ms = schedule.epoch.floor_ms(now);
+    let after_ms = super::ceil_ms(stalled_after);
+    let mut census = Census::default();
+    for queue in schedule.jobs.destinations.iter() {
+        census.all += 1;
+        if let Some(obstacle) = Obstacle::of(queue, &schedule.servers.rows) {
+            census.throttled += 1;
+            census.dead += usize::from(obstacle.failing.is_dead());
+        } else if let Some(since_ms) = queue.stuck_since_ms(&schedule.jobs.slab) {
+            census.stalled += usize::from(now_ms.saturating_sub(since_ms) >= after_ms);
+        }
+    }
+    census
+}
+
+fn server_summary(server: &Server) -> Option<ServerSummary> {
+    let address = server.key?.address;
+    let (pace, limit) = (&server.pace, server.pace.limit());
+    Some(ServerSummary {
+        address,
+        connections: pace.connections,
+        window: pace.window(),
+        share: pace.share().min(limit),
+        limit,
+    })
+}

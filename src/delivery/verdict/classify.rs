@@ -1,0 +1,302 @@
+//! What a rejection means: an unknown mailbox, the relay itself, something else, or a retry.
+//!
+//! # Unknown mailboxes
+//!
+//! Ten such rejections blacklist a recipient, so precision comes first: unclear replies do not
+//! count. The first rule that matches decides:
+//!
+//! 1. Only the reply to RCPT TO can count. At other stages a rejection is about more than the
+//!    mailbox.
+//! 2. Only 5xx can count, and not with an enhanced code of another class.
+//! 3. Some codes never count, others only with an explicit text.
+//! 4. A veto in the text (spam, policy, sender, quota, disabled ...) overrides everything except
+//!    the known replies of some large providers.
+//! 5. 5.1.1 counts. For some enhanced codes the text decides. All others do not count.
+//! 6. The text counts if it means that a mailbox does not exist, unless that may be the sender's.
+//!
+//! A reply that quotes the reply of another server is classified by its own code and the whole
+//! text. The phrases are in `patterns.txt`.
+//!
+//! # The relay itself
+//!
+//! Every other 5xx is based on the message or on the relay that offers it: see `grounds.rs`. Before
+//! MAIL there is no message that it could be based on.
+
+use super::grounds::{Grounds, grounds};
+use super::normalize::normalize;
+use super::patterns::PATTERNS;
+use crate::base::smtp::{Enhanced, Reply, Stage};
+
+/// The class of a rejection.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum Class {
+    /// The mailbox does not exist. Counts for the blacklist.
+    UnknownUser,
+    /// The server rejects the relay, not the message: our address, our connection, or relayed mail.
+    /// The message is retried, and the customer must fix the server.
+    RelayRejected,
+    /// A permanent rejection for any other reason, or an unclear one.
+    OtherPermanent,
+    /// The message is retried.
+    Temporary,
+}
+
+impl Class {
+    /// The name that the command line prints.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::UnknownUser => "unknown_user",
+            Self::RelayRejected => "relay_rejected",
+            Self::OtherPermanent => "other_permanent",
+            Self::Temporary => "temporary",
+        }
+    }
+}
+
+/// A class and the rule that decided it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Classification {
+    /// The class.
+    pub class: Class,
+    /// What a 5xx is based on, unless it is about an unknown mailbox.
+    pub grounds: Option<Grounds>,
+    /// The rule, as an explanation for operators.
+    pub why: String,
+}
+
+impl Classification {
+    pub(crate) fn new(class: Class, why: impl Into<String>) -> Self {
+        Self { class, grounds: None, why: why.into() }
+    }
+
+    /// For a 5xx that is not about an unknown mailbox.
+    fn based_on(grounds: Grounds, why: impl Into<String>) -> Self {
+        let class = match grounds {
+            Grounds::Client | Grounds::Authentication => Class::RelayRejected,
+            Grounds::Message | Grounds::Unclear => Class::OtherPermanent,
+        };
+        Self { class, grounds: Some(grounds), why: why.into() }
+    }
+}
+
+/// Codes about the dialog, about authentication, or for a host that accepts no mail.
+const CODES_NEVER: [std::ops::RangeInclusive<u16>; 7] =
+    [500..=500, 502..=504, 521..=521, 523..=525, 530..=538, 541..=541, 555..=556];
+
+/// Codes with which 5.1.1 counts whatever the text.
+const CODES_USUAL: [u16; 5] = [511, 550, 551, 553, 554];
+
+/// Classify a reply to the command of `stage`.
+pub fn classify(stage: Stage, reply: &Reply) -> Classification {
+    let text = reply.text();
+    interpret(stage, Some(reply.code), reply.enhanced, &text)
+}
+
+/// Classify a reply as it appears in a log or a bounce: one or more lines with their codes. A line
+/// end may be written as `\n`. A text without a reply code does not count.
+pub fn classify_text(stage: Stage, raw: &str) -> Classification {
+    let (code, enhanced, text) = split(&raw.replace("\\n", "\n"));
+    interpret(stage, code, enhanced, &text)
+}
+
+/// The code and enhanced code of the first line, and the text of all lines without them.
+fn split(raw: &str) -> (Option<u16>, Option<Enhanced>, String) {
+    let mut code = None;
+    let mut enhanced = None;
+    let mut text = String::with_capacity(raw.len());
+    for (number, line) in raw.trim().lines().enumerate() {
+        let mut rest = line.trim();
+        if let Some((found, after)) = leading_code(rest)
+            && (number == 0 || code == Some(found))
+        {
+            code = Some(found);
+            rest = after;
+        }
+        if let Some((found, after)) = Enhanced::parse_prefix(rest)
+            && (number == 0 || enhanced == Some(found))
+        {
+            enhanced = Some(found);
+            rest = after;
+        }
+        text.push_str(rest);
+        text.push('\n');
+    }
+    (code, enhanced, text)
+}
+
+/// `550 rest`, `550-rest` or `550`.
+fn leading_code(line: &str) -> Option<(u16, &str)> {
+    let (code, rest) = line.split_at_checked(3)?;
+    let code: u16 = code.bytes().all(|b| b.is_ascii_digit()).then(|| code.parse().ok())??;
+    match rest.chars().next() {
+        None => Some((code, rest)),
+        Some(' ' | '-' | '\t') => Some((code, rest[1..].trim_start())),
+        Some(_) => None,
+    }
+}
+
+fn interpret(
+    stage: Stage,
+    code: Option<u16>,
+    enhanced: Option<Enhanced>,
+    text: &str,
+) -> Classification {
+    let classification = classify_mailbox(stage, code, enhanced, text);
+    let Some(code @ 500..=599) = code.filter(|_| classification.class == Class::OtherPermanent)
+    else {
+        return classification;
+    };
+    if stage < Stage::Mail {
+        let why = format!("a rejection at {stage} comes before any message");
+        return Classification::based_on(Grounds::Client, why);
+    }
+    let Some(words) = normalize(text) else {
+        return Classification::based_on(Grounds::Unclear, classification.why);
+    };
+    let (grounds, why) =
+        grounds(stage, code, enhanced.or_else(|| embedded_code(text)), text, &words);
+    let why = if grounds == Grounds::Unclear { classification.why } else { why };
+    Classification::based_on(grounds, why)
+}
+
+/// Whether a reply means that the mailbox does not exist.
+fn classify_mailbox(
+    stage: Stage,
+    code: Option<u16>,
+    enhanced: Option<Enhanced>,
+    text: &str,
+) -> Classification {
+    use Class::{OtherPermanent, Temporary};
+    let other = |why: &str| Classification::new(OtherPermanent, why);
+    let code = match (code, enhanced) {
+        (Some(code @ 400..=499), _) => {
+            return Classification::new(Temporary, format!("code {code} asks to try again"));
+        }
+        (Some(code @ 500..=599), _) => code,
+        (None, Some(Enhanced(4, ..))) => {
+            return Classification::new(Temporary, "the enhanced code asks to try again");
+        }
+        (Some(code), _) => return other(&format!("code {code} is no refusal")),
+        (None, _) => return other("no reply code"),
+    };
+    if stage != Stage::Rcpt {
+        return other(&format!("a refusal at {stage} is not about one recipient"));
+    }
+    if CODES_NEVER.iter().any(|codes| codes.contains(&code)) {
+        return other(&format!("code {code} is never about an unknown mailbox"));
+    }
+    let enhanced = enhanced.or_else(|| embedded_code(text));
+    if let Some(enhanced @ Enhanced(class, ..)) = enhanced
+        && class != 5
+    {
+        return other(&format!("enhanced code {enhanced} contradicts code {code}"));
+    }
+    classify_words(code, enhanced, text)
+}
+
+/// Rules 4 to 6.
+fn classify_words(code: u16, enhanced: Option<Enhanced>, text: &str) -> Classification {
+    use Class::{OtherPermanent, UnknownUser};
+    let Some(words) = normalize(text) else {
+        return Classification::new(OtherPermanent, "the text is too long to be classified");
+    };
+    if let Some(why) = provider_reply(code, enhanced, text) {
+        return Classification::new(UnknownUser, why);
+    }
+    if let Some(veto) = PATTERNS.veto.find(&PATTERNS.harmless.remove_from(&words)) {
+        return Classification::new(OtherPermanent, format!("the text speaks of \"{veto}\""));
+    }
+    match weight(enhanced) {
+        Weight::UnknownUser if CODES_USUAL.contains(&code) => {
+            return Classification::new(UnknownUser, "5.1.1, and nothing in the text against it");
+        }
+        Weight::UnknownUser | Weight::Text => {}
+        Weight::Other => {
+            let code = enhanced.map(|e| e.to_string()).unwrap_or_default();
+            return Classification::new(
+                OtherPermanent,
+                format!("{code} is not an unknown mailbox"),
+            );
+        }
+    }
+    if let Some(doubt) = PATTERNS.doubt.find(&PATTERNS.addressed.remove_from(&words)) {
+        return Classification::new(OtherPermanent, format!("the text may be about \"{doubt}\""));
+    }
+    match PATTERNS.unknown_user.find(&words) {
+        Some(phrase) => Classification::new(UnknownUser, format!("the text contains \"{phrase}\"")),
+        None => Classification::new(OtherPermanent, "the text does not mention an unknown mailbox"),
+    }
+}
+
+enum Weight {
+    /// Means an unknown user.
+    UnknownUser,
+    /// The text decides.
+    Text,
+    /// Means something else.
+    Other,
+}
+
+/// Rule 5.
+fn weight(enhanced: Option<Enhanced>) -> Weight {
+    match enhanced {
+        Some(Enhanced(_, 1, 1)) => Weight::UnknownUser,
+        None
+        | Some(
+            Enhanced(_, 0, _)
+            | Enhanced(_, 1, 0 | 2 | 3 | 351)
+            | Enhanced(_, 2, 0 | 1)
+            | Enhanced(_, 3 | 5, 0)
+            | Enhanced(_, 7, 0 | 1 | 17),
+        ) => Weight::Text,
+        Some(_) => Weight::Other,
+    }
+}
+
+/// Whether a status code can stand for an unknown mailbox at all.
+pub(crate) fn may_be_unknown_user(status: Enhanced) -> bool {
+    !matches!(weight(Some(status)), Weight::Other)
+}
+
+/// Replies of large providers that mean an unknown mailbox, with words that usually mean something
+/// else.
+fn provider_reply(code: u16, enhanced: Option<Enhanced>, text: &str) -> Option<&'static str> {
+    let text = text.to_ascii_lowercase();
+    let has = |part: &str| text.contains(part);
+    match enhanced {
+        // RFC 7505 uses 5.1.10 for a domain that takes no mail, with code 556.
+        Some(Enhanced(_, 1, 10))
+            if code == 550
+                && (has("recipientnotfound") || has("not found by smtp address lookup")) =>
+        {
+            Some("Exchange did not find the recipient")
+        }
+        // Directory based edge blocking.
+        Some(Enhanced(_, 4, 1))
+            if has("recipient address rejected: access denied")
+                && has(".protection.outlook.com")
+                && !has("all recipient addresses rejected") =>
+        {
+            Some("Exchange Online's directory does not have the recipient")
+        }
+        // The words alone are what RFC 5321 suggests for any 550.
+        Some(Enhanced(_, 5, 0))
+            if has("mailbox unavailable") && has("s2017062302") && has("outlook.com") =>
+        {
+            Some("Outlook.com does not have the mailbox")
+        }
+        _ => None,
+    }
+}
+
+/// An enhanced code within the text, such as `(#5.1.1)`, for servers that do not put it in front.
+fn embedded_code(text: &str) -> Option<Enhanced> {
+    text.split(|c: char| !c.is_ascii_digit() && c != '.')
+        .map(|piece| piece.trim_end_matches('.'))
+        .filter_map(|piece| Enhanced::parse_prefix(piece).map(|(code, _)| code))
+        // RFC 3463 has seven subjects; `4.96.2` is the version of some server.
+        .find(|Enhanced(class, subject, _)| matches!(class, 4 | 5) && *subject <= 7)
+}
+
+#[cfg(test)]
+mod tests;

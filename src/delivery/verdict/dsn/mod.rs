@@ -1,0 +1,147 @@
+//! Classifies the recipients of a delivery status notification (RFC 3464).
+//!
+//! Servers that accept all mail report unknown users this way. Anyone can forge a notification, so
+//! the caller must verify that it is about a message of ours before it counts anything.
+//!
+//! If there is a machine-readable part, it decides: only `failed` with 5.x.x can count, and the
+//! reply that it quotes is classified like a reply to us. Otherwise the known forms of plain text
+//! are parsed. Contradictory and unknown notifications do not count.
+
+mod fields;
+mod notification;
+mod plain_text;
+mod reply;
+
+use self::fields::Block;
+use self::notification::Notification;
+use super::classify::{Class, Classification, classify_text};
+use crate::base::smtp::{Enhanced, Stage};
+
+/// Maximum number of recipients that are classified; our messages have no more.
+const RECIPIENTS_MAX: usize = 1000;
+
+/// One recipient of a notification.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DsnRecipient {
+    /// The address, as the notification has it.
+    pub recipient: String,
+    /// The class of the failure.
+    pub class: Class,
+    /// The status code, if there is one.
+    pub status: Option<Enhanced>,
+    /// The rule that decided the class.
+    pub why: String,
+    /// The quoted reply of the server.
+    pub reply: Option<String>,
+    /// The delivery failed; otherwise it is delayed or succeeded.
+    pub is_failure: bool,
+}
+
+/// The reply of a server about one recipient, found in plain text.
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct QuotedReply {
+    recipient: String,
+    stage: Stage,
+    reply: String,
+}
+
+/// Classify the recipients of a notification, given as the whole message. Any other message has no
+/// recipients.
+pub fn classify_dsn(bytes: &[u8]) -> Vec<DsnRecipient> {
+    let Some(notification) = Notification::parse(bytes) else { return Vec::new() };
+    let mut quoted = plain_text::findings(&notification);
+    quoted.truncate(RECIPIENTS_MAX);
+    let classified: Vec<DsnRecipient> = if notification.blocks.is_empty() {
+        quoted.iter().map(from_text).collect()
+    } else {
+        let blocks = notification.blocks.iter().take(RECIPIENTS_MAX);
+        blocks.filter_map(|block| from_fields(block, &quoted)).collect()
+    };
+    let mut found: Vec<DsnRecipient> = Vec::with_capacity(classified.len());
+    for recipient in classified {
+        if !found.iter().any(|other| other.recipient == recipient.recipient) {
+            found.push(recipient);
+        }
+    }
+    found
+}
+
+fn from_text(quoted: &QuotedReply) -> DsnRecipient {
+    let Classification { class, why, .. } = classify_text(quoted.stage, &quoted.reply);
+    DsnRecipient {
+        recipient: quoted.recipient.clone(),
+        class,
+        status: reply::status(&quoted.reply),
+        why,
+        reply: Some(quoted.reply.clone()),
+        is_failure: class != Class::Temporary,
+    }
+}
+
+fn from_fields(block: &Block, quoted: &[QuotedReply]) -> Option<DsnRecipient> {
+    let recipient = block.recipient()?;
+    let status = block.status();
+    let quoted = quoted.iter().find(|quoted| quoted.recipient.eq_ignore_ascii_case(&recipient));
+    let Classification { class, why, .. } = classify_block(block, status, quoted);
+    let reply = block.diagnostic().or_else(|| quoted.map(|quoted| quoted.reply.clone()));
+    let is_failure = class != Class::Temporary && block.action() == "failed";
+    Some(DsnRecipient { recipient, class, status, why, reply, is_failure })
+}
+
+/// `quoted` is the reply about the same recipient in the text for people.
+fn classify_block(
+    block: &Block,
+    status: Option<Enhanced>,
+    quoted: Option<&QuotedReply>,
+) -> Classification {
+    use Class::{OtherPermanent, Temporary, UnknownUser};
+    let action = block.action();
+    if action == "delayed" || matches!(status, Some(Enhanced(4, ..))) {
+        return Classification::new(Temporary, "the notification is about a delay");
+    }
+    if action != "failed" {
+        return Classification::new(
+            OtherPermanent,
+            format!("the action is \"{action}\", not failed"),
+        );
+    }
+    if !matches!(status, None | Some(Enhanced(5, ..))) {
+        return Classification::new(OtherPermanent, "the status is not that of a failure");
+    }
+    let from_text = || quoted.map(|quoted| reply::with_status(&quoted.reply, status));
+    let Some(diagnostic) = block.diagnostic().or_else(from_text) else {
+        return match status {
+            Some(Enhanced(5, 1, 1)) => {
+                Classification::new(UnknownUser, "status 5.1.1 without a diagnostic")
+            }
+            _ => Classification::new(OtherPermanent, "no diagnostic, and an unclear status"),
+        };
+    };
+    let stage =
+        reply::stage(&diagnostic).or(quoted.map(|quoted| quoted.stage)).unwrap_or(Stage::Rcpt);
+    let classification = classify_text(stage, &reply::with_code(&diagnostic, status));
+    if classification.class != UnknownUser {
+        return classification;
+    }
+    if block.is_redirected() {
+        return Classification::new(
+            OtherPermanent,
+            "the unknown address is not the one that the message was sent to",
+        );
+    }
+    match status {
+        Some(status) if contradicts(status, &diagnostic) => Classification::new(
+            OtherPermanent,
+            format!("status {status} contradicts the diagnostic"),
+        ),
+        _ => classification,
+    }
+}
+
+/// Whether the status excludes an unknown mailbox and is not part of the diagnostic.
+fn contradicts(status: Enhanced, diagnostic: &str) -> bool {
+    !super::classify::may_be_unknown_user(status) && reply::status(diagnostic) != Some(status)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,111 @@
+//! What a permanent rejection is based on, when it is not about an unknown mailbox: the message and
+//! the people it is from and to, or the relay that offers it.
+//!
+//! A server that rejects the relay has a setup problem: it does not know our addresses, applies SPF
+//! or DMARC behind a relay, or wants TLS or a login. The message is good, so it must be kept. The
+//! rules are tried in order, and the first that matches decides:
+//!
+//! 1. Reply codes and enhanced codes with one meaning (RFC 7372, Microsoft's 5.7.6xx).
+//! 2. Text about the content, the size or the mailbox: the message.
+//! 3. Text about SPF or DMARC: authentication, which fails because of the relay in between.
+//! 4. Text about the client: its address, name, connection, TLS, login, rate, or relaying.
+//! 5. Text about the sender, or the word "spam": the message.
+//! 6. At RCPT TO, a text about an unknown domain: unclear, since the server should know
+//!    its customer's domain, but may speak of another one.
+//! 7. Text about the recipient: the message.
+//! 8. A blocklist, or access denied, without a word about whom: the client.
+//! 9. The subject of the enhanced code, if it is the mailbox or the content.
+//!
+//! The phrases are in `patterns.txt`.
+
+use super::patterns::PATTERNS;
+use crate::base::smtp::{Enhanced, Stage};
+
+/// What a permanent rejection is based on.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum Grounds {
+    /// The message, its sender or its recipient.
+    Message,
+    /// The client: any message from us would be rejected.
+    Client,
+    /// SPF or DMARC, which a relay breaks: it depends on the sender's domain.
+    Authentication,
+    /// The reply is unclear.
+    Unclear,
+}
+
+/// Parts of links that look up an IP address in a blocklist.
+const ADDRESS_LOOKUPS: [&str; 6] = ["?ip=", "&ip=", "/ip/", "dnsbl", "/bl?", "-lookup?"];
+/// Parts of links that explain an SPF result.
+const SPF_LINKS: [&str; 2] = ["openspf.", "spf.pobox."];
+
+/// Decide on what a 5xx reply is based, and return the reason. `words` are those of `text`.
+pub(super) fn grounds(
+    stage: Stage,
+    code: u16,
+    enhanced: Option<Enhanced>,
+    text: &str,
+    words: &[String],
+) -> (Grounds, String) {
+    use Grounds::{Authentication, Client, Message, Unclear};
+    if let Some((grounds, what)) = by_code(code, enhanced) {
+        return (grounds, what);
+    }
+    let contains = |what: &str| format!("the text contains \"{what}\"");
+    if let Some(phrase) = PATTERNS.message.find(words) {
+        return (Message, contains(phrase));
+    }
+    let text = text.to_ascii_lowercase();
+    let link = |parts: &[&str]| parts.iter().any(|part| text.contains(part));
+    if link(&SPF_LINKS) {
+        return (Authentication, "the text links to an explanation of SPF".to_owned());
+    }
+    if let Some(phrase) = PATTERNS.authentication.find(words) {
+        return (Authentication, contains(phrase));
+    }
+    if let Some(phrase) = PATTERNS.client.find(words) {
+        return (Client, contains(phrase));
+    }
+    if link(&ADDRESS_LOOKUPS) {
+        return (Client, "the text links to a blocklist of addresses".to_owned());
+    }
+    if let Some(phrase) = PATTERNS.sender.find(words) {
+        return (Message, contains(phrase));
+    }
+    if let Some(phrase) = PATTERNS.domain.find(words).filter(|_| stage == Stage::Rcpt) {
+        return (Unclear, contains(phrase));
+    }
+    if let Some(phrase) = PATTERNS.recipient.find(words) {
+        return (Message, contains(phrase));
+    }
+    if let Some(phrase) = PATTERNS.denied.find(words) {
+        return (Client, contains(phrase));
+    }
+    match enhanced {
+        Some(code @ Enhanced(_, 1 | 2 | 6, 1..)) => (Message, format!("{code} is not about us")),
+        _ => (Unclear, "the reply has no clear reason".to_owned()),
+    }
+}
+
+/// Codes that mean one thing, whatever the text.
+fn by_code(code: u16, enhanced: Option<Enhanced>) -> Option<(Grounds, String)> {
+    use Grounds::{Authentication, Client, Message};
+    let found = match (code, enhanced) {
+        // Authentication or TLS is required, and a host that accepts no mail (RFC 4954, RFC 7504).
+        (521 | 530 | 534 | 535 | 538 | 556, _) => return Some((Client, format!("code {code}"))),
+        (_, Some(Enhanced(_, 7, detail))) => match detail {
+            // RFC 7372, and Microsoft's codes for DMARC.
+            23 | 24 | 26 | 509 | 515 => Authentication,
+            // Credentials, encryption, reverse DNS; connectors, relaying and banned addresses at
+            // Microsoft.
+            8 | 10 | 11 | 25 | 51 | 54 | 57 | 64 | 511 | 513 | 606..=649 | 700..=799 => Client,
+            // Lists and accounts; DKIM, which a relay does not break; restricted recipients.
+            2 | 13 | 17 | 18 | 20..=22 | 120..=139 => Message,
+            _ => return None,
+        },
+        // Size, and a mail loop.
+        (_, Some(Enhanced(_, 3, 4) | Enhanced(_, 4, 6 | 14))) => Message,
+        _ => return None,
+    };
+    Some((found, enhanced.map(|code| format!("enhanced code {code}")).unwrap_or_default()))
+}

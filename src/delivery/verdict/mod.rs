@@ -1,0 +1,21 @@
+//! Stage 8: what the response of a server means for one recipient. Pure.
+//!
+//! [`Verdict`] is made from stage 7's [`Response`](crate::base::smtp::Response). [`classify`] decides
+//! whether a rejection means that the mailbox does not exist, or that the relay is rejected. Where
+//! replies are unclear, [`RejectionHistory`] decides by the behavior of the server.
+
+pub mod classify;
+pub mod dsn;
+mod grounds;
+pub mod history;
+mod introduced;
+mod normalize;
+mod patterns;
+mod response;
+
+pub use classify::{Class, Classification, classify, classify_text};
+pub use dsn::{DsnRecipient, classify_dsn};
+pub use grounds::Grounds;
+pub use history::{ClosedConnections, RejectionHistory};
+pub use introduced::about_client;
+pub use response::{Reason, Scope, Verdict, pause_after_unconfirmed};

@@ -1,0 +1,348 @@
+//! The path of a delivery, from top to bottom.
+//!
+//! [`Engine::deliver`] runs once for each connection. It finds the servers of the destination, and
+//! sends messages to the first one that answers until none is due. [`Engine::attempt`] offers a
+//! message to the next server if the first one does not accept it. Then [`Engine::finish`] records
+//! the results and selects the next message.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use mxfleet_cluster::settings;
+use tokio::sync::oneshot;
+
+use super::maintenance::maintenance;
+use super::results::record_server;
+use super::servers::{Open, Servers, Tried};
+use super::state::{Job, Next};
+use super::transfer::mark;
+use super::{Clearance, Engine};
+use crate::base::system::clock::micros;
+use crate::base::telemetry::delivery_log::Delays;
+use crate::delivery::attempt::{
+    self, Attempt, LoadedMessage, NextStep, Progress, Replies, ReturnPaths, Unavailable,
+};
+use crate::delivery::client::Hop;
+use crate::delivery::route::{RouteFailure, RouteInUse};
+use crate::delivery::schedule::{self, Cause, Fault, Permit, Rest};
+use crate::delivery::verdict::{Reason, Scope, Verdict};
+use crate::spool::{EntryId, ReadError};
+
+/// The relay in the delivery log for mail that is not sent by SMTP.
+const LOCAL_RELAY: &str = "local";
+
+/// How long a message waits after its delivery could not be announced.
+const UNANNOUNCED_PAUSE: Duration = Duration::from_secs(5);
+
+/// Why a message cannot be loaded.
+pub(super) enum LoadError {
+    /// It has left the queue.
+    Gone,
+    /// The disk failed.
+    Unreadable,
+    /// Another host may take it over.
+    Unannounced,
+}
+
+impl Engine {
+    /// Deliver messages to one destination.
+    pub(super) async fn deliver(self: &Arc<Self>, permit: Permit, job: Job) {
+        if let Some(maintenance) = maintenance(&self.parts.cluster, permit.destination()) {
+            self.wait_for_maintenance(&permit, job, maintenance).await;
+        } else if self.parts.local.accepts(permit.destination()) {
+            self.deliver_locally(&permit, job).await;
+        } else {
+            let route = RouteInUse::new(self.parts.cluster.view());
+            match self.parts.router.hops(permit.destination()).await {
+                Ok(hops) => self.deliver_to_hops(&permit, route, hops, job).await,
+                Err(failure) => {
+                    self.enter(&permit, &[]);
+                    self.fail_route(&permit, job, &failure).await;
+                }
+            }
+        }
+        self.update(|state, now| state.schedule.closed(permit, now));
+    }
+
+    /// Deliver messages until none is due.
+    async fn deliver_to_hops(
+        self: &Arc<Self>,
+        permit: &Permit,
+        mut route: RouteInUse,
+        hops: Vec<Hop>,
+        first: Job,
+    ) {
+        let mut servers = Servers::new(self, permit, hops);
+        let mut next = Some(first);
+        while let Some(job) = next.take() {
+            let is_current =
+                route.is_current(permit.destination().domain(), self.parts.cluster.view());
+            if !is_current || maintenance(&self.parts.cluster, permit.destination()).is_some() {
+                self.update(|state, now| state.give_back(job, now));
+                break;
+            }
+            let after = self.offer(permit, &mut servers, job).await;
+            next = self.follow(permit, after).await;
+        }
+        servers.close().await;
+    }
+
+    /// Offer a message to one server after the other, until no recipient is left that the next one
+    /// may accept.
+    async fn offer(self: &Arc<Self>, permit: &Permit, servers: &mut Servers, mut job: Job) -> Next {
+        let mut tried = Tried::default();
+        let messages_max = self.parts.limits.messages_per_connection_max;
+        let message = match self.load(&mut job).await {
+            Ok(message) => message,
+            Err(error) => {
+                let sent = servers.reusable(&tried, messages_max);
+                return self.skip(permit, job, &error, sent);
+            }
+        };
+        let mut progress =
+            Progress::new(job.ticket.recipients.as_slice(), |one| message.attempts(one));
+        let mut last: Option<(Attempt, Replies)> = None;
+        let origin = &message.envelope.origin;
+        while let Some(server) = servers.next(self, permit, origin, &mut tried).await {
+            if last.is_none() && !self.announce(permit, &job, &message).await {
+                let sent = servers.reusable(&tried, messages_max);
+                return self.skip(permit, job, &LoadError::Unannounced, sent);
+            }
+            let (now, later) = progress.recipients(server.server);
+            let mut replies =
+                send(&*self.parts.return_paths, server, job.ticket.id, &message, now).await;
+            if replies.results.is_empty() {
+                servers.reopen(&mut tried).await;
+                continue;
+            }
+            replies.untried.extend_from_slice(later);
+            let (relay, began) = (Some(Arc::clone(&server.relay)), server.since.max(job.started));
+            let mut attempt = self.attempt_of(&job, Arc::clone(&message), relay, began);
+            attempt.offers_dsn = server.connection.offers_dsn();
+            replies.consider_last(&message);
+            replies.error = self.parts.results.interpret(&attempt, &mut replies.results);
+            let goes_on = match progress.advance(&replies) {
+                NextStep::Finish => false,
+                NextStep::SameServer => true,
+                NextStep::NextServer => servers.leave(&mut tried).await,
+            };
+            if let Some((_, earlier)) = last.take() {
+                replies.merge(earlier);
+            }
+            let goes_on = goes_on && self.settle(&attempt, &mut replies).await;
+            if goes_on {
+                // The next connection may be to another server, or fail.
+                let works = replies.shows_working_server && replies.error.is_none();
+                self.update(|state, now| record_server(state, permit, works, now));
+            }
+            last = Some((attempt, Replies { is_interrupted: goes_on, ..replies }));
+            if !goes_on {
+                break;
+            }
+        }
+        if let Some((attempt, mut replies)) = last {
+            // New recipients come first in the next attempt, so this does not repeat endlessly.
+            let has_new = replies.untried.iter().any(|one| message.attempts(*one) == 0);
+            replies.has_progress |= replies.is_interrupted && !tried.has_moved && has_new;
+            let replies = replies.with_unreachable_server(tried.is_incomplete());
+            let sent = servers.reusable(&tried, messages_max);
+            let next = self.finish(permit, job, attempt, replies, sent).await;
+            servers.avoid_failing(self, permit, &tried);
+            return next;
+        }
+        job.message = Some(message);
+        if let Some(error) = &tried.own_error {
+            suspend(self, permit, Fault::Unavailable, error);
+        }
+        match tried.unavailable {
+            Some((relay, why)) => self.postpone(permit, job, Some(relay), &why).await,
+            None => self.update(|state, now| state.give_back(job, now)),
+        }
+        Next::Close
+    }
+
+    async fn deliver_locally(self: &Arc<Self>, permit: &Permit, mut job: Job) {
+        let message = match self.load(&mut job).await {
+            Ok(message) => message,
+            Err(error) => return drop(self.skip(permit, job, &error, None)),
+        };
+        if !self.announce(permit, &job, &message).await {
+            return drop(self.skip(permit, job, &LoadError::Unannounced, None));
+        }
+        let (began, id) = (Instant::now(), job.ticket.id);
+        let queue = super::QueueManager { engine: Arc::clone(self) };
+        let recipients = job.ticket.recipients.as_slice();
+        let relay = Some(LOCAL_RELAY.into());
+        match self.parts.local.deliver(&queue, id, &message, recipients).await {
+            Ok(replies) => {
+                let attempt = self.attempt_of(&job, message, relay, began);
+                self.finish(permit, job, attempt, replies, None).await;
+            }
+            Err(why) => {
+                job.message = Some(message);
+                suspend(self, permit, Fault::Unavailable, &format!("{LOCAL_RELAY}: {}", why.text));
+                self.postpone(permit, job, relay, &why).await;
+            }
+        }
+    }
+
+    /// The next message for this connection, which may have to wait for it.
+    async fn follow(&self, permit: &Permit, next: Next) -> Option<Job> {
+        match next {
+            Next::Deliver(job) => Some(job),
+            Next::Wait(job) => self.wait(permit, job).await,
+            Next::Close => None,
+        }
+    }
+
+    async fn wait(&self, permit: &Permit, mut job: oneshot::Receiver<Job>) -> Option<Job> {
+        let timeout = self.parts.limits.connection_idle_timeout;
+        match tokio::time::timeout(timeout, &mut job).await {
+            Ok(job) => job.ok(),
+            Err(_) if self.lock().stop_waiting(permit.serial()) => None,
+            // A job was sent at the last moment.
+            Err(_) => job.await.ok(),
+        }
+    }
+
+    /// A message is about to be sent. Returns `false` if it must wait.
+    async fn announce(&self, permit: &Permit, job: &Job, message: &LoadedMessage) -> bool {
+        let (id, recipients) = (job.ticket.id, job.ticket.recipients.as_slice());
+        match self.parts.holders.announce(id, permit.destination()).await {
+            Clearance::Send => {}
+            Clearance::Mark(doubt) => mark(self, id, &message.envelope, recipients, doubt),
+            Clearance::Wait => return false,
+        }
+        true
+    }
+
+    /// The message of a job, from memory or from the spool.
+    pub(super) async fn load(&self, job: &mut Job) -> Result<Arc<LoadedMessage>, LoadError> {
+        if let Some(message) = job.message.take() {
+            return Ok(message);
+        }
+        let id = job.ticket.id;
+        match self.read(id).await {
+            Ok(Some(message)) => Ok(Arc::new(LoadedMessage::from_spool(message))),
+            Ok(None) => Err(LoadError::Gone),
+            Err(error) => {
+                tracing::error!(%id, %error, "cannot read a message");
+                Err(match error {
+                    ReadError::Io { .. } => LoadError::Unreadable,
+                    ReadError::Quarantined(_) => LoadError::Gone,
+                })
+            }
+        }
+    }
+
+    /// Go on without a message that cannot be loaded.
+    pub(super) fn skip(
+        self: &Arc<Self>,
+        permit: &Permit,
+        job: Job,
+        error: &LoadError,
+        sent: Option<u32>,
+    ) -> Next {
+        let pause = match error {
+            LoadError::Gone => None,
+            LoadError::Unreadable => {
+                Some(self.parts.cluster.view().settings().get(settings::queue::RETRY_MIN))
+            }
+            LoadError::Unannounced => Some(UNANNOUNCED_PAUSE),
+        };
+        self.update(|state, now| {
+            let recipients = job.ticket.recipients.clone();
+            let retry =
+                pause.map(|pause| Rest { recipients, due: now + pause, cause: Cause::Message });
+            state.schedule.finish(job.ticket, retry, now);
+            state.next(permit, sent, now)
+        })
+    }
+
+    /// The destination or its servers fail: a message waits for them without using up its retries.
+    async fn postpone(
+        self: &Arc<Self>,
+        permit: &Permit,
+        mut job: Job,
+        relay: Option<Arc<str>>,
+        why: &Unavailable,
+    ) {
+        self.parts.holders.unreachable(permit.destination());
+        let message = match self.load(&mut job).await {
+            Ok(message) => message,
+            Err(error) => return drop(self.skip(permit, job, &error, None)),
+        };
+        let attempt = self.attempt_of(&job, message, relay, Instant::now());
+        let verdict =
+            Verdict::Retry { dsn: why.dsn, text: why.text.clone(), scope: Scope::Destination };
+        let recipients = job.ticket.recipients.as_slice();
+        Replies::same(recipients, &verdict).results.iter().for_each(|r| self.log(&attempt, r));
+        self.update(|state, now| state.schedule.give_back(job.ticket, now));
+    }
+
+    /// There is no server to connect to.
+    async fn fail_route(self: &Arc<Self>, permit: &Permit, mut job: Job, failure: &RouteFailure) {
+        let (mut dsn, text) = (failure.dsn(), failure.to_string());
+        if !self.parts.cluster.is_current() {
+            dsn.0 = 4; // the domain may have another route by now
+        }
+        if dsn.0 == 4 {
+            let fault = if failure.is_loop() { Fault::Loop } else { Fault::Unavailable };
+            suspend(self, permit, fault, &text);
+            return self.postpone(permit, job, None, &Unavailable { dsn, text }).await;
+        }
+        let message = match self.load(&mut job).await {
+            Ok(message) => message,
+            Err(error) => return drop(self.skip(permit, job, &error, None)),
+        };
+        let reason = Reason::Unroutable;
+        let replies =
+            Replies::same(job.ticket.recipients.as_slice(), &Verdict::Fail { reason, dsn, text });
+        let attempt = self.attempt_of(&job, message, None, Instant::now());
+        self.finish(permit, job, attempt, replies, None).await;
+    }
+
+    /// An attempt that ends now. `began`: when the server was ready for the message.
+    pub(super) fn attempt_of(
+        &self,
+        job: &Job,
+        message: Arc<LoadedMessage>,
+        relay: Option<Arc<str>>,
+        began: Instant,
+    ) -> Attempt {
+        let between = |from: Instant, to: Instant| micros(to.saturating_duration_since(from));
+        let id = job.ticket.id;
+        let mut delays = Delays {
+            due_us: 0,
+            queued_us: between(job.ticket.due, job.started),
+            connect_us: between(job.started, began),
+            transmit_us: between(began, Instant::now()),
+        };
+        let total_us = micros(self.parts.clock.age(id.micros()));
+        delays.due_us = total_us.saturating_sub(delays.total_us());
+        Attempt { id, message, relay, offers_dsn: false, delays }
+    }
+}
+
+/// The other mail of this destination waits, too.
+fn suspend(engine: &Arc<Engine>, permit: &Permit, fault: Fault, error: &str) {
+    engine.update(|state, now| schedule::suspend(&mut state.schedule, permit, (fault, error), now));
+}
+
+/// Send a message to some of its recipients over an open connection.
+async fn send(
+    return_paths: &dyn ReturnPaths,
+    server: &mut Open,
+    id: EntryId,
+    message: &LoadedMessage,
+    recipients: &[u32],
+) -> Replies {
+    let connection = &mut server.connection;
+    let replies = if return_paths.applies(message) {
+        attempt::send_separately(connection, return_paths, id, message, recipients).await
+    } else {
+        attempt::send(connection, message, recipients).await
+    };
+    server.sent += u32::from(!replies.results.is_empty());
+    replies
+}

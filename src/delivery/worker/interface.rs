@@ -1,0 +1,159 @@
+//! What the queue manager needs from the rest of the node.
+//!
+//! The queue manager only delivers. What follows from a result, and what is not sent by SMTP, is
+//! behind these traits. `node/delivery.rs` connects the implementations.
+
+use std::collections::{BTreeSet, HashMap};
+use std::net::SocketAddr;
+
+use futures_util::future::BoxFuture;
+
+use super::QueueManager;
+use crate::base::smtp::{Destination, Envelope};
+use crate::delivery::attempt::{Attempt, LoadedMessage, RecipientResult, Replies, Unavailable};
+use crate::spool::{EntryId, Message, Queued, RecoveredEntry, StatusUpdate};
+
+/// Interprets and reports the results of deliveries: relay rejections, bounces, the blacklist.
+pub trait Results: Send + Sync + 'static {
+    /// Compare a server's replies with its earlier ones, and defer what may be a rejection of this
+    /// relay. Returns the reply of a server that rejects all mail for the domain, so that this
+    /// domain is probed instead of receiving every message.
+    fn interpret(&self, attempt: &Attempt, results: &mut [RecipientResult]) -> Option<String>;
+
+    /// Whether [`Results::report`] must run before the result is recorded.
+    fn must_report(&self, attempt: &Attempt, result: &RecipientResult) -> bool;
+
+    /// Notify the sender and the fleet. When it completes, everything it wrote is on stable
+    /// storage.
+    fn report<'a>(
+        &'a self,
+        attempt: &'a Attempt,
+        results: Vec<RecipientResult>,
+    ) -> BoxFuture<'a, Reported>;
+
+    /// The delivery was attempted, or was not possible: count it.
+    fn attempted(&self, attempt: &Attempt, result: &RecipientResult);
+
+    /// The result is being recorded in the spool.
+    fn recorded(&self, attempt: &Attempt, result: &RecipientResult);
+
+    /// Notify the sender of a message that is still queued. Returns `None` if this must be
+    /// repeated.
+    fn report_delay<'a>(
+        &'a self,
+        attempt: &'a Attempt,
+        delayed: Delayed<'a>,
+    ) -> BoxFuture<'a, Option<DelayReport>>;
+
+    /// The customers' servers that reject this relay, by domain.
+    fn rejecting_servers(&self) -> HashMap<String, Rejection>;
+}
+
+/// Results whose senders have been notified.
+pub struct Reported {
+    /// The results, some with a different verdict: a failure whose bounce could not be stored is
+    /// deferred.
+    pub results: Vec<RecipientResult>,
+    /// Messages to queue once the results are recorded.
+    pub generated: Vec<Queued>,
+}
+
+/// Recipients that wait for longer than `queue.warn_after`.
+pub struct Delayed<'a> {
+    /// Their indexes in the envelope.
+    pub recipients: &'a [u32],
+    /// The next attempt: microseconds since 1970, UTC.
+    pub due_us: u64,
+    /// The last error of the destination itself.
+    pub error: Option<String>,
+}
+
+/// A notification of a delay.
+pub struct DelayReport {
+    /// Record that the sender was notified.
+    pub updates: Vec<StatusUpdate>,
+    /// The notification, to be queued after that.
+    pub generated: Option<Queued>,
+}
+
+/// A customer's server that rejects this relay.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Rejection {
+    /// Since when: milliseconds since 1970, UTC.
+    pub since_ms: u64,
+    /// Its last reply.
+    pub reply: String,
+}
+
+/// Completes what a crash interrupted: the results of a message are reported before they are
+/// recorded, so that after a crash the reports may exist without the record.
+pub trait Recovery: Send + Sync + 'static {
+    /// A message was found in the spool, or came from another host.
+    fn found(&self, entry: &RecoveredEntry);
+
+    /// The messages whose results may be missing, once all messages have been found.
+    fn incomplete(&self) -> BTreeSet<EntryId>;
+
+    /// The missing results of a message.
+    fn complete<'a>(&'a self, message: &'a Message) -> BoxFuture<'a, Vec<StatusUpdate>>;
+
+    /// Whether only this host can complete the message, so that it must not be transferred.
+    fn must_stay(&self, message: &Message) -> bool;
+
+    /// The message left the queue.
+    fn removed(&self, id: EntryId, envelope: &Envelope);
+}
+
+/// Delivers what is not sent by SMTP: mail to this host's own addresses and alerts to the webhook.
+pub trait LocalDelivery: Send + Sync + 'static {
+    /// Whether it delivers mail for this destination.
+    fn accepts(&self, destination: &Destination) -> bool;
+
+    /// Deliver a message to some of its recipients.
+    fn deliver<'a>(
+        &'a self,
+        queue: &'a QueueManager,
+        id: EntryId,
+        message: &'a LoadedMessage,
+        recipients: &'a [u32],
+    ) -> BoxFuture<'a, Result<Replies, Unavailable>>;
+}
+
+/// Limits the connections of the whole fleet to a server.
+pub trait ConnectionShares: Send + Sync + 'static {
+    /// How many of the `limit` connections to a server this host may use.
+    fn share(&self, server: SocketAddr, limit: u32) -> u32;
+}
+
+/// Those who must know which messages may have been delivered if this process ends: its successor,
+/// and the hosts with copies.
+pub trait Holders: Send + Sync + 'static {
+    /// A server has accepted a connection, and a message is about to be sent over it. Completes
+    /// when the holders know that, or do not answer.
+    fn announce<'a>(&'a self, id: EntryId, to: &'a Destination) -> BoxFuture<'a, Clearance>;
+
+    /// No server of a destination has accepted a connection.
+    fn unreachable(&self, destination: &Destination);
+}
+
+/// Whether a message may be sent.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Clearance {
+    /// No other host delivers it.
+    Send,
+    /// It is sent, and marked as a possible duplicate.
+    Mark(Doubt),
+    /// Another host may deliver it.
+    Wait,
+}
+
+/// Why a recipient may receive a message twice, other than after a takeover.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Doubt {
+    /// The process ended before it had recorded the result of a delivery.
+    Interrupted,
+    /// The disk has lost results.
+    DiskWentBack,
+    /// Other hosts may have taken the message over, and cannot be asked.
+    Unanswered,
+}

@@ -1,0 +1,55 @@
+//! Mail for servers whose customer has announced maintenance waits until it ends.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use mxfleet_cluster::Cluster;
+
+use super::Engine;
+use super::state::Job;
+use crate::base::smtp::{Destination, Enhanced};
+use crate::base::system::clock::{timestamp, wall_ms};
+use crate::delivery::attempt::Replies;
+use crate::delivery::schedule::{Cause, Permit, Recipients, Rest};
+use crate::delivery::verdict::{Scope, Verdict};
+
+/// Maintenance may end early, so a message waits no longer than this at a time.
+const WAIT_MAX: Duration = Duration::from_mins(15);
+/// RFC 3463 section 3.4: system not accepting network messages.
+const NOT_ACCEPTING: Enhanced = Enhanced(4, 3, 2);
+
+/// How long the maintenance of a destination's servers will take, and its end: milliseconds since
+/// 1970, UTC.
+pub(super) fn maintenance(cluster: &Cluster, destination: &Destination) -> Option<(Duration, u64)> {
+    let now_ms = cluster.agreed_ms().unwrap_or_else(wall_ms);
+    let view = cluster.view();
+    let ends_ms =
+        view.incidents().waiting(destination.relayed_domain()?).maintenance_until(now_ms)?;
+    Some((Duration::from_millis(ends_ms.saturating_sub(now_ms)), ends_ms))
+}
+
+impl Engine {
+    /// Let a message wait without an attempt.
+    pub(super) async fn wait_for_maintenance(
+        self: &Arc<Self>,
+        permit: &Permit,
+        mut job: Job,
+        (left, ends_ms): (Duration, u64),
+    ) {
+        let message = match self.load(&mut job).await {
+            Ok(message) => message,
+            Err(error) => return drop(self.skip(permit, job, &error, None)),
+        };
+        let attempt = self.attempt_of(&job, message, None, Instant::now());
+        let text = format!("the customer announced maintenance until {}", timestamp(ends_ms));
+        let why = Verdict::Retry { dsn: NOT_ACCEPTING, text, scope: Scope::Destination };
+        let recipients = job.ticket.recipients.as_slice();
+        Replies::same(recipients, &why).results.iter().for_each(|r| self.log(&attempt, r));
+        let remaining = Recipients::new(recipients);
+        self.update(|state, now| {
+            let due = now + left.min(WAIT_MAX);
+            let rest = |recipients| Rest { recipients, due, cause: Cause::Message };
+            state.schedule.finish(job.ticket, remaining.map(rest), now);
+        });
+    }
+}

@@ -1,0 +1,416 @@
+//! The queue manager: delivers queued messages (stages 5 to 8 of the message path).
+//!
+//! [`QueueManager::accept`] takes a message that was just stored, [`QueueManager::recover`] those
+//! that were found at startup. [`QueueManager::run`] delivers them until each recipient has a final
+//! outcome. `delivery.rs` shows the path of a delivery from top to bottom, and `results.rs` what
+//! happens with its results. The queue manager knows nothing of bounces, customers or operators:
+//! see `interface.rs`.
+//!
+//! **Invariant:** a result is recorded in the spool before the schedule forgets the job, so that a
+//! crash in between repeats an attempt but loses nothing.
+//!
+//! **Invariant:** the lock is not held during I/O or an `await`.
+
+mod addresses;
+mod delays;
+mod delivery;
+mod expiry;
+mod interface;
+mod maintenance;
+mod operate;
+mod recover;
+mod results;
+mod servers;
+mod state;
+mod suspended;
+#[cfg(test)]
+pub(crate) mod tests;
+mod transfer;
+
+use std::collections::HashSet;
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use mxfleet_cluster::{Cluster, State, settings};
+use tokio::runtime::Handle;
+use tokio::sync::{Notify, Semaphore};
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+use crate::base::config::Limits;
+use crate::base::smtp::{Destination, Enhanced};
+use crate::base::system::clock::micros;
+use crate::base::system::queue_clock::{QueueClock, Timeline};
+use crate::base::system::random::random_u64;
+use crate::base::telemetry::attempts;
+use crate::base::telemetry::delivery_log::{self, Acceptance, Delays, DeliveryLog, Status};
+use crate::base::telemetry::metrics::METRICS;
+use crate::delivery::attempt::ReturnPaths;
+use crate::delivery::client::Client;
+use crate::delivery::route::{Router, is_unchanged};
+use crate::delivery::schedule::{Arrival, Bounds, Due, Limit, Permit, Recipients, Schedule};
+use crate::spool::{EntryId, Message, Queued, ReadError, Spool};
+
+use delays::DelaySearch;
+use expiry::Expiry;
+
+pub use interface::{
+    Clearance, ConnectionShares, DelayReport, Delayed, Doubt, Holders, LocalDelivery, Recovery,
+    Rejection, Reported, Results,
+};
+pub use operate::OperateError;
+pub use results::excerpt;
+use state::{Job, QueueState};
+use suspended::{SuspendedSearch, log_suspended};
+pub use transfer::{POSSIBLE_DUPLICATE, TAKEN_OVER, TakeError};
+
+/// How often messages that could not be read at startup are read again.
+const REREAD_PAUSE: Duration = Duration::from_mins(1);
+/// Connections for generated mail to one server: there is little of it, and it can wait.
+const GENERATED_CONNECTIONS_MAX: u32 = 2;
+
+/// What the queue manager works with.
+pub struct Parts {
+    /// The stored messages.
+    pub spool: Spool,
+    /// Finds the servers of a destination.
+    pub router: Router,
+    /// Opens connections to them.
+    pub client: Client,
+    /// Has the settings, and the limits of domains.
+    pub cluster: Cluster,
+    /// Interprets and reports results.
+    pub results: Arc<dyn Results>,
+    /// Completes what a crash interrupted.
+    pub recovery: Arc<dyn Recovery>,
+    /// Delivers mail to this host's own addresses.
+    pub local: Arc<dyn LocalDelivery>,
+    /// Replaces return paths.
+    pub return_paths: Arc<dyn ReturnPaths>,
+    /// Measures the age of messages.
+    pub clock: Arc<QueueClock>,
+    /// Limits the connections of the whole fleet.
+    pub connections: Arc<dyn ConnectionShares>,
+    /// Have copies of the messages.
+    pub holders: Arc<dyn Holders>,
+    /// The delivery log.
+    pub log: DeliveryLog,
+    /// Limits of the configuration.
+    pub limits: Arc<Limits>,
+}
+
+/// Delivers all queued messages of a node. Clones are handles to the same queue.
+#[derive(Clone)]
+pub struct QueueManager {
+    engine: Arc<Engine>,
+}
+
+struct Engine {
+    parts: Parts,
+    state: Mutex<QueueState>,
+    /// Wakes the main loop when something is due earlier than planned.
+    alarm: Notify,
+    /// No new attempts.
+    stopping: CancellationToken,
+    /// Running attempts are cut off.
+    aborting: CancellationToken,
+    tasks: TaskTracker,
+    /// Limits the messages whose results are being reported.
+    reporting: Arc<Semaphore>,
+    runtime: Handle,
+}
+
+impl QueueManager {
+    /// Must be called in a tokio runtime. Deliveries begin with [`QueueManager::run`].
+    pub fn new(parts: Parts) -> Self {
+        attempts::create_series();
+        let limits = &parts.limits;
+        let bounds = Bounds {
+            connections_max: limits.outbound_connections_max,
+            window_start: limits.initial_destination_concurrency,
+            probe_pause_min: limits.probe_pause_min,
+            probe_pause_max: limits.probe_pause_max,
+        };
+        let reports_max = limits.results_waiting_max.clamp(1, Semaphore::MAX_PERMITS);
+        let schedule = Schedule::new(&bounds, Instant::now(), random_u64());
+        let engine = Engine {
+            parts,
+            state: Mutex::new(QueueState::new(schedule)),
+            alarm: Notify::new(),
+            stopping: CancellationToken::new(),
+            aborting: CancellationToken::new(),
+            tasks: TaskTracker::new(),
+            reporting: Arc::new(Semaphore::new(reports_max)),
+            runtime: Handle::current(),
+        };
+        Self { engine: Arc::new(engine) }
+    }
+
+    /// Deliver a message that was just stored. An idle connection receives it at once.
+    pub fn accept(&self, queued: Queued) {
+        self.engine.accept(queued);
+    }
+
+    /// Deliver until `stop`; then let running transactions end, within `shutdown_timeout`.
+    pub async fn run(&self, stop: CancellationToken) {
+        let engine = &self.engine;
+        self.complete_interrupted().await;
+        engine.update(|state, _| (state.is_running, state.is_recovered) = (true, true));
+        let expiry = tokio::spawn(Expiry(Arc::clone(engine)).run(stop.clone()));
+        let delays = tokio::spawn(DelaySearch(Arc::clone(engine)).run(stop.clone()));
+        let suspended = tokio::spawn(SuspendedSearch(Arc::clone(engine)).run(stop.clone()));
+        let mut tables = engine.parts.cluster.watch();
+        let mut known = engine.parts.cluster.view();
+        let mut reread = tokio::time::interval(REREAD_PAUSE);
+        loop {
+            let alarm = engine.lock().arm().unwrap_or_else(|| Instant::now() + REREAD_PAUSE);
+            tokio::select! {
+                () = stop.cancelled() => break,
+                () = tokio::time::sleep_until(alarm.into()) => engine.update(|_, _| ()),
+                () = engine.alarm.notified() => {}
+                _ = reread.tick() => {
+                    self.reread().await;
+                    self.save_clock().await;
+                }
+                Ok(()) = tables.changed() => {
+                    engine.apply_limits();
+                    known = engine.retry_rerouted(&known);
+                }
+            }
+        }
+        engine.stop().await;
+        self.save_clock().await;
+        let _ = expiry.await;
+        let _ = delays.await;
+        let _ = suspended.await;
+    }
+
+    async fn save_clock(&self) {
+        let clock = Arc::clone(&self.engine.parts.clock);
+        if let Ok(Err(error)) = tokio::task::spawn_blocking(move || clock.save()).await {
+            tracing::warn!(%error, "cannot save the time of the queue");
+        }
+    }
+
+    /// Apply changed limits of connections.
+    pub fn apply_limits(&self) {
+        self.engine.apply_limits();
+    }
+
+    /// Read the schedule, under the lock: `read` must be quick.
+    pub fn schedule<R>(&self, read: impl FnOnce(&Schedule<EntryId>) -> R) -> R {
+        read(&self.engine.lock().schedule)
+    }
+
+    /// The messages that were being delivered at any time since the last call, and those that are
+    /// probably next, at the destinations that are `wanted`.
+    pub fn take_active(&self, wanted: impl Fn(&Destination) -> bool) -> HashSet<EntryId> {
+        self.engine.lock().schedule.jobs.take_active(Instant::now(), wanted)
+    }
+
+    /// The spool.
+    pub fn spool(&self) -> &Spool {
+        &self.engine.parts.spool
+    }
+
+    /// The limits of the configuration.
+    pub fn limits(&self) -> &Limits {
+        &self.engine.parts.limits
+    }
+
+    /// The customers' servers that reject this relay, by domain.
+    pub fn rejecting_servers(&self) -> std::collections::HashMap<String, Rejection> {
+        self.engine.parts.results.rejecting_servers()
+    }
+
+    /// The time by which messages get older.
+    pub fn timeline(&self) -> Timeline {
+        self.engine.parts.clock.timeline()
+    }
+
+    /// Read a message with its current state.
+    pub async fn read(&self, id: EntryId) -> Result<Option<Message>, ReadError> {
+        self.engine.read(id).await
+    }
+
+    /// Run a task that the shutdown waits for.
+    pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        self.engine.tasks.spawn_on(task, &self.engine.runtime);
+    }
+
+    /// Cancelled when the node stops and no new attempts begin.
+    pub fn stopping(&self) -> &CancellationToken {
+        &self.engine.stopping
+    }
+}
+
+impl std::fmt::Debug for QueueManager {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("QueueManager").finish_non_exhaustive()
+    }
+}
+
+impl Engine {
+    fn accept(self: &Arc<Self>, queued: Queued) {
+        let envelope = Arc::clone(&queued.envelope);
+        self.parts.log.accepted(&Acceptance {
+            id: &queued.id.to_string(),
+            envelope: &envelope,
+            bytes: queued.bytes,
+        });
+        let view = self.parts.cluster.view();
+        let (id, bytes) = (queued.id, queued.bytes);
+        let due = if queued.hold.is_held() { Due::Held } else { Due::Fresh };
+        let destinations = envelope.by_destination(|_| true);
+        let suspended = self.update(|state, now| {
+            let (mut jobs, mut suspended) = (0, Vec::new());
+            for (destination, recipients) in &destinations {
+                let error = state.schedule.error_of(destination);
+                if let Some(error) = error.filter(|_| !queued.hold.is_held()) {
+                    suspended.push((recipients, error));
+                }
+                let Some(recipients) = Recipients::new(recipients) else { continue };
+                let limit = limit(&view, destination);
+                let arrival = Arrival { id, destination, recipients, bytes, due, limit };
+                jobs += u32::from(state.schedule.add(arrival, now));
+            }
+            state.keep_fresh(queued, jobs, &destinations, now);
+            suspended
+        });
+        for (recipients, error) in suspended {
+            log_suspended(&self.parts.log, id, &envelope, recipients, &error);
+        }
+    }
+
+    fn apply_limits(self: &Arc<Self>) {
+        self.update(|state, now| {
+            let view = self.parts.cluster.view();
+            let limit = |destination: &Destination| limit(&view, destination);
+            let share = |server, limit| self.parts.connections.share(server, limit);
+            state.schedule.set_limits(limit, share, now);
+        });
+    }
+
+    /// Deliver waiting mail of domains whose servers, TLS policy or options differ from those in
+    /// `known`, because the reason for the delay may be gone. Returns the current state.
+    fn retry_rerouted(self: &Arc<Self>, known: &State) -> Arc<State> {
+        let view = self.parts.cluster.view();
+        let is_rerouted = |destination: &Destination| {
+            let domain = destination.domain();
+            // Mail of a new domain has just arrived, and nothing has delayed it.
+            known.domains().get(domain).is_some() && !is_unchanged(domain, known, &view)
+        };
+        self.update(|state, now| state.schedule.retry_where(is_rerouted, now));
+        view
+    }
+
+    /// The position of the server that a connection may be opened to now. Without `servers`, the
+    /// destination has none.
+    fn enter(self: &Arc<Self>, permit: &Permit, servers: &[SocketAddr]) -> Option<usize> {
+        let share = |server, limit| self.parts.connections.share(server, limit);
+        self.update(|state, now| state.schedule.enter(permit, servers, share, now))
+    }
+
+    /// Change the state under the lock, then start the deliveries that this made possible.
+    fn update<R>(self: &Arc<Self>, change: impl FnOnce(&mut QueueState, Instant) -> R) -> R {
+        let mut state = self.lock();
+        let now = Instant::now();
+        let result = change(&mut state, now);
+        let starts = state.starts(now);
+        let must_arm = state.must_arm();
+        METRICS
+            .destinations_dead
+            .set(i64::try_from(state.schedule.counts().dead).unwrap_or(i64::MAX));
+        drop(state);
+        for (permit, job) in starts {
+            self.start(permit, job);
+        }
+        if must_arm {
+            self.alarm.notify_one();
+        }
+        result
+    }
+
+    fn start(self: &Arc<Self>, permit: Permit, job: Job) {
+        let engine = Arc::clone(self);
+        let delivery = async move {
+            tokio::select! {
+                biased;
+                () = engine.aborting.cancelled() => {}
+                () = engine.deliver(permit, job) => {}
+            }
+        };
+        self.tasks.spawn_on(delivery, &self.runtime);
+    }
+
+    /// Let running transactions end, but not longer than the limit.
+    async fn stop(self: &Arc<Self>) {
+        self.stopping.cancel();
+        let dismissed = {
+            let mut state = self.lock();
+            state.is_running = false;
+            state.dismiss_all()
+        };
+        tracing::debug!(dismissed, "closing idle connections");
+        self.tasks.close();
+        let timeout = self.parts.limits.shutdown_timeout;
+        if tokio::time::timeout(timeout, self.tasks.wait()).await.is_err() {
+            tracing::warn!(
+                "aborting deliveries after shutdown_timeout; their mail stays queued, and what a \
+                 server has just received may be delivered twice"
+            );
+            self.aborting.cancel();
+            self.tasks.wait().await;
+        }
+        if let Err(error) = self.parts.spool.flush().await {
+            tracing::error!(%error, "cannot store the results of the last deliveries");
+        }
+    }
+
+    /// Log a result that is not the reply to an attempt.
+    fn log_status(
+        &self,
+        message: &Message,
+        recipient: u32,
+        (status, dsn): (Status, Enhanced),
+        text: &str,
+    ) {
+        let due_us = micros(self.parts.clock.age(message.id.micros()));
+        self.parts.log.attempt(&delivery_log::Attempt {
+            id: &message.id.to_string(),
+            envelope: &message.envelope,
+            recipient,
+            relay: None,
+            delays: Delays { due_us, ..Delays::default() },
+            dsn,
+            status,
+            reply: text,
+        });
+    }
+
+    async fn read(&self, id: EntryId) -> Result<Option<Message>, ReadError> {
+        let spool = self.parts.spool.clone();
+        let read = tokio::task::spawn_blocking(move || spool.load(id)).await;
+        read.unwrap_or_else(|error| Err(ReadError::Io { id, source: error.into() }))
+    }
+
+    fn lock(&self) -> MutexGuard<'_, QueueState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Limits the connections to the server of a destination.
+fn limit(view: &State, destination: &Destination) -> Limit {
+    let Some(domain) = destination.relayed_domain() else {
+        return Limit::Default(GENERATED_CONNECTIONS_MAX);
+    };
+    let own = view.domains().get(domain).and_then(|row| row.connections_max);
+    own.map_or_else(
+        || {
+            let default = view.settings().get(settings::delivery::CONNECTIONS_MAX);
+            Limit::Default(u32::try_from(default).unwrap_or(u32::MAX))
+        },
+        Limit::Own,
+    )
+}

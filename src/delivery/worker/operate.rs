@@ -1,0 +1,228 @@
+//! Actions of operators on queued messages.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use super::state::QueueState;
+use super::{Engine, QueueManager};
+use crate::base::smtp::{Destination, Enhanced};
+use crate::base::system::clock::wall_us;
+use crate::base::telemetry::delivery_log::Status;
+use crate::delivery::attempt::{Attempt, LoadedMessage, RecipientResult};
+use crate::delivery::schedule::{JobState, Removal};
+use crate::delivery::verdict::{Reason, Verdict};
+use crate::spool::{EntryId, Hold, Message, Outcome, ReadError, RecoveredEntry, StatusUpdate};
+
+const REMOVED: &str = "removed by an operator";
+const RETURNED: &str = "canceled by an operator";
+
+/// Why an action on a message failed.
+#[derive(Debug, thiserror::Error)]
+pub enum OperateError {
+    /// There is no such message.
+    #[error(
+        "message {0} is not in this host's queue; `mxfleet trace {0}` shows what happened to it"
+    )]
+    NotFound(EntryId),
+    /// It is being delivered.
+    #[error("message {0} is being delivered; try again in a moment")]
+    Running(EntryId),
+    /// It is being transferred.
+    #[error("message {0} is being transferred to another host; try again in a moment")]
+    InTransfer(EntryId),
+    /// It cannot be read.
+    #[error(transparent)]
+    Unreadable(#[from] ReadError),
+    /// The bounce could not be stored.
+    #[error("message {0} is unchanged: {1}")]
+    NotReported(EntryId, String),
+}
+
+impl QueueManager {
+    /// Make all waiting messages due. Returns the number of these and of held messages, counted
+    /// once for each destination.
+    pub fn retry_all(&self, by: &str) -> (usize, usize) {
+        self.engine.parts.log.operated(None, "retry of everything", by);
+        self.engine.update(|state, now| state.schedule.retry_all(now))
+    }
+
+    /// The same for one destination.
+    pub fn retry_destination(&self, destination: &Destination, by: &str) -> (usize, usize) {
+        self.engine.parts.log.operated(None, &format!("retry of {destination}"), by);
+        self.engine.update(|state, now| state.schedule.retry_destination(destination, now))
+    }
+
+    /// Make one message due at all its destinations. Returns `false` if it is held.
+    pub async fn retry(&self, id: EntryId, by: &str) -> Result<bool, OperateError> {
+        let each =
+            |state: &mut QueueState, to: &Destination, now| state.schedule.retry(id, to, now);
+        let is_due = self.engine.for_each_destination(id, None, each).await?;
+        if is_due {
+            self.log(id, "made due", by);
+        }
+        Ok(is_due)
+    }
+
+    /// Hold a message until it is released, also after a restart. Returns `false` if it was held.
+    pub async fn hold(&self, id: EntryId, by: &str) -> Result<bool, OperateError> {
+        let each = |state: &mut QueueState, to: &Destination, _| {
+            state.drop_fresh(id);
+            state.schedule.jobs.hold(id, to)
+        };
+        let is_changed = self.engine.for_each_destination(id, Some(Hold::Operator), each).await?;
+        if is_changed {
+            self.log(id, "held", by);
+        }
+        Ok(is_changed)
+    }
+
+    /// Whether a message is held.
+    pub fn is_held(&self, id: EntryId) -> bool {
+        self.spool().hold_of(id).is_some_and(Hold::is_held)
+    }
+
+    /// Release a held message. Returns `false` if it was not held.
+    pub async fn release(&self, id: EntryId, by: &str) -> Result<bool, OperateError> {
+        let each =
+            |state: &mut QueueState, to: &Destination, now| state.schedule.release(id, to, now);
+        let is_changed = self.engine.for_each_destination(id, Some(Hold::No), each).await?;
+        if is_changed {
+            self.log(id, "released", by);
+        }
+        Ok(is_changed)
+    }
+
+    /// Remove a message without notifying anybody.
+    pub async fn delete(&self, id: EntryId, by: &str) -> Result<(), OperateError> {
+        let (message, recipients) = self.engine.remove_jobs(id).await?;
+        let text = format!("{REMOVED}: {by}");
+        for recipient in &recipients {
+            self.engine.log_status(
+                &message,
+                *recipient,
+                (Status::Removed, Enhanced(5, 0, 0)),
+                &text,
+            );
+        }
+        let update = |recipient| StatusUpdate::Final {
+            recipient,
+            outcome: Outcome::Removed,
+            dsn: Enhanced(5, 0, 0),
+            reply: REMOVED.to_owned(),
+            at_us: wall_us(),
+        };
+        self.engine.remove(&message, recipients.into_iter().map(update).collect());
+        Ok(())
+    }
+
+    /// Return a message to its sender now, as if it had expired.
+    pub async fn bounce(&self, id: EntryId, by: &str) -> Result<(), OperateError> {
+        let (message, recipients) = self.engine.remove_jobs(id).await?;
+        let (reason, dsn) = (Reason::Operator, Enhanced(5, 0, 0));
+        let verdict = Verdict::Fail { reason, dsn, text: RETURNED.to_owned() };
+        let result = |recipient: &u32| RecipientResult::new(*recipient, verdict.clone());
+        let results = recipients.iter().map(result).collect();
+        let loaded = Arc::new(LoadedMessage::from_spool(message.clone()));
+        let age = self.engine.parts.clock.age(id.micros());
+        let attempt = Attempt::without_server(id, loaded, age);
+        let reported = self.engine.parts.results.report(&attempt, results).await;
+        let failed = reported.results.iter().find(|result| result.outcome().is_none());
+        if let Some(failed) = failed {
+            self.engine.schedule(&only(message.pending(), &recipients));
+            return Err(OperateError::NotReported(id, failed.verdict.text()));
+        }
+        self.log(id, "returned", by);
+        let updates = reported.results.iter().filter_map(|result| {
+            self.engine.log(&attempt, result);
+            let (recipient, dsn) = (result.recipient, result.verdict.dsn());
+            let (reply, at_us) = (result.verdict.text(), wall_us());
+            let outcome = result.outcome()?;
+            Some(StatusUpdate::Final { recipient, outcome, dsn, reply, at_us })
+        });
+        let updates = updates.collect();
+        self.engine.remove(&message, updates);
+        reported.generated.into_iter().for_each(|message| self.accept(message));
+        Ok(())
+    }
+
+    fn log(&self, id: EntryId, action: &str, by: &str) {
+        self.engine.parts.log.operated(Some(&id.to_string()), action, by);
+    }
+}
+
+impl Engine {
+    async fn find(&self, id: EntryId) -> Result<Message, OperateError> {
+        let message = self.read(id).await?.filter(|message| !message.hold.is_copy());
+        message.ok_or(OperateError::NotFound(id))
+    }
+
+    /// Change the message's job at each destination, and with `hold` its record in the spool.
+    /// Returns whether a job changed.
+    ///
+    /// **Invariant:** a message without jobs is not this host's to change: it is being transferred.
+    async fn for_each_destination(
+        self: &Arc<Self>,
+        id: EntryId,
+        hold: Option<Hold>,
+        each: impl Fn(&mut QueueState, &Destination, Instant) -> bool,
+    ) -> Result<bool, OperateError> {
+        let message = self.find(id).await?;
+        let destinations = message.envelope.by_destination(|_| true);
+        self.update(|state, now| {
+            if destinations.iter().all(|(to, _)| state.schedule.jobs.state(id, to).is_none()) {
+                return Err(OperateError::InTransfer(id));
+            }
+            let changed = destinations.iter().filter(|(to, _)| each(state, to, now)).count();
+            if let Some(hold) = hold {
+                // Under the same lock, so that a transfer that follows finds it.
+                self.parts.spool.set_hold(id, hold);
+            }
+            Ok(changed > 0)
+        })
+    }
+
+    /// Remove all jobs of a message. Returns the recipients that had no final outcome.
+    ///
+    /// **Invariant:** only who removes a job from the schedule records the outcome of its
+    /// recipients.
+    async fn remove_jobs(
+        self: &Arc<Self>,
+        id: EntryId,
+    ) -> Result<(Message, Vec<u32>), OperateError> {
+        let message = self.find(id).await?;
+        let destinations = message.envelope.by_destination(|_| true);
+        let removed = self.update(|state, now| {
+            let states = destinations.iter().map(|(to, _)| state.schedule.jobs.state(id, to));
+            if states.flatten().any(|state| state == JobState::Running) {
+                return Err(OperateError::Running(id));
+            }
+            state.drop_fresh(id);
+            let mut removed = Vec::new();
+            for (destination, _) in &destinations {
+                if let Removal::Removed(recipients) = state.schedule.remove(id, destination, now) {
+                    removed.extend_from_slice(recipients.as_slice());
+                }
+            }
+            Ok(removed)
+        })?;
+        if removed.is_empty() {
+            return Err(OperateError::NotFound(id));
+        }
+        Ok((message, removed))
+    }
+
+    fn remove(&self, message: &Message, updates: Vec<StatusUpdate>) {
+        self.parts.spool.record(message.id, updates);
+        self.parts.recovery.removed(message.id, &message.envelope);
+        self.parts.log.removed(&message.id.to_string());
+    }
+}
+
+/// The part of an entry that concerns these recipients.
+fn only(mut entry: RecoveredEntry, recipients: &[u32]) -> RecoveredEntry {
+    for destination in &mut entry.destinations {
+        destination.recipients.retain(|recipient| recipients.contains(recipient));
+    }
+    entry.destinations.retain(|destination| !destination.recipients.is_empty());
+    entry
+}

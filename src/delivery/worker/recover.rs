@@ -1,0 +1,136 @@
+//! Messages that were found in the spool at startup, or came from another host.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use mxfleet_cluster::settings;
+
+use super::{Engine, QueueManager, limit};
+use crate::base::system::clock::wall_us;
+use crate::base::telemetry::delivery_log::Status;
+use crate::delivery::schedule::{Arrival, Due, Recipients, Removal};
+use crate::spool::{
+    EntryId, Message, Outcome, ReadError, RecoveredDestination, RecoveredEntry, StatusUpdate,
+};
+
+/// Generated mail waits this long at startup if the message that it responds to is still queued.
+/// That message is completed first, so that another crash does not generate the mail again.
+const GENERATED_PAUSE: Duration = Duration::from_secs(5);
+
+impl QueueManager {
+    /// Schedule the messages found in the spool. Returns their number.
+    pub fn recover(
+        &self,
+        entries: impl Iterator<Item = Result<RecoveredEntry, ReadError>>,
+    ) -> usize {
+        let mut recovered = 0;
+        for entry in entries {
+            match entry {
+                Ok(entry) => {
+                    self.engine.schedule(&entry);
+                    recovered += 1;
+                }
+                Err(ReadError::Quarantined(id)) => {
+                    tracing::error!(%id, "moved a damaged message into quarantine");
+                }
+                Err(ReadError::Io { id, source }) => {
+                    tracing::error!(%id, %source, "cannot read a message; trying again later");
+                    self.engine.lock().unread.push_back(id);
+                }
+            }
+        }
+        recovered
+    }
+
+    /// Complete the messages that a crash interrupted, before any delivery begins.
+    pub(super) async fn complete_interrupted(&self) {
+        let engine = &self.engine;
+        for id in engine.parts.recovery.incomplete() {
+            match engine.read(id).await {
+                // One without jobs waits, because another host may have taken it over.
+                Ok(Some(message)) => self.complete(message, false).await,
+                Ok(None) => {}
+                Err(error) => tracing::debug!(%id, %error, "reading it again later"),
+            }
+        }
+    }
+
+    /// Read messages that could not be read at startup.
+    pub(super) async fn reread(&self) {
+        let engine = &self.engine;
+        let ids = std::mem::take(&mut engine.lock().unread);
+        for id in ids {
+            match engine.read(id).await {
+                Ok(Some(message)) => self.complete(message, true).await,
+                Ok(None) | Err(ReadError::Quarantined(_)) => {}
+                Err(ReadError::Io { .. }) => engine.lock().unread.push_back(id),
+            }
+        }
+    }
+
+    /// Record the results that are missing in the spool, and schedule the other recipients if the
+    /// message was scheduled before, or is new.
+    pub(super) async fn complete(&self, mut message: Message, is_new: bool) {
+        let engine = &self.engine;
+        let id = message.id;
+        let updates = engine.parts.recovery.complete(&message).await;
+        for update in &updates {
+            let StatusUpdate::Final { recipient, outcome, dsn, reply, .. } = update else {
+                continue;
+            };
+            let status = match outcome {
+                Outcome::Delivered => Status::Sent,
+                Outcome::Failed | Outcome::Suppressed | Outcome::Removed => Status::Bounced,
+            };
+            engine.log_status(&message, *recipient, (status, *dsn), reply);
+            if let Some(state) = message.states.get_mut(*recipient as usize) {
+                state.outcome = Some(*outcome);
+            }
+        }
+        engine.parts.spool.record(id, updates);
+        let destinations = message.envelope.by_destination(|_| true);
+        let remaining = message.pending();
+        let was_scheduled = engine.update(|state, now| {
+            let remove = |(to, _): &(_, _)| state.schedule.remove(id, to, now);
+            let removals: Vec<Removal> = destinations.iter().map(remove).collect();
+            removals.iter().any(|removal| *removal != Removal::Absent)
+        });
+        if remaining.destinations.is_empty() {
+            engine.parts.recovery.removed(id, &message.envelope);
+            engine.parts.log.removed(&id.to_string());
+        } else if is_new || was_scheduled {
+            engine.schedule(&remaining);
+        }
+    }
+}
+
+impl Engine {
+    pub(super) fn schedule(self: &Arc<Self>, entry: &RecoveredEntry) {
+        if !entry.hold.is_ours() {
+            return; // another host delivers it
+        }
+        self.parts.recovery.found(entry);
+        self.parts.clock.skip_to(entry.id.micros());
+        let view = self.parts.cluster.view();
+        let now_us = wall_us();
+        let retry_max = view.settings().get(settings::queue::RETRY_MAX);
+        let original = entry.generated.as_ref().and_then(|generated| generated.id.parse().ok());
+        let is_original_queued =
+            original.is_some_and(|id: EntryId| self.parts.spool.hold_of(id).is_some());
+        let pause = if is_original_queued { GENERATED_PAUSE } else { Duration::ZERO };
+        self.update(|state, now| {
+            for RecoveredDestination { destination, recipients, due_us } in &entry.destinations {
+                let Some(recipients) = Recipients::new(recipients) else { continue };
+                // Limited, in case the clock was turned back.
+                let wait = Duration::from_micros(due_us.saturating_sub(now_us));
+                let due = match entry.hold.is_held() {
+                    true => Due::Held,
+                    false => Due::At(now + wait.min(retry_max.saturating_mul(2)).max(pause)),
+                };
+                let (id, bytes, limit) = (entry.id, entry.bytes, limit(&view, destination));
+                let arrival = Arrival { id, destination, recipients, bytes, due, limit };
+                state.schedule.add(arrival, now);
+            }
+        });
+    }
+}

@@ -1,0 +1,390 @@
+//! What happens after an attempt: its results are reported, recorded, logged and scheduled.
+//!
+//! **Invariant:** a failure is reported before it is recorded, so that a crash in between leaves a
+//! report without a record (which [`Recovery`](super::Recovery) completes) instead of a recipient
+//! that nobody learns of. A delivery is recorded at once, so that a crash repeats nothing.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use mxfleet_cluster::settings;
+
+use super::Engine;
+use super::interface::Reported;
+use super::state::{Job, Next, QueueState};
+use crate::base::smtp::Destination;
+use crate::base::system::clock::wall_us;
+use crate::base::telemetry::attempts;
+use crate::base::telemetry::delivery_log::{self, Status};
+use crate::delivery::attempt::{Attempt, LoadedMessage, RecipientResult, Replies, expired};
+use crate::delivery::schedule::{Cause, Fault, Permit, Recipients, Rest, Ticket, retry, suspend};
+use crate::delivery::verdict::{Scope, Verdict, pause_after_unconfirmed};
+use crate::spool::{EntryId, Queued, StatusUpdate};
+
+/// Maximum length of a reply in the spool.
+const REPLY_BYTES_MAX: usize = 512;
+/// Maximum length of a reply in the log if the reason for a missing bounce follows.
+const REPLY_LOGGED_MAX: usize = 300;
+
+/// The next attempt for recipients that were deferred.
+struct Retry {
+    cause: Cause,
+    attempts: u32,
+    due: Instant,
+    due_us: u64,
+}
+
+/// The results of an attempt on their way into the spool.
+struct Unrecorded {
+    ticket: Ticket<EntryId>,
+    attempt: Attempt,
+    retry: Retry,
+    /// Results that are already recorded.
+    recorded: Vec<RecipientResult>,
+    /// Results that must be reported first.
+    unreported: Vec<RecipientResult>,
+    untried: Vec<u32>,
+    /// Untried recipients need not wait, even if none of these results is final.
+    has_progress: bool,
+    generated: Vec<Queued>,
+}
+
+impl Engine {
+    /// Process the replies to an attempt and select what the connection does next. `sent`: the
+    /// number of messages it has sent, if it can send more.
+    ///
+    /// The connection does not wait for reports, which may need DNS lookups and a disk, unless too
+    /// many are in progress.
+    pub(super) async fn finish(
+        self: &Arc<Self>,
+        permit: &Permit,
+        job: Job,
+        attempt: Attempt,
+        mut replies: Replies,
+        sent: Option<u32>,
+    ) -> Next {
+        let (error, works) = (replies.error.take(), replies.shows_working_server);
+        let (sent, is_recorded) = (sent.filter(|_| error.is_none()), replies.is_interrupted);
+        let mut unrecorded = self.begin_recording(job.ticket, attempt, replies);
+        unrecorded.retry.cause = if error.is_some() { Cause::Server } else { Cause::Message };
+        let record = |state: &mut QueueState, now: Instant| {
+            if !is_recorded {
+                record_server(state, permit, works && error.is_none(), now);
+            }
+            if let Some(error) = &error {
+                suspend(&mut state.schedule, permit, (Fault::Unavailable, error), now);
+            }
+        };
+        let select = |state: &mut QueueState, now: Instant| state.next(permit, sent, now);
+        if unrecorded.unreported.is_empty() {
+            return self.conclude(unrecorded, record, select).1;
+        }
+        let turn = Arc::clone(&self.reporting).acquire_owned().await;
+        let engine = Arc::clone(self);
+        let report = async move {
+            tokio::select! {
+                biased;
+                // At shutdown the message stays queued as if it had not been tried.
+                () = engine.aborting.cancelled() => {}
+                _ = engine.report_and_conclude(unrecorded) => {}
+            }
+            drop(turn);
+        };
+        self.tasks.spawn_on(report, &self.runtime);
+        self.update(|state, now| {
+            record(state, now);
+            select(state, now)
+        })
+    }
+
+    /// Record the final results of one server before the message is offered to the next one, and
+    /// keep the others in `replies`. Returns `false` if a bounce could not be stored.
+    pub(super) async fn settle(self: &Arc<Self>, attempt: &Attempt, replies: &mut Replies) -> bool {
+        let results = std::mem::take(&mut replies.results);
+        let (left, done): (Vec<_>, Vec<_>) =
+            results.into_iter().partition(|result| result.verdict.may_try_next_server());
+        replies.results = left;
+        let retry = self.retry(attempt, &done);
+        let (unreported, recorded) = self.record_ready(attempt, done, &retry);
+        replies.has_progress |= !recorded.is_empty();
+        if unreported.is_empty() {
+            return true;
+        }
+        let Reported { results, generated } = self.parts.results.report(attempt, unreported).await;
+        let (done, failed): (Vec<_>, Vec<_>) =
+            results.into_iter().partition(|result| result.outcome().is_some());
+        self.record_reported(attempt, &done, &retry);
+        replies.has_progress |= !done.is_empty();
+        generated.into_iter().for_each(|message| self.accept(message));
+        let is_settled = failed.is_empty();
+        replies.results.extend(failed);
+        is_settled
+    }
+
+    /// End the delivery to recipients whose time has expired. `error`: the last error of each.
+    /// Returns `false` if this must be repeated for some of them.
+    pub(super) async fn expire_recipients(
+        self: &Arc<Self>,
+        ticket: Ticket<EntryId>,
+        attempt: Attempt,
+        error: impl Fn(u32) -> String,
+    ) -> bool {
+        let recipients = ticket.recipients.as_slice().iter();
+        let result =
+            |recipient: &u32| RecipientResult::new(*recipient, expired(&error(*recipient)));
+        let results = recipients.map(result).collect();
+        let replies = Replies { results, ..Replies::none(&[]) };
+        let unrecorded = self.begin_recording(ticket, attempt, replies);
+        self.report_and_conclude(unrecorded).await
+    }
+
+    /// Record the results that need no report, and keep the others.
+    fn begin_recording(
+        &self,
+        ticket: Ticket<EntryId>,
+        attempt: Attempt,
+        replies: Replies,
+    ) -> Unrecorded {
+        let Replies { mut results, untried, has_progress, generated, .. } = replies;
+        let retry = self.retry(&attempt, &results);
+        if self.is_expired(&attempt, &results) {
+            results.iter_mut().for_each(RecipientResult::expire);
+        }
+        let (unreported, recorded) = self.record_ready(&attempt, results, &retry);
+        Unrecorded {
+            ticket,
+            attempt,
+            retry,
+            recorded,
+            unreported,
+            untried,
+            has_progress,
+            generated,
+        }
+    }
+
+    /// Returns whether every recipient of the job has a final outcome.
+    async fn report_and_conclude(self: &Arc<Self>, mut unrecorded: Unrecorded) -> bool {
+        let unreported = std::mem::take(&mut unrecorded.unreported);
+        let attempt = &unrecorded.attempt;
+        let Reported { results, generated } = self.parts.results.report(attempt, unreported).await;
+        self.record_reported(attempt, &results, &unrecorded.retry);
+        unrecorded.recorded.extend(results);
+        unrecorded.generated.extend(generated);
+        self.conclude(unrecorded, |_, _| (), |_, _| ()).0
+    }
+
+    /// Everything is recorded: queue the generated messages, and return the remaining recipients to
+    /// the schedule. `record` runs before that, because a job that must be repeated at once does
+    /// not wait for a server that has just failed. `select` runs after it, under the same lock.
+    /// Returns whether none remained.
+    fn conclude<R>(
+        self: &Arc<Self>,
+        unrecorded: Unrecorded,
+        record: impl FnOnce(&mut QueueState, Instant),
+        select: impl FnOnce(&mut QueueState, Instant) -> R,
+    ) -> (bool, R) {
+        let Unrecorded {
+            ticket,
+            attempt,
+            retry,
+            recorded,
+            mut untried,
+            has_progress,
+            generated,
+            ..
+        } = unrecorded;
+        generated.into_iter().for_each(|message| self.accept(message));
+        let (done, deferred): (Vec<_>, Vec<_>) =
+            recorded.iter().partition(|result| result.outcome().is_some());
+        // Untried recipients are due at once, but only if the last attempt made progress. Deferred
+        // ones go with them, so none of those may have received the message.
+        let is_due = !untried.is_empty()
+            && (has_progress || !done.is_empty())
+            && !deferred.iter().any(|result| result.is_unconfirmed());
+        let due = if is_due { Instant::now() } else { retry.due };
+        untried.extend(deferred.iter().map(|result| result.recipient));
+        untried.sort_unstable();
+        let remaining = Recipients::new(&untried).map(|recipients| Rest {
+            recipients,
+            due,
+            cause: retry.cause,
+        });
+        let is_done = remaining.is_none();
+        // Most messages have one destination, which is done.
+        let recipients = &attempt.message.envelope.recipients;
+        let has_others =
+            recipients.iter().any(|other| other.address.domain() != recipients[0].address.domain());
+        let destinations = match is_done && has_others {
+            true => attempt.message.envelope.by_destination(|_| true),
+            false => Vec::new(),
+        };
+        let id = attempt.id;
+        let (is_removed, result) = self.update(|state, now| {
+            record(state, now);
+            state.schedule.finish(ticket, remaining, now);
+            let is_queued =
+                |(to, _): &(Destination, Vec<u32>)| state.schedule.jobs.state(id, to).is_some();
+            (is_done && !destinations.iter().any(is_queued), select(state, now))
+        });
+        if is_removed {
+            self.parts.recovery.removed(id, &attempt.message.envelope);
+            self.parts.log.removed(&id.to_string());
+        }
+        (is_done, result)
+    }
+
+    /// Record deliveries, and results that need no report. Returns those to report, and the others.
+    fn record_ready(
+        &self,
+        attempt: &Attempt,
+        results: Vec<RecipientResult>,
+        retry: &Retry,
+    ) -> (Vec<RecipientResult>, Vec<RecipientResult>) {
+        let must_report =
+            |result: &RecipientResult| self.parts.results.must_report(attempt, result);
+        let (unreported, ready): (Vec<_>, Vec<_>) = results.into_iter().partition(must_report);
+        let delivered = unreported.iter().filter(|result| result.is_delivered());
+        self.record(attempt, ready.iter().chain(delivered), retry);
+        (unreported, ready)
+    }
+
+    /// Record results that were reported. Deliveries are recorded already.
+    fn record_reported(&self, attempt: &Attempt, results: &[RecipientResult], retry: &Retry) {
+        self.record(attempt, results.iter().filter(|result| !result.is_delivered()), retry);
+    }
+
+    fn record<'a>(
+        &self,
+        attempt: &Attempt,
+        results: impl Iterator<Item = &'a RecipientResult>,
+        retry: &Retry,
+    ) {
+        let updates: Vec<StatusUpdate> = results
+            .map(|result| {
+                self.log(attempt, result);
+                self.parts.results.recorded(attempt, result);
+                status_update(&attempt.message, result, retry)
+            })
+            .collect();
+        if !updates.is_empty() {
+            self.parts.spool.record(attempt.id, updates);
+        }
+    }
+
+    fn is_expired(&self, attempt: &Attempt, results: &[RecipientResult]) -> bool {
+        let envelope = &attempt.message.envelope;
+        // Only recipients that were deferred can expire.
+        let deferred = results.iter().find(|result| result.outcome().is_none());
+        let first = deferred.and_then(|result| envelope.recipients.get(result.recipient as usize));
+        let Some(destination) = first.map(|recipient| envelope.destination(recipient)) else {
+            return false;
+        };
+        let view = self.parts.cluster.view();
+        let lifetime = view.incidents().lifetime(destination.relayed_domain());
+        self.parts.cluster.is_current() && self.parts.clock.age(attempt.id.micros()) >= lifetime
+    }
+
+    fn retry(&self, attempt: &Attempt, results: &[RecipientResult]) -> Retry {
+        let made = results.iter().map(|result| attempt.message.attempts(result.recipient)).max();
+        let attempts = made.unwrap_or(0).saturating_add(1);
+        let view = self.parts.cluster.view();
+        let min = view.settings().get(settings::queue::RETRY_MIN);
+        let max = view.settings().get(settings::queue::RETRY_MAX);
+        let pause = retry::pause(attempts, min, max, attempt.id.micros() ^ u64::from(attempts));
+        let pause = unconfirmed_pause(&attempt.message, results, pause);
+        let pause_us = u64::try_from(pause.as_micros()).unwrap_or(u64::MAX);
+        let due_us = wall_us().saturating_add(pause_us);
+        Retry { cause: Cause::Message, attempts, due: Instant::now() + pause, due_us }
+    }
+
+    /// Log and count a result.
+    pub(super) fn log(&self, attempt: &Attempt, result: &RecipientResult) {
+        self.parts.results.attempted(attempt, result);
+        let (verdict, relay) = (&result.verdict, attempt.relay.as_deref());
+        let (status, reply) = match (verdict, result.no_bounce) {
+            (Verdict::Delivered { .. }, _) => {
+                attempts::count_delivered(relay, &attempt.delays);
+                (Status::Sent, verdict.text())
+            }
+            (Verdict::Retry { dsn, text, scope }, _) => {
+                match scope {
+                    Scope::Unconfirmed => attempts::count_unconfirmed(relay),
+                    _ => attempts::count_deferred(relay, *dsn),
+                }
+                (Status::Deferred, text.clone())
+            }
+            (Verdict::Fail { reason, text, .. }, no_bounce) => {
+                attempts::count_failed(relay, reason.as_str());
+                match no_bounce {
+                    None => (Status::Bounced, text.clone()),
+                    Some(why) => {
+                        // The log cuts long replies, and must not cut the reason.
+                        let text = &text[..text.floor_char_boundary(REPLY_LOGGED_MAX)];
+                        (Status::Failed, format!("{text}, no bounce: {why}"))
+                    }
+                }
+            }
+        };
+        self.parts.log.attempt(&delivery_log::Attempt {
+            id: &attempt.id.to_string(),
+            envelope: &attempt.message.envelope,
+            recipient: result.recipient,
+            relay,
+            delays: attempt.delays,
+            dsn: verdict.dsn(),
+            status,
+            reply: &reply,
+        });
+    }
+}
+
+/// Record that the server that `permit` is connected to has replied. `works`: the replies show that
+/// it accepts mail for the destination.
+pub(super) fn record_server(state: &mut QueueState, permit: &Permit, works: bool, now: Instant) {
+    match works {
+        true => state.schedule.record_success(permit, now),
+        false => state.schedule.record_deferral(permit, now),
+    }
+}
+
+/// The pause before the next attempt, given the usual one. It is longer if the server received the
+/// message and did not confirm it.
+fn unconfirmed_pause(
+    message: &LoadedMessage,
+    results: &[RecipientResult],
+    usual: Duration,
+) -> Duration {
+    let pauses = results.iter().filter(|result| result.is_unconfirmed()).map(|result| {
+        let state = message.state(result.recipient);
+        let last = state.and_then(|state| {
+            let pause_us = state.due_us.saturating_sub(state.at_us?);
+            Some((state.last_reply.as_deref()?, Duration::from_micros(pause_us)))
+        });
+        pause_after_unconfirmed(last, usual)
+    });
+    pauses.max().unwrap_or(usual)
+}
+
+fn status_update(message: &LoadedMessage, result: &RecipientResult, retry: &Retry) -> StatusUpdate {
+    let (recipient, dsn) = (result.recipient, result.verdict.dsn());
+    let (reply, at_us) = (excerpt(result.verdict.text()), wall_us());
+    match result.outcome() {
+        Some(outcome) => StatusUpdate::Final { recipient, outcome, dsn, reply, at_us },
+        None => StatusUpdate::Deferred {
+            recipient,
+            attempts: retry.attempts,
+            due_us: retry.due_us,
+            dsn,
+            reply,
+            at_us,
+            warned: message.state(recipient).is_some_and(|state| state.warned),
+        },
+    }
+}
+
+/// The part of a reply that is kept in the spool.
+pub fn excerpt(mut reply: String) -> String {
+    reply.truncate(reply.floor_char_boundary(REPLY_BYTES_MAX));
+    reply
+}

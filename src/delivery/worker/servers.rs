@@ -1,0 +1,255 @@
+//! The servers of a route, and the connection to one of them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Instant;
+
+use mxfleet_cluster::Extension;
+
+use super::Engine;
+use crate::base::smtp::Origin;
+use crate::delivery::attempt::Unavailable;
+use crate::delivery::client::{Connection, Hop, Response, Stage};
+use crate::delivery::schedule::{self, Addressing, Permit};
+use crate::delivery::verdict::Verdict;
+
+/// The servers of a destination. At most one connection is open at a time.
+pub(super) struct Servers {
+    hops: Vec<Hop>,
+    open: Option<Open>,
+}
+
+/// An open connection.
+pub(super) struct Open {
+    /// The position of the server in the route.
+    pub(super) server: usize,
+    pub(super) connection: Connection,
+    pub(super) relay: Arc<str>,
+    pub(super) since: Instant,
+    /// Number of transactions.
+    pub(super) sent: u32,
+}
+
+/// The servers that one message was offered to.
+#[derive(Default)]
+pub(super) struct Tried {
+    servers: BTreeSet<usize>,
+    /// One of them answered, and was left for the next one.
+    pub(super) has_moved: bool,
+    /// One of them was not tried, because it fails or has too many connections.
+    has_skipped: bool,
+    /// The last server that could not be reached, and why.
+    pub(super) unavailable: Option<(Arc<str>, Unavailable)>,
+    /// The last failure that may concern only this destination.
+    pub(super) own_error: Option<String>,
+    /// The errors at addresses that are down for every destination.
+    down: BTreeMap<SocketAddr, String>,
+}
+
+impl Tried {
+    /// Whether some server did not answer, or was not tried.
+    pub(super) fn is_incomplete(&self) -> bool {
+        self.has_skipped || self.unavailable.is_some()
+    }
+
+    fn add(&mut self, server: usize, relay: Arc<str>, verdict: &Verdict) {
+        let (dsn, text) = (verdict.dsn(), verdict.text());
+        tracing::debug!(%relay, text, "server unavailable");
+        self.servers.insert(server);
+        self.unavailable = Some((relay, Unavailable { dsn, text }));
+    }
+
+    /// The last failure shows nothing about other destinations.
+    fn blame_destination(&mut self) {
+        let last = self.unavailable.as_ref();
+        self.own_error = last.map(|(relay, why)| format!("{relay}: {}", why.text));
+    }
+}
+
+/// No address of a server could be used. It fails for all destinations only if all are down, also
+/// the one that identifies it: anybody can add the address of another server to those of a name.
+fn record_unavailable(
+    engine: &Arc<Engine>,
+    permit: &Permit,
+    hops: &[Hop],
+    server: SocketAddr,
+    tried: &mut Tried,
+) {
+    let mut addresses = hops.iter().filter(|hop| hop.server == server);
+    let are_down = addresses.all(|hop| tried.down.contains_key(&hop.address));
+    match tried.down.get(&server).filter(|_| are_down) {
+        Some(error) => {
+            engine.update(|state, now| state.schedule.record_failure(permit, error, now))
+        }
+        None if tried.own_error.is_none() => tried.blame_destination(),
+        None => {}
+    }
+}
+
+/// An address has answered, or is down.
+fn note_connected(engine: &Engine, permit: &Permit, hop: &Hop, is_up: bool) {
+    let mut state = engine.lock();
+    state.addresses.connected(hop.address, is_up, Instant::now());
+    state.schedule.record_greeting(permit); // it waits for none any more
+}
+
+/// Whether a failure to connect is the same for every destination at this address. From STARTTLS
+/// on, it depends on the name and the TLS policy.
+fn is_down(hop: &Hop, response: &Response) -> bool {
+    match response.stage {
+        Stage::Connect | Stage::Banner => true,
+        Stage::Helo => !hop.smtp.without.contains(Extension::Ehlo),
+        Stage::StartTls | Stage::Mail | Stage::Rcpt | Stage::Data | Stage::FinalDot => false,
+    }
+}
+
+impl Servers {
+    pub(super) fn new(engine: &Engine, permit: &Permit, hops: Vec<Hop>) -> Self {
+        let relay = |hop: &Hop| (hop.server, Hop { address: hop.server, ..hop.clone() }.relay());
+        let addressing = Addressing {
+            relays: hops.iter().map(relay).collect(),
+            uses_proxy: hops.iter().any(|hop| hop.smtp.proxy_protocol),
+        };
+        schedule::set_addressing(&mut engine.lock().schedule, permit, addressing);
+        Self { hops, open: None }
+    }
+
+    /// The open connection, or one to the next server that answers. `None` if the message was
+    /// offered to all servers, or must wait for its turn.
+    pub(super) async fn next(
+        &mut self,
+        engine: &Arc<Engine>,
+        permit: &Permit,
+        origin: &Origin,
+        tried: &mut Tried,
+    ) -> Option<&mut Open> {
+        let suits = |open: &mut Open| {
+            open.connection.is_usable() && !open.connection.is_for_other_client(origin)
+        };
+        if !self.open.as_mut().is_some_and(suits) {
+            self.close().await;
+            self.open = self.connect(engine, permit, tried).await;
+        }
+        self.open.as_mut()
+    }
+
+    async fn connect(
+        &self,
+        engine: &Arc<Engine>,
+        permit: &Permit,
+        tried: &mut Tried,
+    ) -> Option<Open> {
+        loop {
+            let untried = self.untried(engine, tried);
+            if untried.is_empty() {
+                return None;
+            }
+            let servers: Vec<SocketAddr> =
+                untried.iter().map(|server| self.hops[*server].server).collect();
+            let chosen = engine.enter(permit, &servers);
+            self.avoid_failing(engine, permit, tried);
+            tried.has_skipped |= chosen != Some(0);
+            let server = untried[chosen?];
+            let hop = &self.hops[server];
+            let relay: Arc<str> = hop.relay().into();
+            engine.lock().addresses.connecting(hop.address, Instant::now());
+            let connected = engine.parts.client.connect(hop).await;
+            let is_up = !connected.as_ref().is_err_and(|response| is_down(hop, response));
+            note_connected(engine, permit, hop, is_up);
+            match connected {
+                Ok(connection) => {
+                    return Some(Open {
+                        server,
+                        connection,
+                        relay,
+                        since: Instant::now(),
+                        sent: 0,
+                    });
+                }
+                // The router knows the address now, and leaves it out of the next route.
+                Err(response) if response.is_loop() => {
+                    tried.has_skipped = true;
+                    return None;
+                }
+                Err(response) => {
+                    let verdict = Verdict::from(&response);
+                    let is_last_address = untried
+                        .iter()
+                        .all(|next| *next == server || self.hops[*next].server != hop.server);
+                    tried.add(server, relay, &verdict);
+                    if is_up {
+                        tried.blame_destination();
+                        engine.update(|state, now| state.schedule.record_deferral(permit, now));
+                    } else {
+                        tried.down.insert(hop.address, verdict.text());
+                    }
+                    if is_last_address {
+                        record_unavailable(engine, permit, &self.hops, hop.server, tried);
+                    }
+                }
+            }
+        }
+    }
+
+    /// The servers that the message was not offered to, in order. Addresses that failed recently
+    /// are the last ones of their server.
+    fn untried(&self, engine: &Engine, tried: &Tried) -> Vec<usize> {
+        let mut untried: Vec<usize> =
+            (0..self.hops.len()).filter(|server| !tried.servers.contains(server)).collect();
+        let (mut state, now) = (engine.lock(), Instant::now());
+        let is_same = |one: &usize, next: &usize| self.hops[*one].server == self.hops[*next].server;
+        for addresses in untried.chunk_by_mut(is_same) {
+            addresses.sort_by_cached_key(|at| state.addresses.rank(self.hops[*at].address, now));
+        }
+        untried
+    }
+
+    /// The server closed the connection without a reply. If it did so after other messages, that
+    /// shows nothing, and it gets a new connection.
+    pub(super) async fn reopen(&mut self, tried: &mut Tried) {
+        if let Some(open) = self.open.as_ref().filter(|open| open.sent == 0) {
+            let response = Response::broken(Stage::Mail, "the server closed the connection");
+            tried.add(open.server, Arc::clone(&open.relay), &Verdict::from(&response));
+            tried.blame_destination();
+        }
+        self.close().await;
+    }
+
+    /// The server did not accept the message for all recipients. Returns whether there is another
+    /// one to offer it to.
+    pub(super) async fn leave(&mut self, tried: &mut Tried) -> bool {
+        tried.servers.extend(self.open.as_ref().map(|open| open.server));
+        let has_next = tried.servers.len() < self.hops.len();
+        if has_next {
+            tried.has_moved = true;
+            self.close().await;
+        }
+        has_next
+    }
+
+    /// After a message has gone on to a further server, other mail does not wait for that one if it
+    /// fails.
+    pub(super) fn avoid_failing(&self, engine: &Arc<Engine>, permit: &Permit, tried: &Tried) {
+        if tried.has_moved {
+            let servers: Vec<SocketAddr> = self.hops.iter().map(|hop| hop.server).collect();
+            let share = |server, limit| engine.parts.connections.share(server, limit);
+            engine.update(|state, now| {
+                schedule::avoid_failing(&mut state.schedule, permit, &servers, share, now);
+            });
+        }
+    }
+
+    /// The number of messages sent over the connection, if it can send more. Once a server deferred
+    /// a message that the next one took, other messages begin with the first server again.
+    pub(super) fn reusable(&mut self, tried: &Tried, messages_max: u32) -> Option<u32> {
+        let open = self.open.as_mut().filter(|_| !tried.has_moved)?;
+        (open.sent < messages_max && open.connection.is_usable()).then_some(open.sent)
+    }
+
+    pub(super) async fn close(&mut self) {
+        if let Some(open) = self.open.take() {
+            open.connection.quit().await;
+        }
+    }
+}

@@ -1,0 +1,65 @@
+//! Logs messages that are deferred without an attempt because their server is down.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio_util::sync::CancellationToken;
+
+use super::Engine;
+use crate::base::smtp::{Enhanced, Envelope};
+use crate::base::telemetry::delivery_log::{Attempt, Delays, DeliveryLog, Status};
+use crate::delivery::schedule::Suspended;
+use crate::spool::EntryId;
+
+/// How often they are searched.
+const INTERVAL: Duration = Duration::from_secs(1);
+/// Messages that are logged in each interval. Each must be read.
+const MESSAGES_MAX: usize = 1000;
+
+/// Searches the queue for messages whose server has failed since they were accepted.
+pub(super) struct SuspendedSearch(pub(super) Arc<Engine>);
+
+impl SuspendedSearch {
+    /// Log them until `stop`.
+    pub(super) async fn run(self, stop: CancellationToken) {
+        let engine = &self.0;
+        let mut interval = tokio::time::interval(INTERVAL);
+        interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        loop {
+            tokio::select! {
+                () = stop.cancelled() => return,
+                _ = interval.tick() => {}
+            }
+            let jobs = engine.lock().schedule.suspended(MESSAGES_MAX);
+            for Suspended { id, recipients, error } in jobs {
+                // An unreadable message is reported by its next attempt.
+                if let Ok(Some(message)) = engine.read(id).await {
+                    let recipients = recipients.as_slice();
+                    log_suspended(&engine.parts.log, id, &message.envelope, recipients, &error);
+                }
+            }
+        }
+    }
+}
+
+/// Log that a message waits until its server answers again. That may take hours.
+pub(super) fn log_suspended(
+    log: &DeliveryLog,
+    id: EntryId,
+    envelope: &Arc<Envelope>,
+    recipients: &[u32],
+    error: &str,
+) {
+    for recipient in recipients {
+        log.attempt(&Attempt {
+            id: &id.to_string(),
+            envelope,
+            recipient: *recipient,
+            relay: None,
+            delays: Delays::default(),
+            dsn: Enhanced(4, 4, 1),
+            status: Status::Deferred,
+            reply: &format!("delivery temporarily suspended: {error}"),
+        });
+    }
+}

@@ -1,0 +1,172 @@
+//! Messages that move to another host's queue, or come from one.
+
+use std::sync::Arc;
+
+use super::operate::OperateError;
+use super::{Doubt, Engine, QueueManager};
+use crate::base::smtp::{Enhanced, Envelope};
+use crate::base::system::clock::{micros, wall_us};
+use crate::base::telemetry::delivery_log::{Acceptance, Attempt, Delays, EarlierResult, Status};
+use crate::base::telemetry::metrics::METRICS;
+use crate::delivery::schedule::{JobState, Removal};
+use crate::spool::{EntryId, Message, Outcome, ReadError, RecipientState, SpoolError};
+
+/// The start of the log's text about a message of a lost host, before the name of that host.
+pub const TAKEN_OVER: &str = "taken over from ";
+/// The start of the log's text about other messages that may arrive twice, before the reason.
+pub const POSSIBLE_DUPLICATE: &str = "possible duplicate: ";
+/// RFC 3463 section 3.4: other mail system status.
+const MAIL_SYSTEM: Enhanced = Enhanced(4, 3, 0);
+/// RFC 3463 section 3.5: no answer from host.
+const NO_ANSWER: Enhanced = Enhanced(4, 4, 1);
+
+/// Why a message cannot be transferred now.
+#[derive(Debug, thiserror::Error)]
+pub enum TakeError {
+    /// It is being delivered, or cannot be read.
+    #[error(transparent)]
+    Busy(#[from] OperateError),
+    /// A crash interrupted it, and only this host can complete it.
+    #[error("this host must complete message {0} first")]
+    Incomplete(EntryId),
+    /// Its latest results are not on stable storage.
+    #[error(transparent)]
+    Unsynced(#[from] SpoolError),
+}
+
+impl QueueManager {
+    /// Take a message out of the schedule, for a transfer to another host; `None` if nothing is
+    /// left to deliver. The message stays in the spool, and [`QueueManager::adopt`] or a restart
+    /// schedules it again.
+    pub async fn take(&self, id: EntryId) -> Result<Option<Message>, TakeError> {
+        let engine = &self.engine;
+        let Some(message) = engine.read(id).await.map_err(OperateError::from)? else {
+            return Ok(None);
+        };
+        if !engine.lock().is_recovered || engine.parts.recovery.must_stay(&message) {
+            return Err(TakeError::Incomplete(id));
+        }
+        unschedule(engine, &message)?;
+        // What is read after the flush includes all results.
+        let read = match engine.parts.spool.flush().await {
+            Ok(()) => engine.read(id).await.map_err(|e| TakeError::from(OperateError::from(e))),
+            Err(error) => Err(error.into()),
+        };
+        if read.is_err() {
+            engine.schedule(&message.pending());
+        }
+        read
+    }
+
+    /// Whether a message is in the spool, and so not finished here.
+    pub fn has(&self, id: EntryId) -> bool {
+        self.spool().hold_of(id).is_some_and(|hold| !hold.is_copy())
+    }
+
+    /// Schedule a message that is in the spool but not in the schedule.
+    pub async fn adopt(&self, id: EntryId) -> Result<(), ReadError> {
+        if let Some(message) = self.engine.read(id).await? {
+            let id = message.id.to_string();
+            let (envelope, bytes) = (&message.envelope, message.bytes);
+            let results: Vec<_> = (0..).zip(&message.states).filter_map(earlier_result).collect();
+            self.engine.parts.log.transferred(&Acceptance { id: &id, envelope, bytes }, &results);
+            self.engine.schedule(&message.pending());
+        }
+        Ok(())
+    }
+
+    /// Log and schedule the message of a lost host. `was_active`: it may have been delivering the
+    /// message. Returns whether a recipient may have received it already. Such a message is not
+    /// scheduled before [`QueueManager::adopt`].
+    pub async fn take_over(
+        &self,
+        id: EntryId,
+        host: &str,
+        was_active: bool,
+    ) -> Result<bool, ReadError> {
+        let Some(message) = self.engine.read(id).await? else { return Ok(false) };
+        // In its last seconds, the host may have begun what was due.
+        let was_due = |state: &RecipientState| {
+            state.outcome.is_none() && state.attempts > 0 && state.due_us <= wall_us()
+        };
+        let is_possible = was_active || message.states.iter().any(was_due);
+        let also = if is_possible { ", which may have delivered it already" } else { "" };
+        for recipient in message.pending().destinations.iter().flat_map(|to| &to.recipients) {
+            let (status, text) =
+                ((Status::Deferred, NO_ANSWER), format!("{TAKEN_OVER}{host}{also}"));
+            self.engine.log_status(&message, *recipient, status, &text);
+        }
+        if !is_possible {
+            self.adopt(id).await?;
+        }
+        Ok(is_possible)
+    }
+
+    /// Record that the open recipients of a message may receive it twice.
+    pub fn mark(&self, message: &Message, doubt: Doubt) {
+        for to in message.pending().destinations {
+            mark(&self.engine, message.id, &message.envelope, &to.recipients, doubt);
+        }
+    }
+}
+
+/// Record in the log and the trace that recipients may receive a message twice.
+pub(super) fn mark(
+    engine: &Engine,
+    id: EntryId,
+    envelope: &Arc<Envelope>,
+    recipients: &[u32],
+    doubt: Doubt,
+) {
+    let who = match doubt {
+        Doubt::Interrupted => "this host was interrupted, and",
+        Doubt::DiskWentBack => "the disk of this host went back in time, and it",
+        Doubt::Unanswered => "a host that cannot be asked",
+    };
+    let reply = &format!("{POSSIBLE_DUPLICATE}{who} may have delivered it already");
+    let due_us = micros(engine.parts.clock.age(id.micros()));
+    let (id, delays) = (&id.to_string(), Delays { due_us, ..Delays::default() });
+    for recipient in recipients.iter().copied() {
+        let (relay, dsn, status) = (None, MAIL_SYSTEM, Status::Deferred);
+        let mark = Attempt { id, envelope, recipient, relay, delays, dsn, status, reply };
+        engine.parts.log.attempt(&mark);
+    }
+    METRICS.message_copies_total.with_label_values(&["possible_duplicate"]).inc();
+}
+
+/// The last result for a recipient; `None` before the first attempt.
+fn earlier_result((recipient, state): (u32, &RecipientState)) -> Option<EarlierResult<'_>> {
+    let status = match state.outcome {
+        None => Status::Deferred,
+        Some(Outcome::Delivered) => Status::Sent,
+        Some(Outcome::Failed) => Status::Bounced,
+        Some(Outcome::Suppressed) => Status::Failed,
+        Some(Outcome::Removed) => Status::Removed,
+    };
+    let (at_us, dsn, reply) = (state.at_us?, state.dsn?, state.last_reply.as_deref()?);
+    Some(EarlierResult { recipient, at_us, dsn, status, reply })
+}
+
+/// Remove all jobs of a message, unless one is running.
+///
+/// **Invariant:** a message without jobs belongs to somebody else: it was just stored and will
+/// be scheduled, or an operator is ending it. Otherwise two hosts could deliver it.
+fn unschedule(engine: &Arc<Engine>, message: &Message) -> Result<(), OperateError> {
+    let (id, destinations) = (message.id, message.envelope.by_destination(|_| true));
+    engine.update(|state, now| {
+        let states = destinations.iter().filter_map(|(to, _)| state.schedule.jobs.state(id, to));
+        let states: Vec<JobState> = states.collect();
+        if states.is_empty() {
+            return Err(OperateError::InTransfer(id));
+        }
+        if states.contains(&JobState::Running) {
+            return Err(OperateError::Running(id));
+        }
+        state.drop_fresh(id);
+        for (destination, _) in &destinations {
+            let removal = state.schedule.remove(id, destination, now);
+            debug_assert_ne!(removal, Removal::Running, "checked under the same lock");
+        }
+        Ok(())
+    })
+}

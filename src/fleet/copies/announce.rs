@@ -1,0 +1,102 @@
+//! A delivery begins only after it is announced to the holders and to the next process, so that
+//! they can name every message that may arrive twice.
+//!
+//! This rarely takes a round trip: a new copy counts as active if its destination works, and the
+//! messages that are next in the queue are announced ahead.
+
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use futures_util::future::BoxFuture;
+use tokio::time::timeout;
+
+use super::ledger::Announcement;
+use super::{Copies, Inner, lock, restart};
+use crate::base::smtp::Destination;
+use crate::delivery::worker::{Clearance, Doubt, Holders};
+use crate::spool::EntryId;
+
+/// How long a delivery waits for a holder; if that does not answer, later ones do not wait. A host
+/// that is cut off from the fleet notices it within this time.
+pub(super) const PATIENCE: Duration = Duration::from_secs(4);
+
+impl Holders for Copies {
+    fn announce<'a>(&'a self, id: EntryId, to: &'a Destination) -> BoxFuture<'a, Clearance> {
+        Box::pin(async move {
+            let inner = &self.inner;
+            let announcement = inform_holders(inner, id).await;
+            if announcement == Announcement::Unanswered && inner.is_sole_owner() {
+                // A holder that knows of the delivery corrects those that do not.
+                let (silent, holders) = {
+                    let ledger = lock(&inner.ledger);
+                    (ledger.silent(), ledger.holders(id))
+                };
+                if holders.iter().all(|holder| silent.contains(holder)) {
+                    lock(&inner.sending).add(id, to, Instant::now());
+                    inner.copy_stored(id).await;
+                }
+            }
+            let clearance = clearance(inner, id, announcement);
+            if clearance != Clearance::Wait {
+                lock(&inner.sending).add(id, to, Instant::now());
+                if inner.restart.is_recorded(to) {
+                    restart::record_unreachable(inner, false).await;
+                }
+            }
+            clearance
+        })
+    }
+
+    fn unreachable(&self, destination: &Destination) {
+        lock(&self.inner.sending).add_unreachable(destination, Instant::now());
+    }
+}
+
+/// Returns when the holders know that a message is being delivered, or do not answer.
+async fn inform_holders(inner: &Inner, id: EntryId) -> Announcement {
+    let is_older = inner.restart.is_older(id);
+    let announcement = || lock(&inner.ledger).announce(id, is_older, Instant::now());
+    if announcement() == Announcement::Confirmed {
+        return Announcement::Confirmed;
+    }
+    let answer = async {
+        loop {
+            let announced = inner.announced.notified();
+            match announcement() {
+                Announcement::Awaited => inner.started.notify_one(),
+                answer => return answer,
+            }
+            announced.await;
+        }
+    };
+    timeout(PATIENCE, answer).await.unwrap_or_else(|_| {
+        lock(&inner.ledger).stop_awaiting(id);
+        match announcement() {
+            Announcement::Awaited => Announcement::Unverified,
+            answer => answer,
+        }
+    })
+}
+
+fn clearance(inner: &Inner, id: EntryId, announcement: Announcement) -> Clearance {
+    let is_unanswered = match announcement {
+        Announcement::Awaited | Announcement::Unverified => return Clearance::Wait,
+        // The holders of an older message may be unknown.
+        Announcement::Confirmed if !inner.restart.is_older(id) => return Clearance::Send,
+        Announcement::Confirmed => false,
+        Announcement::Unanswered => true,
+    };
+    if inner.is_cut_off.load(Ordering::Relaxed) && inner.cluster.is_current() {
+        inner.review.notify_one();
+        return Clearance::Wait; // it is back, but has not asked the others yet
+    }
+    // A holder that is down does not stop mail, unless this host may be lost.
+    if inner.is_sole_owner() {
+        return Clearance::Send;
+    }
+    match lock(&inner.marked_in_isolation).as_mut().map(|marked| marked.insert(id)) {
+        Some(true) => Clearance::Mark(Doubt::Unanswered),
+        None if is_unanswered => Clearance::Wait,
+        Some(false) | None => Clearance::Send,
+    }
+}

@@ -1,0 +1,144 @@
+//! Finds hosts that are lost: they answer no other host, and do not greet on port 25.
+
+use std::collections::HashMap;
+use std::net::SocketAddr;
+use std::time::{Duration, Instant};
+
+use futures_util::future::join_all;
+use mxfleet_cluster::settings;
+use mxfleet_cluster::{Host, HostState, LossCommand};
+use tokio::io::AsyncReadExt as _;
+use tokio::net::TcpStream;
+use tokio::time::{interval, timeout};
+
+use super::messages::{Call, Reply};
+use super::{Inner, has_left};
+use crate::base::system::clock::wall_ms;
+use crate::base::telemetry::metrics::METRICS;
+
+/// How often the leader calls the other hosts.
+const CHECK_EVERY: Duration = Duration::from_secs(1);
+/// Time for an answer.
+pub(super) const TIMEOUT: Duration = Duration::from_secs(2);
+const SMTP_PORT: u16 = 25;
+/// For the audit log.
+const ACTOR: &str = "fleet";
+
+impl Inner {
+    /// As the leader, declare hosts lost that no host can reach.
+    pub(super) async fn watch_hosts(&self) {
+        let mut silent_since: HashMap<u64, Instant> = HashMap::new();
+        let mut checks = interval(CHECK_EVERY);
+        loop {
+            checks.tick().await;
+            let state = self.cluster.view();
+            let leads = self.cluster.is_leader();
+            let is_retired = |host: &&Host| matches!(host.state, HostState::Retired { .. });
+            let lost = state.hosts().iter().filter(|host| state.losses().epoch(host.id).is_some());
+            let lost = lost.filter(|host| !is_retired(host));
+            METRICS.hosts_lost.set(if leads { lost.count() as i64 } else { 0 });
+            if !leads {
+                silent_since.clear();
+                continue;
+            }
+            let lost_after = state.settings().get(settings::host::LOST_AFTER);
+            let is_watched = |host: &&Host| {
+                host.id != self.node && !is_retired(host) && state.losses().epoch(host.id).is_none()
+            };
+            for host in state.hosts().iter().filter(is_watched) {
+                if self.status_of(host.id).await.is_some() {
+                    silent_since.remove(&host.id);
+                    continue;
+                }
+                let since = *silent_since.entry(host.id).or_insert_with(Instant::now);
+                if since.elapsed() >= lost_after && !self.is_reached_by_any(host).await {
+                    silent_since.remove(&host.id);
+                    self.declare_lost(&host.name).await;
+                }
+            }
+        }
+    }
+
+    /// Declare a retired host lost if this one has copies of it, and it does not answer. It left
+    /// without mail, so a disk has gone back in time or missed their release.
+    pub(super) async fn watch_retired(&self, owner: u16, silent_since: &mut HashMap<u16, Instant>) {
+        let (state, id) = (self.cluster.view(), u64::from(owner));
+        let is_watched = |host: &&Host| has_left(host) && state.losses().epoch(id).is_none();
+        match state.hosts().get(id).filter(is_watched) {
+            Some(host) if self.status_of(id).await.is_none() => {
+                let since = *silent_since.entry(owner).or_insert_with(Instant::now);
+                if since.elapsed() >= state.settings().get(settings::host::LOST_AFTER) {
+                    self.declare_lost(&host.name).await;
+                }
+            }
+            Some(_) | None => drop(silent_since.remove(&owner)),
+        }
+    }
+
+    async fn declare_lost(&self, name: &str) {
+        let command = LossCommand::Declare { name: name.to_owned() };
+        match self.cluster.change(ACTOR, wall_ms(), command).await {
+            Ok(Ok(_)) => tracing::warn!("host {name} is lost: other hosts deliver its mail"),
+            Ok(Err(refusal)) => tracing::warn!(%refusal, "host {name} does not answer"),
+            Err(error) => tracing::debug!(%error, "cannot declare host {name} lost yet"),
+        }
+    }
+
+    /// Whether this host or another one can reach a host.
+    async fn is_reached_by_any(&self, host: &Host) -> bool {
+        let state = self.cluster.view();
+        let others = state.hosts().iter().filter(|other| ![host.id, self.node].contains(&other.id));
+        for other in others {
+            let call = Call::Reach { host: host.id }.encode();
+            if let Ok(Reply::Answer { yes: true }) = self.ask(other.id, call).await {
+                return true;
+            }
+        }
+        self.reaches(host.id).await
+    }
+
+    /// Whether the node of a host answers here, or greets on port 25. One that refuses calls does
+    /// not count: it may be failing to start, again and again.
+    pub(super) async fn reaches(&self, id: u64) -> bool {
+        if self.status_of(id).await.is_some() {
+            return true;
+        }
+        let state = self.cluster.view();
+        let addresses = state.hosts().get(id).map(|host| host.addresses.clone());
+        let greet = |address| greets(SocketAddr::new(address, SMTP_PORT));
+        join_all(addresses.unwrap_or_default().into_iter().map(greet)).await.contains(&true)
+    }
+}
+
+/// Whether a server is ready for mail (RFC 5321 section 4.3.1). An open port shows nothing: the
+/// kernel accepts connections for a process that hangs, and systemd for one that is dead.
+async fn greets(server: SocketAddr) -> bool {
+    let greeting = async {
+        let mut code = [0; 3];
+        TcpStream::connect(server).await?.read_exact(&mut code).await.map(|_| code)
+    };
+    matches!(timeout(TIMEOUT, greeting).await, Ok(Ok(code)) if code == *b"220")
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::AsyncWriteExt as _;
+    use tokio::net::TcpListener;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn only_a_server_that_is_ready_greets() {
+        for (greeting, is_ready) in
+            [("220 mx1\r\n", true), ("421 no backend\r\n", false), ("", false)]
+        {
+            let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+            let serve = async {
+                let mut client = listener.accept().await.unwrap().0;
+                client.write_all(greeting.as_bytes()).await.unwrap();
+                client
+            };
+            assert_eq!(tokio::join!(greets(listener.local_addr().unwrap()), serve).0, is_ready);
+        }
+    }
+}

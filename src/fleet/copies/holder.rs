@@ -1,0 +1,266 @@
+//! The holder answers the calls of the owners of its copies.
+
+use std::collections::HashMap;
+use std::sync::atomic::AtomicU32;
+use std::sync::{Arc, Mutex, Weak};
+use std::time::Instant;
+
+use futures_util::future::BoxFuture;
+use mxfleet_cluster::{PeerHandler, PeerTail};
+use tokio::sync::Notify;
+
+use super::evidence::Activity;
+use super::messages::{Call, Listed, Reply, Waiting};
+use super::postponed::Postponed;
+use super::{Inner, find, lock, status};
+use crate::base::telemetry::metrics::METRICS;
+use crate::delivery::worker::QueueManager;
+use crate::fleet::messages::Texts;
+use crate::spool::{Draft, EntryId, Hold, Spool};
+
+/// Messages in one answer.
+const LISTED_MAX: usize = 10_000;
+/// Active copies for which there always is memory.
+const ACTIVE_MIN: usize = 4096;
+
+/// Holds copies for other hosts.
+pub(super) struct Holder {
+    this: Weak<Self>,
+    pub(super) inner: Arc<Inner>,
+    /// Delivers the messages of lost hosts.
+    pub(super) queue: QueueManager,
+    /// One takeover at a time, so that each message is scheduled once.
+    pub(super) taking_over: tokio::sync::Mutex<()>,
+    /// One write of the list of takeovers at a time.
+    pub(super) recording: tokio::sync::Mutex<()>,
+    /// Takeovers in a row in which another host has not answered.
+    pub(super) failed_takeovers: AtomicU32,
+    /// Messages of a lost host that could not be read yet.
+    pub(super) unread: Mutex<Vec<EntryId>>,
+    /// Possible duplicates that are not scheduled yet.
+    pub(super) postponed: Mutex<Vec<Postponed>>,
+    /// Complete texts of messages that have not been stored yet.
+    pub(super) texts: Mutex<HashMap<(u16, EntryId), Text>>,
+    pub(super) text_arrived: Notify,
+}
+
+/// A text, with its size.
+pub(super) struct Text {
+    pub(super) draft: Draft,
+    pub(super) bytes: u64,
+    pub(super) at: Instant,
+}
+
+impl PeerHandler for Holder {
+    fn answer<'a>(&'a self, from: u64, body: Vec<u8>, tail: PeerTail) -> BoxFuture<'a, Vec<u8>> {
+        Box::pin(async move {
+            let reply = match (u16::try_from(from), self.this.upgrade()) {
+                (Ok(owner), Some(this)) => this.reply(owner, &body, Texts::new(tail)).await,
+                (Err(error), _) => Err(error.to_string()),
+                (_, None) => Err("the node stops".to_owned()),
+            };
+            let reply = reply.unwrap_or_else(|why| {
+                METRICS.message_copies_total.with_label_values(&["refused"]).inc();
+                Reply::Refused { why }
+            });
+            reply.encode()
+        })
+    }
+}
+
+/// Do work that must not end when its caller gives up: messages would not be scheduled.
+async fn complete(
+    work: impl Future<Output = Result<Reply, String>> + Send + 'static,
+) -> Result<Reply, String> {
+    tokio::spawn(work).await.map_err(|error| error.to_string())?
+}
+
+impl Holder {
+    pub(super) fn new(inner: Arc<Inner>, queue: QueueManager) -> Arc<Self> {
+        Arc::new_cyclic(|this| Self {
+            this: Weak::clone(this),
+            inner,
+            queue,
+            taking_over: tokio::sync::Mutex::default(),
+            recording: tokio::sync::Mutex::default(),
+            failed_takeovers: AtomicU32::new(0),
+            unread: Mutex::default(),
+            postponed: Mutex::default(),
+            texts: Mutex::default(),
+            text_arrived: Notify::new(),
+        })
+    }
+
+    pub(super) fn spool(&self) -> &Spool {
+        &self.inner.spool
+    }
+
+    pub(super) async fn reply(
+        self: Arc<Self>,
+        owner: u16,
+        body: &[u8],
+        texts: Texts,
+    ) -> Result<Reply, String> {
+        let (call, inner) = (serde_json::from_slice(body), Arc::clone(&self.inner));
+        match call.map_err(|error| format!("the call is invalid: {error}"))? {
+            Call::Store { messages } => self.store(owner, messages, texts).await,
+            Call::Text { id } => self.keep_text(owner, id, texts).await.map(|()| Reply::Done),
+            Call::Test => self.test(owner, texts).await,
+            Call::Update { mut messages } => {
+                messages.retain(|message| self.is_copy_of(owner, message.id));
+                messages.into_iter().for_each(|message| self.update(owner, message));
+                Ok(Reply::Done)
+            }
+            Call::Active { ids } => self.activate(owner, ids),
+            Call::Release { ids, ended } => self.release_all(owner, ids, ended).await,
+            Call::Operated { held, released, ended } => {
+                self.operated(owner, [held, released, ended]).await
+            }
+            Call::Deliver { ids, is_possible } => {
+                complete(self.rescue(owner, ids, is_possible)).await
+            }
+            Call::Assign { to, ids } => {
+                self.assign(owner, to, ids);
+                self.spool().flush().await.map(|()| Reply::Done).map_err(|error| error.to_string())
+            }
+            Call::HandOver { messages } => {
+                complete(async move { self.accept(owner, messages).await }).await
+            }
+            Call::List { after } => self.list(owner, after).await,
+            Call::TakeOver { host, epoch, is_owner } => {
+                let work = async move { self.take_over_for((host, epoch), is_owner).await };
+                complete(async { work.await.map(|()| Reply::Done) }).await
+            }
+            Call::Find { owner: of, ids } => Ok(find::answer(&inner, owner, of, ids).await),
+            Call::HasEnded { period_us } => {
+                let search = move || Reply::Answer { yes: inner.ended.has_any(owner, &period_us) };
+                tokio::task::spawn_blocking(search).await.map_err(|error| error.to_string())
+            }
+            Call::Status => Ok(Reply::Status(inner.status())),
+            Call::Exposure => Ok(Reply::Count { messages: status::exposure(&inner).await }),
+            Call::Reach { host } => Ok(Reply::Answer { yes: inner.reaches(host).await }),
+        }
+    }
+
+    async fn test(&self, owner: u16, texts: Texts) -> Result<Reply, String> {
+        texts.skip().await;
+        self.check_ready(owner)?;
+        self.spool().test_disk().await.map(|()| Reply::Done).map_err(|error| error.to_string())
+    }
+
+    /// The messages of `owner` of which this host has a copy, in order.
+    pub(super) fn copies_of(&self, owner: u16) -> Vec<EntryId> {
+        let copies = self.spool().with_hold(|hold| hold.owner() == Some(owner));
+        copies.into_iter().map(|(id, _)| id).collect()
+    }
+
+    pub(super) fn is_copy_of(&self, owner: u16, id: EntryId) -> bool {
+        self.spool().hold_of(id).and_then(Hold::owner) == Some(owner)
+    }
+
+    async fn list(&self, owner: u16, after: Option<EntryId>) -> Result<Reply, String> {
+        if after.is_none() {
+            // Copies may be changing their owner. The list is valid on a full disk, too.
+            let _ = self.spool().flush().await;
+        }
+        let copies = self.spool().with_hold(|hold| hold.owner() == Some(owner)).into_iter();
+        let listed = |(id, hold)| Listed {
+            id,
+            activity: lock(&self.inner.activity).get(&id).copied().unwrap_or(Activity::AtRest),
+            open: self.spool().open_recipients(id),
+            is_outgoing: matches!(hold, Hold::Outgoing { .. }),
+        };
+        let page = copies.filter(|(id, _)| Some(*id) > after).take(LISTED_MAX).map(listed);
+        Ok(Reply::Listed { copies: page.filter(|copy| copy.open > 0).collect() })
+    }
+
+    fn activate(&self, owner: u16, ids: Vec<EntryId>) -> Result<Reply, String> {
+        // The owner may not know yet that its messages were taken over.
+        self.check_not_lost(owner)?;
+        let (ids, missing): (Vec<_>, Vec<_>) =
+            ids.into_iter().partition(|id| self.is_copy_of(owner, *id));
+        lock(&self.inner.activity).extend(ids.into_iter().map(|id| (id, Activity::Active)));
+        Ok(Reply::Missing { missing, queued: 0 })
+    }
+
+    pub(super) fn update(&self, owner: u16, message: Waiting) {
+        let Waiting { id, held, states } = message;
+        self.spool().update_copy(id, Some(owner), &states, Hold::Copy { owner, held });
+        self.settle(id);
+        METRICS.message_copies_total.with_label_values(&["updated"]).inc();
+    }
+
+    async fn release_all(
+        &self,
+        owner: u16,
+        surplus: Vec<EntryId>,
+        ended: Vec<EntryId>,
+    ) -> Result<Reply, String> {
+        // A copy that its owner does not want any more may still be on its way to the disk.
+        if !surplus.iter().all(|id| self.is_copy_of(owner, *id)) {
+            self.spool().flush().await.map_err(|error| error.to_string())?;
+        }
+        surplus.into_iter().for_each(|id| self.release(owner, id));
+        self.release_ended(owner, ended);
+        Ok(Reply::Done)
+    }
+
+    /// Record the ends of messages, and delete their copies.
+    pub(super) fn release_ended(&self, owner: u16, ids: Vec<EntryId>) {
+        self.inner.ended.add(|| ids).into_iter().for_each(|id| self.release(owner, id));
+    }
+
+    fn release(&self, owner: u16, id: EntryId) {
+        if self.is_copy_of(owner, id) {
+            self.spool().release_copy(id, owner);
+            self.settle(id);
+            METRICS.message_copies_total.with_label_values(&["released"]).inc();
+        }
+    }
+
+    /// Deliver messages that their owner has lost.
+    async fn rescue(
+        self: Arc<Self>,
+        owner: u16,
+        ids: Vec<EntryId>,
+        is_possible: bool,
+    ) -> Result<Reply, String> {
+        let _turn = self.taking_over.lock().await;
+        self.check_not_lost(self.inner.number)?; // others would not find the messages here
+        self.deliver(owner, ids.into_iter().map(|id| (id, is_possible)).collect()).await;
+        Ok(Reply::Done)
+    }
+
+    /// Hold copies of `former` for another owner.
+    pub(super) fn assign(&self, former: u16, owner: u16, ids: Vec<EntryId>) {
+        for id in ids {
+            if let Some(hold) = self.spool().hold_of(id).filter(|hold| hold.owner() == Some(former))
+            {
+                lock(&self.inner.activity).insert(id, Activity::Unreported);
+                let hold = Hold::Copy { owner, held: hold.is_held() };
+                self.spool().update_copy(id, Some(former), &[], hold);
+            }
+        }
+        self.inner.note_new_owner();
+    }
+
+    /// The owner of a copy is not delivering it. Returns whether it may have been.
+    pub(super) fn settle(&self, id: EntryId) -> bool {
+        let mut activity = lock(&self.inner.activity);
+        let was_active = activity.remove(&id).is_some();
+        // Most copies wait for days, so only the active ones should use memory.
+        let wanted = ACTIVE_MIN.max(2 * activity.len());
+        if activity.capacity() > 2 * wanted {
+            activity.shrink_to(wanted);
+        }
+        was_active
+    }
+
+    pub(super) fn check_not_lost(&self, host: u16) -> Result<(), String> {
+        let host = u64::from(host);
+        match self.inner.cluster.view().losses().epoch(host) {
+            Some(_) => Err(format!("the fleet has declared {} lost", self.inner.name_of(host))),
+            None => Ok(()),
+        }
+    }
+}

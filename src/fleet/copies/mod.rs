@@ -1,0 +1,401 @@
+//! Copies of queued messages on other hosts, so that no mail is lost with a host.
+//!
+//! The host that accepts a message is its *owner*. Before the client receives 250, the owner stores
+//! a copy on another host, the *holder*. When the message has ended, the copy is released. If the
+//! fleet declares the owner lost, the holder delivers the message. A host that starts or returns
+//! first asks the others what they know about its messages. A drain swaps the two roles.
+//!
+//! **Invariant:** a copy is deleted only if a host has recorded the end of its message, or if its
+//! owner has the message and does not need this copy.
+//!
+//! **Invariant:** a holder delivers a copy only while its owner is lost or removed in the
+//! replicated state, or if the owner asks for it. An owner that is lost, or cut off from the
+//! holder, does not deliver the message, except after `spool.isolation_wait`.
+
+mod announce;
+mod batch;
+mod choice;
+mod detection;
+mod ended;
+mod entries;
+mod evidence;
+mod find;
+mod fitness;
+mod holder;
+mod isolation;
+mod ledger;
+mod listing;
+mod messages;
+#[cfg(test)]
+mod model;
+mod operated;
+mod orphans;
+mod owner;
+mod postponed;
+mod protocol;
+mod record;
+mod report;
+mod restart;
+mod review;
+mod sending;
+mod status;
+mod store;
+mod takeover;
+#[cfg(test)]
+pub(crate) mod tests;
+mod transfer;
+mod verify;
+
+use std::collections::{BTreeSet, HashMap, HashSet};
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, Weak};
+use std::time::Duration;
+
+use mxfleet_cluster::settings::{self, CopyRule};
+use mxfleet_cluster::{Cluster, Host, HostState, PeerError, Presence, Topic};
+use tokio::sync::{Notify, Semaphore};
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+
+use self::batch::Outgoing;
+use self::choice::Avoided;
+use self::ended::Ended;
+use self::evidence::Activity;
+use self::fitness::Fitness;
+use self::holder::Holder;
+use self::ledger::Ledger;
+use self::listing::Listing;
+use self::messages::Reply;
+use self::owner::Replicator;
+use self::record::Records;
+pub use self::record::Takeover;
+use self::report::Reporter;
+use self::restart::Restart;
+use self::review::Review;
+use self::sending::Sending;
+pub use self::status::CopyStatus;
+use self::transfer::Transfer;
+use crate::base::system::lock;
+use crate::base::system::random::random_u64;
+use crate::base::telemetry::metrics::METRICS;
+use crate::delivery::worker::QueueManager;
+use crate::spool::{EntryId, Hold, Recovered, Replica, Spool};
+
+/// Large messages that are sent while they arrive. Others are sent when they are complete.
+const STREAMS_MAX: usize = 32;
+/// Time for an answer to a call without texts.
+const TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Copies this host's messages to others, and holds copies of theirs. Clones share it.
+#[derive(Clone)]
+pub struct Copies {
+    inner: Arc<Inner>,
+    /// The spool has only a weak reference to it.
+    replicator: Arc<Replicator>,
+}
+
+/// What copies need.
+pub struct Parts {
+    /// The replicated state, and calls to other hosts.
+    pub cluster: Cluster,
+    /// This host's messages, and the copies of others. It must not have assigned an ID yet.
+    pub spool: Spool,
+    /// The ID of this host.
+    pub node: u16,
+    /// For the records that must survive a restart.
+    pub dir: PathBuf,
+    /// The limit `ended_bytes_max`.
+    pub ended_bytes_max: u64,
+}
+
+struct Inner {
+    cluster: Cluster,
+    spool: Spool,
+    /// The ID of this host, as the cluster and as the spool have it.
+    node: u64,
+    number: u16,
+    /// A random number, by which other hosts notice a restart. It also changes when this host no
+    /// longer knows which of its copies are active.
+    process: AtomicU64,
+    /// Grows when this host has copies of which their owner does not know.
+    version: AtomicU64,
+    records: Records,
+    restart: Restart,
+    ended: Ended,
+    sending: Mutex<Sending>,
+    ledger: Mutex<Ledger>,
+    /// The hosts whose copies are in the ledger.
+    listed: Mutex<HashMap<u64, Listing>>,
+    /// The last review has compared the copies of all hosts that answered.
+    is_reviewed: AtomicBool,
+    /// No host answered in the last review, and this one had no quorum.
+    is_cut_off: AtomicBool,
+    /// Messages need a copy or a check.
+    review: Notify,
+    /// There is a new copy.
+    copied: Notify,
+    /// A delivery waits until it is announced.
+    started: Notify,
+    /// A holder has learned of deliveries, or has failed to.
+    announced: Notify,
+    /// Copies that wait for the next call to their holder.
+    outgoing: Mutex<HashMap<u64, Outgoing>>,
+    /// Limits the large messages that are sent while they arrive. Raft shares the connection.
+    streams: Arc<Semaphore>,
+    /// The free space and the latency of other hosts.
+    fitness: Mutex<Fitness>,
+    /// Hosts that failed or were slow.
+    avoided: Mutex<HashMap<u64, Avoided>>,
+    /// Messages in the spool that another host may deliver.
+    waiting: Mutex<HashSet<EntryId>>,
+    /// Set after `spool.isolation_wait` without contact to the fleet: the messages marked since.
+    marked_in_isolation: Mutex<Option<HashSet<EntryId>>>,
+    /// The copies on this host that are not at rest. If their owner is lost, recipients may receive
+    /// them twice.
+    activity: Mutex<HashMap<EntryId, Activity>>,
+    /// What this host has taken over recently, the newest first.
+    takeovers: Mutex<Vec<Takeover>>,
+    /// The removed hosts that had this disk before.
+    former: BTreeSet<u16>,
+}
+
+impl Copies {
+    /// Copies of the messages in a spool that was just `recovered`.
+    pub fn new(parts: Parts, recovered: &Recovered) -> Self {
+        Self::open(parts, recovered.report().newest_us, recovered.writers())
+    }
+
+    /// `newest_us`: the time of the newest message on the disk. `writers`: the hosts that wrote it.
+    fn open(parts: Parts, newest_us: u64, writers: &BTreeSet<u16>) -> Self {
+        let Parts { cluster, spool, node: number, dir, ended_bytes_max } = parts;
+        // An alert needs the value before the first increase.
+        METRICS.message_copies_total.with_label_values(&["possible_duplicate"]);
+        let records = Records { dir: dir.clone() };
+        let takeovers = records.takeovers().unwrap_or_else(|error| {
+            tracing::warn!(%error, "cannot read the list of recent takeovers");
+            Vec::new()
+        });
+        let (sending, interrupted) = Sending::open(&dir, number);
+        let gap_us = newest_us..spool.newest_id_us() + 1;
+        let restart = Restart::new(records.clone(), interrupted, gap_us);
+        let (ended, last_ends) =
+            (Ended::new(dir.join("ended"), number, ended_bytes_max), spool.take_ended());
+        if !restart.was_clean() {
+            ended.add(|| last_ends);
+        }
+        let copies = spool.with_hold(Hold::is_copy).into_iter();
+        let inner = Arc::new(Inner {
+            former: former_hosts(&cluster, &records, number, writers),
+            activity: Mutex::new(copies.map(|(id, _)| (id, Activity::Unreported)).collect()),
+            cluster,
+            spool,
+            node: u64::from(number),
+            number,
+            process: AtomicU64::new(random_u64()),
+            version: AtomicU64::new(0),
+            records,
+            restart,
+            ended,
+            sending: Mutex::new(sending),
+            ledger: Mutex::default(),
+            listed: Mutex::default(),
+            is_reviewed: AtomicBool::new(false),
+            is_cut_off: AtomicBool::new(false),
+            review: Notify::new(),
+            copied: Notify::new(),
+            started: Notify::new(),
+            announced: Notify::new(),
+            outgoing: Mutex::default(),
+            streams: Arc::new(Semaphore::new(STREAMS_MAX)),
+            fitness: Mutex::default(),
+            avoided: Mutex::default(),
+            waiting: Mutex::default(),
+            marked_in_isolation: Mutex::default(),
+            takeovers: Mutex::new(takeovers),
+        });
+        let replicator = Arc::new(Replicator(Arc::clone(&inner)));
+        let replica: Weak<Replicator> = Arc::downgrade(&replicator);
+        let replica: Weak<dyn Replica> = replica;
+        inner.spool.replicate_with(replica);
+        Self { inner, replicator }
+    }
+
+    /// Schedule the messages that were in the spool at start, unless another host may have taken
+    /// them over. Then they wait until this host has asked.
+    pub fn recover(&self, queue: &QueueManager, recovered: Recovered) {
+        if self.inner.is_sole_owner() {
+            queue.recover(recovered);
+            return;
+        }
+        drop(recovered);
+        let ids = self.inner.own_messages();
+        if !ids.is_empty() {
+            tracing::warn!("{} messages wait until this host has reached the fleet", ids.len());
+        }
+        lock(&self.inner.waiting).extend(ids);
+    }
+
+    /// Whether a queued message has no copy, although there are other hosts.
+    pub fn lacks_copy(&self, id: EntryId) -> bool {
+        lock(&self.inner.ledger).holders(id).is_empty() && self.inner.has_others()
+    }
+
+    /// Whether no host that answers has a copy about which this one has yet to decide. Until then,
+    /// an empty queue does not show that this host can leave.
+    pub fn is_settled(&self) -> bool {
+        self.inner.is_reviewed.load(Ordering::Relaxed) && !lock(&self.inner.ledger).must_release()
+    }
+
+    /// Run until `stop`. The messages of lost hosts are added to `queue`. While this host
+    /// `is_leaving`, its messages are transferred to others.
+    pub async fn run(
+        self,
+        queue: QueueManager,
+        is_leaving: impl Fn() -> bool,
+        stop: CancellationToken,
+    ) {
+        let inner = &self.inner;
+        let holder = Holder::new(Arc::clone(inner), queue.clone());
+        let handler: Weak<Holder> = Arc::downgrade(&holder);
+        inner.cluster.answer_peers(Topic::COPIES, handler);
+        // In a task of its own: deliveries wait for reports, and the others scan the whole queue.
+        let reports = {
+            let (inner, queue, stop) = (Arc::clone(inner), queue.clone(), stop.clone());
+            tokio::spawn(async move {
+                stop.run_until_cancelled(Reporter { inner: &inner, queue: &queue }.run()).await
+            })
+        };
+        let work = async {
+            tokio::join!(
+                Review::new(inner, &queue).run(),
+                Transfer::new(inner, &queue).run(is_leaving),
+                choice::test_avoided(inner),
+                restart::keep_records(inner, &queue),
+                isolation::stay_in_touch(inner, &queue),
+                inner.watch_hosts(),
+                holder.watch_owners(),
+            )
+        };
+        stop.run_until_cancelled(work).await;
+        let _ = reports.await; // a panic ends the process
+        drop(self.replicator); // copies are made until here
+    }
+
+    /// Report and record the last results. Deliveries must have stopped, and the spool must be
+    /// open.
+    pub async fn finish(&self, queue: &QueueManager) {
+        Reporter { inner: &self.inner, queue }.finish().await;
+        restart::finish(&self.inner, queue).await;
+    }
+}
+
+/// The removed hosts that had this disk. They are recorded, because the spool will be rewritten.
+fn former_hosts(
+    cluster: &Cluster,
+    records: &Records,
+    node: u16,
+    writers: &BTreeSet<u16>,
+) -> BTreeSet<u16> {
+    let state = cluster.view();
+    let mut former = records.former().unwrap_or_else(|error| {
+        tracing::error!(%error, "cannot read which hosts had this disk before");
+        BTreeSet::new()
+    });
+    former.extend(writers);
+    // A disk from another fleet may have the number of a host that has not been removed.
+    former.retain(|host| {
+        *host < node && state.hosts().presence(u64::from(*host)) == Presence::RemovedLost
+    });
+    if !former.is_empty()
+        && let Err(error) = records.write_former(&former)
+    {
+        tracing::error!(%error, "cannot record which hosts had this disk before");
+    }
+    former
+}
+
+impl Inner {
+    fn rule(&self) -> CopyRule {
+        self.cluster.view().settings().get(settings::spool::COPIES)
+    }
+
+    /// The messages that this host has to deliver, in order.
+    fn own_messages(&self) -> Vec<EntryId> {
+        self.spool.with_hold(Hold::is_ours).into_iter().map(|(id, _)| id).collect()
+    }
+
+    /// Record the messages that have ended in the spool, and let their holders know.
+    fn collect_ends(&self) {
+        let ids = self.ended.add(|| self.spool.take_ended());
+        if !ids.is_empty() {
+            let witness = self.witness();
+            let mut ledger = lock(&self.ledger);
+            ids.into_iter().for_each(|id| ledger.finish(id, witness));
+        }
+    }
+
+    /// The host that records the ends of which no holder learns. So each end is on two disks.
+    fn witness(&self) -> Option<u64> {
+        let silent = lock(&self.ledger).silent();
+        self.choose_holder(&silent, CopyRule::Prefer)
+    }
+
+    /// Let the other hosts list their copies on this one: some have a new owner.
+    fn note_new_owner(&self) {
+        self.version.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// This host was out of touch, so owners may have delivered messages without an announcement.
+    /// They report all their copies again, as after a restart.
+    fn forget_activity(&self) {
+        for (id, _) in self.spool.with_hold(Hold::is_copy) {
+            lock(&self.activity).entry(id).or_insert(Activity::Unreported);
+        }
+        self.process.store(random_u64(), Ordering::Relaxed);
+    }
+
+    /// List the copies on a host in the next review.
+    fn list_again(&self, holder: u64) {
+        lock(&self.listed).entry(holder).and_modify(|listing| listing.version = None);
+    }
+
+    /// The other hosts, except those that are lost or may be switched off.
+    fn others(&self) -> Vec<u64> {
+        let state = self.cluster.view();
+        let ids = state.hosts().iter().filter(|host| !has_left(host)).map(|host| host.id);
+        ids.filter(|id| *id != self.node && state.losses().epoch(*id).is_none()).collect()
+    }
+
+    /// The name of a host, or its ID if it was removed.
+    fn name_of(&self, id: u64) -> String {
+        let name = self.cluster.view().hosts().get(id).map(|host| host.name.clone());
+        name.unwrap_or_else(|| format!("host {id}"))
+    }
+
+    async fn ask(&self, holder: u64, call: Vec<u8>) -> Result<Reply, String> {
+        let call = self.cluster.ask_peer(holder, Topic::COPIES, call, None);
+        read(timeout(TIMEOUT, call).await.map_err(|_| "timeout".to_owned())?)
+    }
+}
+
+/// Whether a host was retired without mail. Other hosts have recorded the ends of its messages.
+fn has_left(host: &Host) -> bool {
+    matches!(host.state, HostState::Retired { empty: true, .. })
+}
+
+/// The answer to a call. A refusal is an error.
+fn read(reply: Result<Vec<u8>, PeerError>) -> Result<Reply, String> {
+    let reply = reply.map_err(|error| error.to_string())?;
+    match serde_json::from_slice(&reply) {
+        Ok(Reply::Refused { why }) => Err(why),
+        Ok(reply) => Ok(reply),
+        Err(error) => Err(error.to_string()),
+    }
+}
+
+impl std::fmt::Debug for Copies {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Copies").finish_non_exhaustive()
+    }
+}

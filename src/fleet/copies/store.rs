@@ -1,0 +1,148 @@
+//! The holder stores copies of other hosts' messages.
+
+use std::time::{Duration, Instant};
+
+use mxfleet_cluster::Host;
+use tokio::time::timeout;
+
+use super::evidence::Activity;
+use super::holder::{Holder, Text};
+use super::lock;
+use super::messages::{Copied, Reply};
+use crate::base::telemetry::metrics::METRICS;
+use crate::fleet::messages::Texts;
+use crate::spool::{Draft, EntryId, Hold};
+
+/// How long a message waits for the end of its text, which another call brings.
+const TEXT_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a text waits for its message. The client may have given up.
+const MESSAGE_TIMEOUT: Duration = Duration::from_secs(60);
+
+impl Holder {
+    /// Check that this host can store copies of this owner.
+    pub(super) fn check_ready(&self, owner: u16) -> Result<(), String> {
+        let state = self.inner.cluster.view();
+        if state.hosts().get(u64::from(owner)).is_none() {
+            return Err("the owner is not in the fleet".to_owned());
+        }
+        if !state.hosts().get(self.inner.node).is_some_and(Host::is_in_service) {
+            return Err("this host is not in service".to_owned());
+        }
+        self.check_not_lost(owner)?;
+        if !self.spool().is_writable() {
+            return Err("there is no disk space".to_owned());
+        }
+        Ok(())
+    }
+
+    /// Store copies. One that fails does not affect the others.
+    pub(super) async fn store(
+        &self,
+        owner: u16,
+        messages: Vec<Copied>,
+        mut texts: Texts,
+    ) -> Result<Reply, String> {
+        self.check_ready(owner)?;
+        let state = self.inner.cluster.view();
+        let (mut stored, mut known, mut failed) = (Vec::new(), Vec::new(), Vec::new());
+        let mut active = Vec::new();
+        for Copied { message, has_text, is_at_rest } in messages {
+            let (id, bytes) = (message.id, message.bytes);
+            active.extend((!is_at_rest).then_some((id, Activity::Active)));
+            let draft = match has_text {
+                true => self.take_text(owner, id, bytes).await,
+                false => {
+                    // Chunks have only the ID of their message, so an older text must go first.
+                    drop(lock(&self.texts).remove(&(owner, id)));
+                    texts.receive(self.spool(), id, bytes).await
+                }
+            };
+            let hold = Hold::Copy { owner, held: message.held };
+            match (draft, self.spool().hold_of(id)) {
+                (Ok(draft), None) => stored.push((id, message.store(draft, hold))),
+                (_, Some(Hold::Copy { owner: former, .. } | Hold::Outgoing { to: former, .. }))
+                    if former != owner && state.loss(u64::from(former)).is_some() =>
+                {
+                    failed.push((id, "this host takes over the message".to_owned()));
+                }
+                // The caller has restarted, or it received the message from the former owner.
+                (_, Some(Hold::Copy { .. } | Hold::Outgoing { .. })) => {
+                    self.settle(id);
+                    self.spool().update_copy(id, None, &message.states, hold);
+                    known.push(id);
+                }
+                (_, Some(_)) => failed.push((id, "this host has the message itself".to_owned())),
+                (Err(why), None) => failed.push((id, why)),
+            }
+        }
+        texts.end().await?;
+        let (ids, storing): (Vec<_>, Vec<_>) = stored.into_iter().unzip();
+        lock(&self.inner.activity).extend(active);
+        // They share a sync.
+        let results = futures_util::future::join_all(storing).await;
+        if !known.is_empty() {
+            METRICS
+                .message_copies_total
+                .with_label_values(&["repeated"])
+                .inc_by(known.len() as u64);
+            self.spool().flush().await.map_err(|error| error.to_string())?;
+            let is_lost = |id: &EntryId| !self.is_copy_of(owner, *id);
+            let lost = known.into_iter().filter(is_lost);
+            failed.extend(lost.map(|id| (id, "its copy was deleted".to_owned())));
+        }
+        let results = ids.into_iter().zip(results);
+        failed.extend(results.filter_map(|(id, result)| Some((id, result.err()?))));
+        if !failed.is_empty() {
+            for (id, _) in failed.iter().filter(|(id, _)| self.spool().hold_of(*id).is_none()) {
+                self.settle(*id);
+            }
+            METRICS
+                .message_copies_total
+                .with_label_values(&["refused"])
+                .inc_by(failed.len() as u64);
+        }
+        Ok(Reply::Stored { failed })
+    }
+
+    /// Receive the text of a message that is still arriving at its owner.
+    pub(super) async fn keep_text(
+        &self,
+        owner: u16,
+        id: EntryId,
+        mut texts: Texts,
+    ) -> Result<(), String> {
+        let draft = self.spool().begin_copy(id, 0);
+        let (mut draft, mut bytes) = (draft.map_err(|error| error.to_string())?, 0);
+        while let Some(piece) = texts.next(u64::MAX).await? {
+            draft.push(&piece).await.map_err(|error| error.to_string())?;
+            bytes += piece.len() as u64;
+        }
+        let text = Text { draft, bytes, at: Instant::now() };
+        lock(&self.texts).insert((owner, id), text);
+        self.text_arrived.notify_waiters();
+        Ok(())
+    }
+
+    async fn take_text(&self, owner: u16, id: EntryId, bytes: u64) -> Result<Draft, String> {
+        let arrival = async {
+            loop {
+                let arrived = self.text_arrived.notified();
+                if let Some(text) = lock(&self.texts).remove(&(owner, id)) {
+                    return text;
+                }
+                arrived.await;
+            }
+        };
+        let text = timeout(TEXT_TIMEOUT, arrival).await;
+        let text = text.map_err(|_| "the text did not arrive".to_owned())?;
+        match text.bytes == bytes {
+            true => Ok(text.draft),
+            false => Err(format!("received {} bytes instead of {bytes}", text.bytes)),
+        }
+    }
+
+    /// Delete texts whose message was not stored.
+    pub(super) fn drop_texts(&self) {
+        lock(&self.texts).retain(|_, text| text.at.elapsed() < MESSAGE_TIMEOUT);
+    }
+}

@@ -1,0 +1,231 @@
+//! Calls that a holder refuses, and what it does with copies.
+
+use bytes::Bytes;
+use mxfleet_cluster::{Command, HostCommand, Request};
+use serde_json::json;
+
+use super::evidence::Found;
+use super::messages::{Call, Copied, Reply, Waiting};
+use super::*;
+use crate::base::system::clock::wall_ms;
+use crate::delivery::worker::tests::{World, envelope, limits, wait_until};
+use crate::fleet::messages::{SentMessage, Texts};
+use crate::fleet::tests::with_host_2;
+use crate::spool::RecipientState;
+use crate::spool::sim_fs::{EIO, SimFs};
+
+const TEXT: &[u8] = b"Subject: x\r\n\r\nhello\r\n";
+
+/// Host 1, in a fleet with host 2.
+async fn holder() -> (Arc<Holder>, World) {
+    holder_on(&SimFs::new()).await
+}
+
+async fn holder_on(fs: &SimFs) -> (Arc<Holder>, World) {
+    let dir = Arc::new(tempfile::tempdir().unwrap());
+    let world = World::on(Arc::new(fs.clone()), dir, Cluster::detached(), limits());
+    with_host_2(&world.cluster, &[]).await;
+    (Holder::new(settled(&world).inner, world.deliveries.clone()), world)
+}
+
+/// The copies of host 1, after a review.
+pub(crate) fn settled(world: &World) -> Copies {
+    let (cluster, spool) = (world.cluster.clone(), world.spool.clone());
+    let (dir, ended_bytes_max) = (world.dir.path().join("copies"), 1 << 20);
+    let copies =
+        Copies::open(Parts { cluster, spool, node: 1, dir, ended_bytes_max }, 0, &[].into());
+    copies.inner.is_reviewed.store(true, Ordering::Relaxed);
+    copies
+}
+
+fn message(micros: u64, bytes: u64) -> SentMessage {
+    SentMessage {
+        id: EntryId::new(micros, 2).unwrap(),
+        bytes,
+        held: false,
+        envelope: Arc::new(envelope(&["a@acme.test"])),
+        states: vec![RecipientState::default()],
+    }
+}
+
+async fn call(holder: &Arc<Holder>, from: u16, call: &Call, texts: &[u8]) -> Result<Reply, String> {
+    let texts = Texts::new(Bytes::copy_from_slice(texts).into());
+    Arc::clone(holder).reply(from, &call.encode(), texts).await
+}
+
+fn store(messages: impl IntoIterator<Item = SentMessage>) -> Call {
+    let copied = |message| Copied { message, has_text: false, is_at_rest: false };
+    Call::Store { messages: messages.into_iter().map(copied).collect() }
+}
+
+fn deliver(id: EntryId) -> Call {
+    Call::Deliver { ids: vec![id], is_possible: false }
+}
+
+/// Returns the epoch of the loss.
+async fn lose_host_2(world: &World) -> u64 {
+    let (name, moves) = ("mx2".to_owned(), Vec::new());
+    let retire = Command::Host(HostCommand::Retire { name, force: true, moves });
+    let request = Request::new(7, "test", wall_ms(), retire);
+    world.cluster.propose(request).await.unwrap().unwrap();
+    world.cluster.view().losses().epoch(2).unwrap()
+}
+
+fn failed(reply: Result<Reply, String>) -> Vec<EntryId> {
+    match reply {
+        Ok(Reply::Stored { failed }) => failed.into_iter().map(|(id, _)| id).collect(),
+        other => panic!("{other:?}"),
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn copies_are_stored_once_and_deleted_only_for_their_owner() {
+    let (holder, world) = holder().await;
+    let (one, two) = (message(1, TEXT.len() as u64), message(2, TEXT.len() as u64));
+    let both = store([one.clone(), two.clone()]);
+    for _ in 0..2 {
+        assert!(failed(call(&holder, 2, &both, &[TEXT, TEXT].concat()).await).is_empty());
+        assert_eq!(world.spool.stats().copies, 2);
+    }
+    assert!(METRICS.message_copies_total.with_label_values(&["repeated"]).get() >= 2);
+    let ids = vec![one.id];
+    for other in [Call::Release { ids: ids.clone(), ended: Vec::new() }, deliver(one.id)] {
+        call(&holder, 3, &other, &[]).await.unwrap();
+    }
+    world.spool.flush().await.unwrap();
+    assert_eq!(world.spool.stats().copies, 2, "host 3 is not the owner");
+    call(&holder, 2, &Call::Release { ids: Vec::new(), ended: ids }, &[]).await.unwrap();
+    call(&holder, 2, &deliver(two.id), &[]).await.unwrap();
+    world.spool.flush().await.unwrap();
+    assert_eq!((world.spool.hold_of(one.id), world.spool.hold_of(two.id)), (None, Some(Hold::No)));
+    wait_until("it is scheduled", || world.deliveries.ids(None) == [two.id]).await;
+    let asked = Call::Find { owner: 2, ids: vec![one.id, two.id, message(3, 0).id] };
+    let Ok(Reply::Found { found }) = call(&holder, 2, &asked, &[]).await else {
+        panic!("no answer")
+    };
+    assert_eq!(found, [(two.id, Found::Owner(1)), (one.id, Found::End)]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_copy_with_a_wrong_size_is_refused_and_the_others_are_stored() {
+    let (holder, world) = holder().await;
+    let size = TEXT.len() as u64;
+    assert!(call(&holder, 2, &store([message(1, size - 1)]), TEXT).await.is_err(), "too long");
+    assert_eq!(failed(call(&holder, 2, &store([message(2, size + 1)]), TEXT).await).len(), 1);
+    assert_eq!(failed(call(&holder, 2, &store([message(3, u64::MAX)]), TEXT).await).len(), 1);
+    let no_recipients = SentMessage { states: Vec::new(), ..message(4, size) };
+    let good = message(5, size);
+    let texts = [TEXT, TEXT].concat();
+    let reply = call(&holder, 2, &store([no_recipients.clone(), good.clone()]), &texts).await;
+    assert_eq!(failed(reply), [no_recipients.id]);
+    let copies: Vec<EntryId> =
+        world.spool.with_hold(Hold::is_copy).into_iter().map(|(id, _)| id).collect();
+    assert_eq!(copies, [good.id]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn calls_of_strangers_and_invalid_calls_are_refused() {
+    let (holder, world) = holder().await;
+    let copy = store([message(1, TEXT.len() as u64)]);
+    assert!(call(&holder, 9, &copy, TEXT).await.unwrap_err().contains("not in the fleet"));
+    for invalid in [json!({"call": "store"}), json!({"call": "other"}), json!([1])] {
+        let texts = Texts::new(Bytes::new().into());
+        assert!(Arc::clone(&holder).reply(2, invalid.to_string().as_bytes(), texts).await.is_err());
+    }
+    assert_eq!(world.spool.stats().copies, 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_text_that_came_before_its_message_is_used() {
+    let (holder, world) = holder().await;
+    let sent = message(1, TEXT.len() as u64);
+    call(&holder, 2, &Call::Text { id: sent.id }, TEXT).await.unwrap();
+    let copy = Call::Store {
+        messages: vec![Copied { message: sent.clone(), has_text: true, is_at_rest: false }],
+    };
+    assert!(failed(call(&holder, 2, &copy, &[]).await).is_empty());
+    let stored = world.spool.load(sent.id).unwrap().unwrap();
+    assert_eq!(stored.text().next_chunk().await.unwrap().unwrap(), TEXT);
+    let missing = SentMessage { id: EntryId::new(7, 2).unwrap(), ..sent };
+    let copy = Call::Store {
+        messages: vec![Copied { message: missing, has_text: true, is_at_rest: false }],
+    };
+    assert_eq!(failed(call(&holder, 2, &copy, &[]).await).len(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lost_owners_mail_is_delivered_with_its_history_and_marked_if_it_may_be_a_duplicate() {
+    let (holder, world) = holder().await;
+    let sent = [1, 2, 3].map(|n| message(n, TEXT.len() as u64));
+    let copies = store(sent.clone());
+    assert!(failed(call(&holder, 2, &copies, &[TEXT, TEXT, TEXT].concat()).await).is_empty());
+    let later_us = (wall_ms() + 3_600_000) * 1000;
+    let state = |due_us| RecipientState { attempts: 2, due_us, ..RecipientState::default() };
+    let waiting =
+        |at: usize, due_us| Waiting { id: sent[at].id, held: false, states: vec![state(due_us)] };
+    // The second was due before its owner was lost.
+    let update = Call::Update { messages: vec![waiting(0, later_us), waiting(1, 1_000_000)] };
+    call(&holder, 2, &update, &[]).await.unwrap();
+    let epoch = lose_host_2(&world).await;
+    call(&holder, 2, &Call::TakeOver { host: 2, epoch, is_owner: true }, &[]).await.unwrap();
+    assert_eq!(holder.inner.own_messages(), sent.each_ref().map(|sent| sent.id));
+    wait_until("the takeover", || !holder.inner.status().takeovers.is_empty()).await;
+    let stored = world.spool.load(sent[0].id).unwrap().unwrap();
+    let RecipientState { attempts, due_us, .. } = stored.states[0];
+    assert_eq!((attempts, due_us / 1_000_000), (2, later_us / 1_000_000));
+    let log = world.log();
+    let possible = |at: usize| {
+        let id = sent[at].id.to_string();
+        let line = log.lines().find(|line| line.contains(&id) && line.contains("taken over"));
+        line.unwrap().contains("may have delivered it already")
+    };
+    assert_eq!([possible(0), possible(1), possible(2)], [false, true, true]);
+    for refused in [copies, Call::Active { ids: vec![sent[0].id] }] {
+        assert!(call(&holder, 2, &refused, &[]).await.unwrap_err().contains("lost"));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_copy_that_is_found_to_be_damaged_is_not_an_end() {
+    let fs = SimFs::new();
+    let (holder, world) = holder_on(&fs).await;
+    let sent = [1, 2].map(|n| message(n, TEXT.len() as u64));
+    let copies = store(sent.clone());
+    assert!(failed(call(&holder, 2, &copies, &[TEXT, TEXT].concat()).await).is_empty());
+    for path in fs.names() {
+        fs.damage(&path, |bytes| {
+            let first = memchr::memmem::find(bytes, b"a@acme.test");
+            first.into_iter().for_each(|at| bytes[at] ^= 1);
+        });
+    }
+    holder.take_over_from(2, lose_host_2(&world).await).await.unwrap();
+    wait_until("the quarantine", || holder.inner.own_messages() == [sent[1].id]).await;
+    let asked = Call::Find { owner: 2, ids: sent.each_ref().map(|sent| sent.id).into() };
+    let Ok(Reply::Found { found }) = call(&holder, 2, &asked, &[]).await else {
+        panic!("no answer")
+    };
+    assert_eq!(found, [(sent[1].id, Found::Owner(1))], "the owner keeps the other one");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_message_is_handed_over_once_with_its_state_and_its_sender_holds_the_copy() {
+    let fs = SimFs::new();
+    let (holder, world) = holder_on(&fs).await;
+    let (sent, unknown) = (message(1, TEXT.len() as u64), message(2, 0));
+    assert!(failed(call(&holder, 2, &store([sent.clone()]), TEXT).await).is_empty());
+    let state = RecipientState { attempts: 2, due_us: u64::MAX, ..RecipientState::default() };
+    let waiting = |id| Waiting { id, held: true, states: vec![state.clone()] };
+    let hand_over = Call::HandOver { messages: vec![waiting(sent.id), waiting(unknown.id)] };
+    fs.fail_syncs(Some(EIO));
+    assert!(call(&holder, 2, &hand_over, &[]).await.is_err());
+    fs.fail_syncs(None);
+    wait_until("a new segment", || world.spool.is_writable()).await;
+    for expected in [vec![unknown.id], vec![sent.id, unknown.id]] {
+        let reply = call(&holder, 2, &hand_over, &[]).await;
+        assert!(matches!(&reply, Ok(Reply::Missing { missing, .. }) if *missing == expected));
+    }
+    let stored = world.spool.load(sent.id).unwrap().unwrap();
+    assert_eq!((stored.hold, stored.states[0].attempts), (Hold::Operator, 2));
+    assert_eq!(world.deliveries.ids(None), [sent.id]);
+    assert_eq!(lock(&holder.inner.ledger).holders(sent.id), [2]);
+}

@@ -1,0 +1,239 @@
+//! Transfers the queue of a host that leaves service: copy, then hand over.
+//!
+//! 1. The sender stops delivering a message, and stores a copy at the receiver if there is none.
+//! 2. The sender durably turns its own entry into a copy for the receiver (`Hold::Outgoing`).
+//! 3. The sender hands the message over, and repeats that until the receiver has answered.
+//!
+//! The two hosts have now swapped their roles. So everything else is that of any copy: it stays
+//! until the new owner has another one, and is taken over if that host is lost.
+
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures_util::{StreamExt as _, stream};
+use mxfleet_cluster::Host;
+use tokio::sync::Semaphore;
+use tokio::time::sleep;
+
+use super::batch::Source;
+use super::evidence::Activity;
+use super::holder::Holder;
+use super::messages::{Call, Reply, Waiting};
+use super::report::{first_part, read_states};
+use super::{Inner, lock};
+use crate::base::system::clock::wall_ms;
+use crate::base::telemetry::metrics::METRICS;
+use crate::delivery::worker::QueueManager;
+use crate::spool::{EntryId, Hold, ReadError};
+
+/// How often this host checks for work.
+const CHECK_EVERY: Duration = Duration::from_millis(500);
+/// Messages that are handed over together.
+const BATCH: usize = 64;
+/// Texts that are sent at the same time. Raft shares the connection.
+const TEXTS_AT_ONCE: usize = 8;
+/// How long a host that did not take a message gets no other one.
+const PAUSE: Duration = Duration::from_secs(5);
+
+/// The transfers of a host.
+pub(super) struct Transfer<'a> {
+    inner: &'a Arc<Inner>,
+    queue: &'a QueueManager,
+    /// Messages in the queues of other hosts, as last reported, plus those chosen for them since.
+    queued: HashMap<u64, u64>,
+    paused_until: HashMap<u64, Instant>,
+}
+
+impl<'a> Transfer<'a> {
+    pub(super) fn new(inner: &'a Arc<Inner>, queue: &'a QueueManager) -> Self {
+        Self { inner, queue, queued: HashMap::new(), paused_until: HashMap::new() }
+    }
+
+    /// Transfer all messages while this host `is_leaving`, and complete interrupted transfers.
+    pub(super) async fn run(mut self, is_leaving: impl Fn() -> bool) {
+        let (inner, is_outgoing) = (self.inner, |hold| matches!(hold, Hold::Outgoing { .. }));
+        // Other hosts may have the messages of one that is lost, or whose disk went back in time.
+        let is_owner = || inner.is_sole_owner() && lock(&inner.ledger).is_checked;
+        let mut has_outgoing = true;
+        loop {
+            sleep(CHECK_EVERY).await;
+            if has_outgoing && is_owner() {
+                let outgoing = inner.spool.with_hold(is_outgoing);
+                has_outgoing = !outgoing.is_empty() || !inner.spool.is_writable();
+                for batch in outgoing.chunks(BATCH) {
+                    self.hand_over(batch.iter().map(|(id, _)| *id).collect()).await;
+                }
+            }
+            let own = if is_leaving() { inner.own_messages() } else { Vec::new() };
+            for batch in own.chunks(BATCH).take_while(|_| is_leaving() && is_owner()) {
+                has_outgoing = true;
+                let prepared = self.prepare_all(batch).await;
+                self.hand_over(prepared).await;
+            }
+        }
+    }
+
+    /// Steps 1 and 2. Returns the messages for which they were done.
+    async fn prepare_all(&mut self, ids: &[EntryId]) -> Vec<EntryId> {
+        let chosen: Vec<_> = ids.iter().filter_map(|id| Some((*id, self.choose(*id)?))).collect();
+        let (inner, queue, texts) = (self.inner, self.queue, &Semaphore::new(TEXTS_AT_ONCE));
+        let prepare =
+            |(id, to)| async move { (id, to, prepare(inner, queue, id, to, texts).await) };
+        let results: Vec<_> =
+            stream::iter(chosen).map(prepare).buffer_unordered(BATCH).collect().await;
+        let mut prepared = Vec::new();
+        for (id, to, result) in results {
+            match result {
+                Ok(is_prepared) => prepared.extend(is_prepared.then_some(id)),
+                Err(why) => self.pause(to, &why),
+            }
+        }
+        prepared
+    }
+
+    /// Step 3.
+    async fn hand_over(&mut self, ids: Vec<EntryId>) {
+        let spool = &self.inner.spool;
+        if ids.is_empty() {
+            return;
+        }
+        if let Err(error) = spool.flush().await {
+            return tracing::warn!(%error, "cannot record transferred messages yet");
+        }
+        let mut by_receiver: HashMap<u16, Vec<EntryId>> = HashMap::new();
+        for id in ids {
+            if let Some(Hold::Outgoing { to, .. }) = spool.hold_of(id) {
+                by_receiver.entry(to).or_default().push(id);
+            }
+        }
+        for (to, ids) in by_receiver {
+            let mut messages = read_states(spool, ids).await;
+            while !messages.is_empty() && !self.is_paused(u64::from(to)) {
+                if let Err(why) = self.call(to, first_part(&mut messages)).await {
+                    self.pause(u64::from(to), &why);
+                }
+            }
+        }
+    }
+
+    async fn call(&mut self, owner: u16, mut messages: Vec<Waiting>) -> Result<(), String> {
+        let (inner, host) = (self.inner, u64::from(owner));
+        let holds: Vec<(EntryId, bool)> = messages.iter().map(|one| (one.id, one.held)).collect();
+        // The receiver of an active one has it. If not, it has lost the result of a delivery.
+        messages.retain(|one| lock(&inner.activity).get(&one.id) != Some(&Activity::Active));
+        let is_complete = messages.len() == holds.len();
+        let reply = inner.ask(host, Call::HandOver { messages }.encode()).await?;
+        let Reply::Missing { missing, queued } = reply else { return Err(reply.unexpected()) };
+        self.queued.insert(host, queued);
+        METRICS.messages_transferred_total.with_label_values(&["sent"]).inc_by(holds.len() as u64);
+        for (id, held) in holds {
+            inner.spool.update_copy(id, Some(owner), &[], Hold::Copy { owner, held });
+            lock(&inner.ledger).remove(host, [id].into_iter());
+        }
+        inner.spool.flush().await.map_err(|error| error.to_string())?;
+        if !is_complete || !missing.is_empty() {
+            inner.note_new_owner(); // it finds out what has happened to them
+        }
+        Ok(())
+    }
+
+    fn pause(&mut self, host: u64, why: &str) {
+        if !self.is_paused(host) {
+            tracing::info!("cannot transfer messages to {} now: {why}", self.inner.name_of(host));
+        }
+        self.paused_until.insert(host, Instant::now() + PAUSE);
+    }
+
+    fn is_paused(&self, host: u64) -> bool {
+        self.paused_until.get(&host).is_some_and(|until| *until > Instant::now())
+    }
+
+    /// The host in service with the shortest queue; one with a copy, if possible.
+    fn choose(&mut self, id: EntryId) -> Option<u64> {
+        let (state, now_ms) = (self.inner.cluster.view(), wall_ms());
+        let (others, holders) = (self.inner.others(), lock(&self.inner.ledger).holders(id));
+        let serves = |host: &&Host| host.is_in_service() && others.contains(&host.id);
+        // Customers' servers may not know the addresses of a new host yet.
+        let is_allowed = |host: &Host| state.allowed_from_ms(host) <= now_ms;
+        let has_allowed = state.hosts().iter().filter(serves).any(is_allowed);
+        let hosts = state.hosts().iter().filter(serves);
+        let hosts = hosts.filter(|host| !has_allowed || is_allowed(host)).map(|host| host.id);
+        let chosen = hosts.filter(|host| !self.is_paused(*host)).min_by_key(|host| {
+            (!holders.contains(host), self.queued.get(host).copied().unwrap_or_default())
+        })?;
+        *self.queued.entry(chosen).or_default() += 1;
+        Some(chosen)
+    }
+}
+
+/// Steps 1 and 2 for one message. `Ok(false)`: it is busy or gone.
+async fn prepare(
+    inner: &Arc<Inner>,
+    queue: &QueueManager,
+    id: EntryId,
+    host: u64,
+    texts: &Semaphore,
+) -> Result<bool, String> {
+    let to = u16::try_from(host).map_err(|error| error.to_string())?;
+    if lock(&inner.ledger).unverified.contains(&id) {
+        return Ok(false);
+    }
+    let Ok(Some(message)) = queue.take(id).await else { return Ok(false) };
+    let held = message.hold.is_held();
+    if !lock(&inner.ledger).holders(id).contains(&host) {
+        let (_turn, message) = (texts.acquire().await, Arc::new(message));
+        let copied = inner.copy_to(host, (&*message).into(), Source::Spool(message)).await;
+        if let Err(why) = copied {
+            while let Err(error) = queue.adopt(id).await {
+                tracing::error!(%id, %error, "cannot requeue a message that was not transferred");
+                sleep(PAUSE).await;
+            }
+            return Err(why.to_string());
+        }
+    }
+    inner.spool.set_hold(id, Hold::Outgoing { to, held });
+    Ok(true)
+}
+
+/// Read a message to its end, which verifies its checksums.
+async fn read_text(queue: &QueueManager, id: EntryId) -> Result<(), ReadError> {
+    let Some(message) = queue.read(id).await? else { return Ok(()) };
+    let mut text = message.text();
+    while text.next_chunk().await?.is_some() {}
+    Ok(())
+}
+
+impl Holder {
+    /// Deliver the messages that `sender` hands over.
+    pub(super) async fn accept(
+        &self,
+        sender: u16,
+        messages: Vec<Waiting>,
+    ) -> Result<Reply, String> {
+        // The sender may delete its copy soon. A damaged one here goes to the quarantine now.
+        for message in messages.iter().filter(|message| self.is_copy_of(sender, message.id)) {
+            if let Err(error @ ReadError::Io { .. }) = read_text(&self.queue, message.id).await {
+                return Err(error.to_string());
+            }
+        }
+        let turn = self.taking_over.lock().await;
+        self.check_not_lost(sender)?;
+        self.check_not_lost(self.inner.number)?;
+        let ids: Vec<EntryId> = messages.iter().map(|message| message.id).collect();
+        let copies = messages.into_iter().filter(|message| self.is_copy_of(sender, message.id));
+        copies.for_each(|message| self.update(sender, message));
+        self.spool().flush().await.map_err(|error| error.to_string())?;
+        let acquired = self.acquire(sender, ids.clone()).await;
+        drop(turn);
+        let received = METRICS.messages_transferred_total.with_label_values(&["received"]);
+        received.inc_by(acquired.len() as u64);
+        for id in &acquired {
+            lock(&self.inner.ledger).add_listed(u64::from(sender), *id);
+        }
+        let known: HashSet<EntryId> = acquired.iter().copied().collect();
+        self.adopt(acquired).await;
+        let missing = ids.into_iter().filter(|id| !known.contains(id)).collect();
+        Ok(Reply::Missing { missing, queued: self.spool().stats().messages })
+    }
+}

@@ -1,0 +1,173 @@
+//! A host checks its own messages against what the others know: after its start, after its return,
+//! and when a holder lacks a copy. They may have ended or moved to another host.
+
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+
+use futures_util::{StreamExt as _, stream};
+
+use super::evidence::{self, Activity, Own, Survivor};
+use super::find::Findings;
+use super::messages::{Call, Reply};
+use super::{Inner, find, lock};
+use crate::delivery::worker::{Doubt, QueueManager};
+use crate::spool::{EntryId, Hold};
+
+/// Messages that are taken out of the schedule at the same time, so that they share a sync.
+const AT_ONCE: usize = 64;
+
+/// What holders have listed about the messages of the last process: their activity, and whether
+/// they have results that this host lacks.
+pub(super) type Reports = HashMap<EntryId, (Activity, bool)>;
+
+/// The result of a check.
+#[derive(Debug, Default)]
+pub(super) struct Verified {
+    /// Messages that have ended or belong to another host.
+    pub(super) superseded: usize,
+    /// Those of them that are being delivered at the moment, and wait for another check.
+    pub(super) busy: usize,
+}
+
+/// What has become of a message that others know better.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum GivenUp {
+    Done,
+    /// It is being delivered.
+    Busy,
+    /// This host has ended or transferred it itself, since it asked.
+    Gone,
+}
+
+/// Act on what was found about messages of this host. `doubt`: why uncertain ones are marked.
+pub(super) async fn apply(
+    inner: &Inner,
+    queue: &QueueManager,
+    ids: &[EntryId],
+    findings: &Findings,
+    doubt: Option<Doubt>,
+) -> Verified {
+    let mut superseded = Vec::new();
+    for id in ids.iter().copied() {
+        match evidence::own(findings.of(id)) {
+            Own::Delete => {
+                inner.ended.add(|| vec![id]); // the next check may get no answer
+                superseded.push((id, None));
+            }
+            Own::Yield(owner) => superseded.push((id, Some(owner))),
+            Own::Deliver { is_possible } => {
+                if let (true, Some(doubt)) = (is_possible, doubt) {
+                    mark(queue, id, doubt).await;
+                } else if !findings.is_complete() && lock(&inner.ledger).unverified.contains(&id) {
+                    mark(queue, id, Doubt::Unanswered).await;
+                }
+                lock(&inner.ledger).unverified.remove(&id);
+            }
+        }
+    }
+    lock(&inner.ledger).unverified.extend(superseded.iter().map(|(id, _)| *id));
+    let given_up = stream::iter(superseded).map(|(id, owner)| give_up(inner, queue, id, owner));
+    let given_up: Vec<GivenUp> = given_up.buffer_unordered(AT_ONCE).collect().await;
+    let count = given_up.iter().filter(|one| **one != GivenUp::Gone).count();
+    let mut busy = given_up.iter().filter(|one| **one == GivenUp::Busy).count();
+    if count > 0 {
+        if let Err(error) = inner.spool.flush().await {
+            tracing::warn!(%error, "cannot record that other hosts have some messages yet");
+            busy = count;
+        }
+        inner.note_new_owner();
+    }
+    Verified { superseded: count, busy }
+}
+
+/// Delete a message, or keep it as a copy for its `owner`.
+async fn give_up(inner: &Inner, queue: &QueueManager, id: EntryId, owner: Option<u16>) -> GivenUp {
+    let is_waiting = lock(&inner.waiting).remove(&id);
+    let own = || inner.spool.hold_of(id).filter(|hold| hold.is_ours());
+    if !is_waiting && own().is_some() && queue.take(id).await.is_err() && own().is_some() {
+        return GivenUp::Busy;
+    }
+    lock(&inner.ledger).unverified.remove(&id);
+    let Some(hold) = own() else { return GivenUp::Gone };
+    match owner {
+        Some(owner) => {
+            lock(&inner.activity).insert(id, Activity::Unreported);
+            inner.spool.set_hold(id, Hold::Copy { owner, held: hold.is_held() });
+        }
+        None => inner.spool.remove_copy(id),
+    }
+    GivenUp::Done
+}
+
+/// Check messages whose copies are missing. If the fleet has not declared this host lost, only a
+/// disk that went back in time explains that others know better.
+pub(super) async fn check(inner: &Arc<Inner>, queue: &QueueManager, ids: &[EntryId]) {
+    if ids.is_empty() || inner.loss(&inner.cluster.view()).is_some() {
+        return; // a host that returns checks all its messages
+    }
+    let findings = find::ask(inner, &inner.others(), inner.number, ids).await;
+    for why in &findings.failures {
+        tracing::warn!("cannot find out whether messages were delivered already: {why}");
+    }
+    // Later, a message may be active because this process delivers it.
+    let was_interrupted = !inner.restart.was_clean() && !lock(&inner.ledger).is_checked;
+    let doubt = was_interrupted.then_some(Doubt::Interrupted);
+    let Verified { superseded, .. } = apply(inner, queue, ids, &findings, doubt).await;
+    if superseded > 0 && inner.is_sole_owner() {
+        let evidence = format!("{superseded} of its messages have ended or moved to another host");
+        inner.restart.note_rollback(&evidence);
+    }
+}
+
+/// Ask a host whether this one has accepted messages of which its disk knows nothing.
+pub(super) async fn check_gap(inner: &Inner, host: u64) {
+    let call = Call::HasEnded { period_us: inner.restart.gap_us() };
+    if let Ok(Reply::Answer { yes: true }) = inner.ask(host, call.encode()).await {
+        let host = inner.name_of(host);
+        inner.restart.note_rollback(&format!("{host} knows of messages that it has forgotten"));
+    }
+}
+
+/// Mark the messages that the last process may have delivered without a record, unless they are
+/// `marked`.
+pub(super) async fn mark_survivors(
+    inner: &Inner,
+    queue: &QueueManager,
+    reports: &Reports,
+    marked: &mut HashSet<EntryId>,
+) {
+    let (restart, before) = (&inner.restart, marked.len());
+    for id in inner.own_messages().into_iter().filter(|id| restart.is_older(*id)) {
+        let report = reports.get(&id);
+        let mut survivor = Survivor {
+            was_being_sent: restart.interrupted.contains(&id),
+            is_journal_short: restart.has_machine_crashed(),
+            disk_went_back: restart.went_back(),
+            activity: report.map(|(activity, _)| *activity),
+            lacks_results: report.is_some_and(|(_, lacks_results)| *lacks_results),
+        };
+        // One that is unverified has ended or moved, and is not delivered here.
+        if evidence::doubt(survivor).is_none() || lock(&inner.ledger).unverified.contains(&id) {
+            continue;
+        }
+        // The next delivery reports a message that cannot be read.
+        let Ok(Some(message)) = queue.read(id).await else { continue };
+        let open = message.pending().destinations;
+        survivor.is_journal_short &=
+            !open.iter().all(|to| restart.was_unreachable(&to.destination));
+        if let Some(doubt) = evidence::doubt(survivor).filter(|_| marked.insert(id)) {
+            queue.mark(&message, doubt);
+        }
+    }
+    if let marked @ 1.. = marked.len() - before {
+        tracing::warn!("this host may have delivered {marked} messages before its start already");
+    }
+}
+
+/// Mark a message as a possible duplicate.
+pub(super) async fn mark(queue: &QueueManager, id: EntryId, doubt: Doubt) {
+    // The next delivery reports a message that cannot be read.
+    if let Ok(Some(message)) = queue.read(id).await {
+        queue.mark(&message, doubt);
+    }
+}

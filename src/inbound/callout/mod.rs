@@ -1,0 +1,174 @@
+//! Stage 3, for domains that want it: callout verification. The customer's server is asked whether
+//! a recipient exists while the client waits.
+//!
+//! A callout is MAIL FROM:<> and RCPT TO, by the route and TLS policy of the domain, on connections
+//! that are kept for the next one. The fleet caches the results for a while. They are no rejections
+//! and list nobody. A server that accepts any recipient is detected with a random one.
+//!
+//! Listed recipients of all domains are verified again in the background: [`recheck`].
+//!
+//! Callouts never delay mail: if the server is unreachable, slow, busy or unclear, the recipient is
+//! accepted, as it would be without callouts. They cannot overload a server either: each domain has
+//! a few connections and a bounded queue, and a callout costs less than the message it may save.
+
+mod queue;
+mod recheck;
+#[cfg(test)]
+mod tests;
+mod verifier;
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
+
+use mxfleet_cluster::{Cluster, RecipientObservation, Verification};
+
+use crate::base::config::Limits;
+use crate::base::smtp::Address;
+use crate::base::system::clock;
+use crate::base::telemetry::metrics::METRICS;
+use crate::delivery::client::Client;
+use crate::delivery::route::Router;
+use crate::reports::blacklist::Observations;
+
+use queue::{Queue, Queued};
+use recheck::RecheckQueue;
+
+/// Whether deliveries to a domain fail at the moment.
+pub type IsFailing = Arc<dyn Fn(&str) -> bool + Send + Sync>;
+
+/// What callouts depend on.
+pub struct Parts {
+    /// The replicated state, with cached results.
+    pub cluster: Cluster,
+    /// Finds the servers of a domain.
+    pub router: Router,
+    /// Connects to them.
+    pub client: Client,
+    /// Reports results to the fleet.
+    pub observations: Observations,
+    /// Recognizes servers that are down.
+    pub is_failing: IsFailing,
+    /// The configured limits.
+    pub limits: Arc<Limits>,
+}
+
+/// Verifies recipients by callout. Clones share their state.
+#[derive(Clone)]
+pub struct Callout {
+    inner: Arc<Inner>,
+}
+
+struct Inner {
+    parts: Parts,
+    queue: Mutex<Queue>,
+    rechecks: Mutex<RecheckQueue>,
+}
+
+/// The result of a callout.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Finding {
+    /// The server accepts mail for the recipient.
+    Valid,
+    /// The recipient does not exist.
+    Unknown,
+    /// The reply means neither.
+    Unclear,
+    /// The server could not be asked.
+    Unreachable,
+    /// Too many callouts are waiting for the server.
+    Busy,
+    /// The server did not reply in time.
+    Timeout,
+}
+
+impl Finding {
+    /// The label of the metrics.
+    fn as_str(self) -> &'static str {
+        match self {
+            Self::Valid => "valid",
+            Self::Unknown => "unknown",
+            Self::Unclear => "unclear",
+            Self::Unreachable => "unreachable",
+            Self::Busy => "busy",
+            Self::Timeout => "timeout",
+        }
+    }
+}
+
+impl Callout {
+    /// Creates the queues; connections are made when needed.
+    pub fn new(parts: Parts) -> Self {
+        let limits = &parts.limits;
+        let queue = Queue::new(limits.callout_connections_max, limits.callouts_waiting_max);
+        let rechecks = RecheckQueue::new(limits);
+        let inner = Inner { parts, queue: Mutex::new(queue), rechecks: Mutex::new(rechecks) };
+        Self { inner: Arc::new(inner) }
+    }
+
+    /// Whether a recipient may be accepted: `false` only if its server does not know it. Returns
+    /// within `callout_timeout`.
+    pub async fn accepts(&self, recipient: &Address) -> bool {
+        let key = recipient.canonical();
+        let (result, accepts) = match self.cached(&key) {
+            Some(accepts) => ("cached", accepts),
+            None => {
+                let finding = self.verify(recipient, key).await;
+                (finding.as_str(), finding != Finding::Unknown)
+            }
+        };
+        METRICS.callouts_total.with_label_values(&[result]).inc();
+        accepts
+    }
+
+    /// The result of an earlier callout, of this node or another.
+    fn cached(&self, key: &str) -> Option<bool> {
+        let pending = self.inner.parts.observations.get(key);
+        if let Some(RecipientObservation::Answered { is_known, .. }) = pending {
+            return is_known;
+        }
+        match self.inner.parts.cluster.view().recipients().verification(key, clock::wall_ms()) {
+            Verification::Passes => Some(true),
+            Verification::Unknown => Some(false),
+            Verification::Ask => None,
+        }
+    }
+
+    async fn verify(&self, recipient: &Address, key: String) -> Finding {
+        let (inner, domain) = (&self.inner, recipient.domain());
+        if (inner.parts.is_failing)(domain) {
+            return Finding::Unreachable;
+        }
+        let queued = inner.queue().push(recipient, key, Instant::now());
+        let finding = match queued {
+            Queued::Waiting { finding, needs_verifier } => {
+                if needs_verifier {
+                    tokio::spawn(verifier::run(Arc::clone(inner), domain.to_owned()));
+                }
+                finding
+            }
+            Queued::Unreachable => return Finding::Unreachable,
+            Queued::Full => return Finding::Busy,
+        };
+        let timeout = inner.parts.limits.callout_timeout;
+        match tokio::time::timeout(timeout, finding).await {
+            Ok(finding) => finding.unwrap_or(Finding::Unreachable),
+            Err(_) => Finding::Timeout,
+        }
+    }
+}
+
+impl Inner {
+    fn queue(&self) -> MutexGuard<'_, Queue> {
+        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn rechecks(&self) -> MutexGuard<'_, RecheckQueue> {
+        self.rechecks.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl std::fmt::Debug for Callout {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Callout").finish_non_exhaustive()
+    }
+}

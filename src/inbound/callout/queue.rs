@@ -1,0 +1,170 @@
+//! Callouts that are waiting, by domain, and the verifiers that make them. Pure.
+
+use std::collections::{HashMap, VecDeque};
+use std::sync::Arc;
+use std::time::Instant;
+
+use tokio::sync::{Notify, oneshot};
+
+use super::Finding;
+use crate::base::smtp::Address;
+
+/// All domains with callouts, verifiers, or a server that was unreachable recently.
+#[derive(Debug)]
+pub(super) struct Queue {
+    domains: HashMap<String, DomainQueue>,
+    /// Limits of each domain.
+    verifiers_max: usize,
+    callouts_max: usize,
+}
+
+/// The result of [`Queue::push`].
+#[derive(Debug)]
+pub(super) enum Queued {
+    /// The callout will be made.
+    Waiting {
+        /// Receives the result.
+        finding: oneshot::Receiver<Finding>,
+        /// The caller must start another verifier for the domain.
+        needs_verifier: bool,
+    },
+    /// The server was unreachable recently.
+    Unreachable,
+    /// Too many callouts are waiting for this server.
+    Full,
+}
+
+#[derive(Debug, Default)]
+struct DomainQueue {
+    /// Keys of the callouts that no verifier has taken yet, in order.
+    waiting: VecDeque<String>,
+    /// All callouts by key, including those in progress.
+    callouts: HashMap<String, PendingCallout>,
+    verifiers: usize,
+    idle: usize,
+    /// A verifier is checking whether the server accepts a random recipient.
+    is_checking_random: bool,
+    added: Arc<Notify>,
+    unreachable_until: Option<Instant>,
+}
+
+/// A callout for one recipient, and all sessions that wait for its result.
+#[derive(Debug)]
+struct PendingCallout {
+    recipient: Address,
+    receivers: Vec<oneshot::Sender<Finding>>,
+}
+
+impl PendingCallout {
+    fn finish(self, finding: Finding) {
+        for receiver in self.receivers {
+            let _ = receiver.send(finding); // the session may have timed out
+        }
+    }
+}
+
+impl Queue {
+    pub(super) fn new(verifiers_max: usize, callouts_max: usize) -> Self {
+        Self { domains: HashMap::new(), verifiers_max: verifiers_max.max(1), callouts_max }
+    }
+
+    /// Add a callout, or join the one that is pending for the same recipient.
+    pub(super) fn push(&mut self, recipient: &Address, key: String, now: Instant) -> Queued {
+        let queue = self.domains.entry(recipient.domain().to_owned()).or_default();
+        if queue.unreachable_until.is_some_and(|until| now < until) {
+            return Queued::Unreachable;
+        }
+        let (sender, finding) = oneshot::channel();
+        if let Some(callout) = queue.callouts.get_mut(&key) {
+            // Bounded by the number of sessions.
+            callout.receivers.push(sender);
+            return Queued::Waiting { finding, needs_verifier: false };
+        }
+        if queue.callouts.len() >= self.callouts_max {
+            return Queued::Full;
+        }
+        let callout = PendingCallout { recipient: recipient.clone(), receivers: vec![sender] };
+        queue.callouts.insert(key.clone(), callout);
+        queue.waiting.push_back(key);
+        let needs_verifier = queue.idle == 0 && queue.verifiers < self.verifiers_max;
+        if needs_verifier {
+            queue.verifiers += 1;
+        } else {
+            queue.added.notify_one();
+        }
+        Queued::Waiting { finding, needs_verifier }
+    }
+
+    /// The next callout that somebody still waits for.
+    pub(super) fn next(&mut self, domain: &str) -> Option<(String, Address)> {
+        let queue = self.domains.get_mut(domain)?;
+        while let Some(key) = queue.waiting.pop_front() {
+            if let Some(callout) = queue.callouts.get(&key) {
+                if callout.receivers.iter().any(|receiver| !receiver.is_closed()) {
+                    return Some((key, callout.recipient.clone()));
+                }
+                queue.callouts.remove(&key);
+            }
+        }
+        None
+    }
+
+    /// Send the result to all that wait for it.
+    pub(super) fn finish(&mut self, domain: &str, key: &str, finding: Finding) {
+        let queue = self.domains.get_mut(domain);
+        if let Some(callout) = queue.and_then(|queue| queue.callouts.remove(key)) {
+            callout.finish(finding);
+        }
+    }
+
+    /// The server is unreachable: end all callouts, and accept no others before `until`.
+    pub(super) fn set_unreachable(&mut self, domain: &str, until: Instant) {
+        let Some(queue) = self.domains.get_mut(domain) else { return };
+        queue.unreachable_until = Some(until);
+        queue.waiting.clear();
+        for callout in std::mem::take(&mut queue.callouts).into_values() {
+            callout.finish(Finding::Unreachable);
+        }
+    }
+
+    /// A verifier becomes idle. Returns what wakes it.
+    pub(super) fn begin_idle(&mut self, domain: &str) -> Option<Arc<Notify>> {
+        let queue = self.domains.get_mut(domain)?;
+        queue.idle += 1;
+        Some(Arc::clone(&queue.added))
+    }
+
+    /// A verifier is no longer idle.
+    pub(super) fn end_idle(&mut self, domain: &str) {
+        if let Some(queue) = self.domains.get_mut(domain) {
+            queue.idle -= 1;
+        }
+    }
+
+    /// Whether this verifier may check a random recipient: one at a time does.
+    pub(super) fn begin_random(&mut self, domain: &str) -> bool {
+        let queue = self.domains.get_mut(domain);
+        queue.is_some_and(|queue| !std::mem::replace(&mut queue.is_checking_random, true))
+    }
+
+    pub(super) fn end_random(&mut self, domain: &str) {
+        if let Some(queue) = self.domains.get_mut(domain) {
+            queue.is_checking_random = false;
+        }
+    }
+
+    /// Unregister a verifier; `false` if a callout was added meanwhile, so that it must continue.
+    pub(super) fn remove_verifier(&mut self, domain: &str, now: Instant) -> bool {
+        let Some(queue) = self.domains.get_mut(domain) else { return true };
+        if !queue.waiting.is_empty() {
+            return false;
+        }
+        queue.verifiers -= 1;
+        self.domains.retain(|_, queue| {
+            queue.verifiers > 0
+                || !queue.callouts.is_empty()
+                || queue.unreachable_until.is_some_and(|until| now < until)
+        });
+        true
+    }
+}

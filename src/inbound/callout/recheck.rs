@@ -1,0 +1,246 @@
+//! Listed recipients are verified again in the background.
+//!
+//! A listing may be wrong: the customer's directory was broken while it rejected the recipient, or
+//! the mailbox was created later. Mail for a listed recipient is rejected, but it starts a callout.
+//! If the server accepts the recipient now, the fleet removes the listing.
+//!
+//! Most mail for listed recipients is a dictionary attack, which must not reach the customer as
+//! callouts. So each host verifies one recipient of a server at a time, `blacklist_check_pause`
+//! apart, and each recipient once in `blacklist_check_interval`, unless another host has done it in
+//! that time. The queue is short. When it is full, recipients that were verified before are dropped
+//! first.
+
+use std::collections::hash_map::{Entry, RandomState};
+use std::collections::{HashMap, HashSet, VecDeque};
+use std::hash::BuildHasher as _;
+use std::time::{Duration, Instant};
+
+use mxfleet_cluster::{Domain, Route};
+
+use super::{Callout, Finding};
+use crate::base::config::Limits;
+use crate::base::smtp::Address;
+use crate::base::system::clock;
+use crate::base::telemetry::metrics::METRICS;
+
+/// Maximum number of servers with recipients to verify.
+const SERVERS_MAX: usize = 500;
+/// Maximum number of recipients that are remembered for `blacklist_check_interval`, about 10 MiB.
+/// Above it no recipient is added, so that none is verified too often.
+const RECENT_MAX: usize = 250_000;
+
+/// The recipients to verify, by server. Pure.
+#[derive(Debug)]
+pub(super) struct RecheckQueue {
+    waiting: HashMap<u64, VecDeque<Waiting>>,
+    /// Hashes of the recipients that were added in the last `again_after`.
+    recent: HashSet<u64>,
+    recent_order: VecDeque<(Instant, u64)>,
+    hasher: RandomState,
+    waiting_max: usize,
+    again_after: Duration,
+}
+
+/// A recipient to verify, by its canonical address.
+#[derive(Debug)]
+pub(super) struct Waiting {
+    address: String,
+    since: Instant,
+}
+
+impl RecheckQueue {
+    pub(super) fn new(limits: &Limits) -> Self {
+        Self {
+            waiting: HashMap::new(),
+            recent: HashSet::new(),
+            recent_order: VecDeque::new(),
+            hasher: RandomState::new(),
+            waiting_max: limits.blacklist_checks_waiting_max,
+            again_after: limits.blacklist_check_interval,
+        }
+    }
+
+    /// Identifies the server of a domain. Domains with the same fixed route share it.
+    fn server_of(&self, domain: &Domain) -> u64 {
+        match &domain.route {
+            Route::Mx => self.hasher.hash_one(&domain.name),
+            fixed @ Route::Servers(_) => self.hasher.hash_one(fixed),
+        }
+    }
+
+    /// Whether another recipient of this server may be added. Those that were verified before may
+    /// use half of the queue, so that an attack on old addresses does not delay new corrections.
+    fn has_room(&self, server: u64, is_repeated: bool) -> bool {
+        let room = if is_repeated { self.waiting_max.div_ceil(2) } else { self.waiting_max };
+        match self.waiting.get(&server) {
+            Some(waiting) => waiting.len() < room,
+            None => self.waiting.len() < SERVERS_MAX,
+        }
+    }
+
+    /// Add a recipient unless it was added recently. Returns whether its server needs a task.
+    fn add(&mut self, server: u64, address: String, now: Instant) -> bool {
+        while let Some((since, hash)) = self.recent_order.front()
+            && now.saturating_duration_since(*since) >= self.again_after
+        {
+            self.recent.remove(hash);
+            self.recent_order.pop_front();
+        }
+        let hash = self.hasher.hash_one(&address);
+        if self.recent.len() >= RECENT_MAX || !self.recent.insert(hash) {
+            return false;
+        }
+        self.recent_order.push_back((now, hash));
+        let waiting = Waiting { address, since: now };
+        match self.waiting.entry(server) {
+            Entry::Occupied(mut others) => {
+                others.get_mut().push_back(waiting);
+                false
+            }
+            Entry::Vacant(place) => {
+                place.insert(VecDeque::from([waiting]));
+                true
+            }
+        }
+    }
+
+    /// The next recipient to verify; `None` ends the task of the server.
+    fn next(&mut self, server: u64, now: Instant) -> Option<Waiting> {
+        let waiting = self.waiting.get_mut(&server)?;
+        while let Some(next) = waiting.pop_front() {
+            if now.saturating_duration_since(next.since) < self.again_after {
+                return Some(next);
+            }
+        }
+        self.waiting.remove(&server);
+        None
+    }
+
+    /// The server did not answer: the recipient is verified again after the others, because the
+    /// failure may concern only its domain.
+    fn put_back(&mut self, server: u64, recipient: Waiting) {
+        self.waiting.entry(server).or_default().push_back(recipient);
+    }
+}
+
+impl Callout {
+    /// Verify a listed recipient in the background, because mail for it was just rejected. Returns
+    /// at once, and is cheap when the queue of its server is full.
+    pub fn recheck(&self, recipient: &Address) {
+        let view = self.inner.parts.cluster.view();
+        let Some(domain) = view.domains().get(recipient.domain()) else { return };
+        // Such a server accepts any recipient and reports failures later.
+        if view.return_paths().uses_verp(&domain.name) {
+            return;
+        }
+        let mut queue = self.inner.rechecks();
+        let server = queue.server_of(domain);
+        if !queue.has_room(server, false) {
+            return;
+        }
+        let address = recipient.canonical();
+        let interval_ms = clock::millis(self.inner.parts.limits.blacklist_check_interval);
+        let last = view.recipients().last_answer(&address);
+        let is_recent = last.is_some_and(|last| last.is_recent(clock::wall_ms(), interval_ms));
+        if is_recent || !queue.has_room(server, last.is_some()) {
+            return;
+        }
+        if queue.add(server, address, Instant::now()) {
+            tokio::spawn(self.clone().recheck_all(server));
+        }
+    }
+
+    /// Verify the recipients of one server one by one.
+    async fn recheck_all(self, server: u64) {
+        let limits = &self.inner.parts.limits;
+        loop {
+            let next = self.inner.rechecks().next(server, Instant::now());
+            let Some(waiting) = next else { return };
+            tokio::time::sleep(self.delay(&waiting.address)).await;
+            let pause = if self.is_answered(&waiting.address).await {
+                limits.blacklist_check_pause
+            } else {
+                self.inner.rechecks().put_back(server, waiting);
+                limits.callout_pause
+            };
+            tokio::time::sleep(pause).await;
+        }
+    }
+
+    /// The rest of the time that must pass after the last rejection.
+    fn delay(&self, address: &str) -> Duration {
+        let delay_ms = clock::millis(self.inner.parts.limits.blacklist_check_delay);
+        let rejected_ms =
+            self.inner.parts.cluster.view().blacklist().last_rejection(address).unwrap_or(0);
+        let due_ms = rejected_ms.saturating_add(delay_ms);
+        Duration::from_millis(due_ms.saturating_sub(clock::wall_ms()).min(delay_ms))
+    }
+
+    /// Verify one recipient; whether the server replied. The result is reported like that of any
+    /// callout.
+    async fn is_answered(&self, address: &str) -> bool {
+        // The canonical form, however the client has spelled it.
+        let Ok(recipient) = Address::parse(address, true) else { return true };
+        let finding = self.verify(&recipient, address.to_owned()).await;
+        METRICS.blacklist_rechecks_total.with_label_values(&[finding.as_str()]).inc();
+        if finding == Finding::Valid {
+            tracing::info!(address, "removed from the blacklist because its server accepts it now");
+        }
+        matches!(finding, Finding::Valid | Finding::Unknown | Finding::Unclear)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const HOUR: Duration = Duration::from_hours(1);
+
+    fn queue() -> RecheckQueue {
+        RecheckQueue::new(&Limits { blacklist_checks_waiting_max: 4, ..Limits::default() })
+    }
+
+    fn next(queue: &mut RecheckQueue, server: u64, now: Instant) -> Option<String> {
+        queue.next(server, now).map(|waiting| waiting.address)
+    }
+
+    #[test]
+    fn a_recipient_is_verified_once_in_an_hour() {
+        let (mut queue, now) = (queue(), Instant::now());
+        assert!(queue.add(1, "a@x.test".into(), now), "the first one needs a task");
+        assert!(!queue.add(1, "a@x.test".into(), now));
+        assert!(!queue.add(1, "b@x.test".into(), now));
+        assert_eq!(next(&mut queue, 1, now).as_deref(), Some("a@x.test"));
+        assert_eq!(next(&mut queue, 1, now).as_deref(), Some("b@x.test"));
+        assert_eq!(next(&mut queue, 1, now), None);
+        let almost = now + HOUR - Duration::from_millis(1);
+        assert!(!queue.add(1, "a@x.test".into(), almost));
+        assert_eq!(next(&mut queue, 1, almost), None);
+        assert!(queue.add(1, "a@x.test".into(), now + HOUR));
+    }
+
+    #[test]
+    fn an_attack_on_one_server_delays_no_other() {
+        let (mut queue, now) = (queue(), Instant::now());
+        for n in 0..1000 {
+            if queue.has_room(1, false) {
+                queue.add(1, format!("u{n}@x.test"), now);
+            }
+        }
+        assert_eq!((queue.waiting[&1].len(), queue.recent.len()), (4, 4));
+        assert!(queue.has_room(2, true));
+        queue.next(1, now);
+        assert!(queue.has_room(1, false) && !queue.has_room(1, true), "new names come first");
+    }
+
+    #[test]
+    fn an_unreachable_server_is_asked_again_for_an_hour() {
+        let (mut queue, now) = (queue(), Instant::now());
+        queue.add(1, "a@x.test".into(), now);
+        let waiting = queue.next(1, now).unwrap();
+        queue.put_back(1, waiting);
+        let waiting = queue.next(1, now + HOUR / 2).unwrap();
+        queue.put_back(1, waiting);
+        assert!(queue.next(1, now + HOUR).is_none() && queue.waiting.is_empty());
+    }
+}

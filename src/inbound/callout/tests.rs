@@ -1,0 +1,94 @@
+//! The queue, and the meaning of replies. For real servers see
+//! `tests/suite/smtp/callout.rs`.
+
+use std::time::{Duration, Instant};
+
+use super::queue::{Queue, Queued};
+use super::{Finding, verifier};
+use crate::base::smtp::{Address, Enhanced, Reply};
+use crate::delivery::client::{Response, Stage};
+
+fn recipient(n: usize) -> Address {
+    Address::parse(&format!("u{n}@acme.test"), false).unwrap()
+}
+
+fn ask(queue: &mut Queue, n: usize, now: Instant) -> Queued {
+    queue.push(&recipient(n), recipient(n).to_string(), now)
+}
+
+#[test]
+fn one_callout_serves_all_sessions_that_wait_for_it() {
+    let (mut queue, now) = (Queue::new(2, 10), Instant::now());
+    let Queued::Waiting { finding: mut first, needs_verifier: true } = ask(&mut queue, 1, now)
+    else {
+        panic!()
+    };
+    let Queued::Waiting { finding: mut again, needs_verifier: false } = ask(&mut queue, 1, now)
+    else {
+        panic!()
+    };
+    let (key, _) = queue.next("acme.test").unwrap();
+    assert!(queue.next("acme.test").is_none());
+    queue.finish("acme.test", &key, Finding::Unknown);
+    assert_eq!((first.try_recv(), again.try_recv()), (Ok(Finding::Unknown), Ok(Finding::Unknown)));
+    assert!(queue.remove_verifier("acme.test", now));
+}
+
+#[test]
+fn a_domain_has_few_verifiers_and_a_bounded_queue() {
+    let (mut queue, now) = (Queue::new(2, 5), Instant::now());
+    let queued: Vec<_> = (0..7).map(|n| ask(&mut queue, n, now)).collect();
+    let started =
+        queued.iter().filter(|t| matches!(t, Queued::Waiting { needs_verifier: true, .. }));
+    assert_eq!(started.count(), 2);
+    assert!(queued[5..].iter().all(|one| matches!(one, Queued::Full)));
+    assert!(!queue.remove_verifier("acme.test", now), "callouts are waiting");
+    // The sessions of the first three are gone.
+    let mut queued = queued;
+    queued.drain(..3);
+    assert_eq!(queue.next("acme.test").unwrap().0, "u3@acme.test");
+}
+
+#[test]
+fn an_idle_verifier_is_woken_before_another_is_started() {
+    let (mut queue, now) = (Queue::new(2, 5), Instant::now());
+    let _first = ask(&mut queue, 0, now);
+    let (key, _) = queue.next("acme.test").unwrap();
+    queue.finish("acme.test", &key, Finding::Valid);
+    let _more = queue.begin_idle("acme.test").unwrap();
+    assert!(matches!(ask(&mut queue, 1, now), Queued::Waiting { needs_verifier: false, .. }));
+    queue.end_idle("acme.test");
+    assert!(!queue.remove_verifier("acme.test", now), "a callout was added meanwhile");
+}
+
+#[test]
+fn an_unreachable_server_is_not_asked_for_a_while() {
+    let (mut queue, now) = (Queue::new(2, 5), Instant::now());
+    let Queued::Waiting { mut finding, .. } = ask(&mut queue, 0, now) else { panic!() };
+    queue.set_unreachable("acme.test", now + Duration::from_secs(9));
+    assert_eq!(finding.try_recv(), Ok(Finding::Unreachable));
+    assert!(queue.remove_verifier("acme.test", now));
+    assert!(matches!(ask(&mut queue, 1, now + Duration::from_secs(8)), Queued::Unreachable));
+    let later = ask(&mut queue, 1, now + Duration::from_secs(9));
+    assert!(matches!(later, Queued::Waiting { needs_verifier: true, .. }));
+}
+
+#[test]
+fn only_unknown_user_replies_reject_a_recipient() {
+    let finding = |stage, code, enhanced, text: &str| {
+        let reply = Reply { code, enhanced, lines: vec![text.to_owned()] };
+        verifier::interpret(&Response::reply(stage, reply))
+    };
+    let unknown = Some(Enhanced(5, 1, 1));
+    let rcpt = Stage::Rcpt;
+    assert_eq!(finding(rcpt, 250, None, "ok"), Finding::Valid);
+    assert_eq!(finding(rcpt, 550, unknown, "User unknown"), Finding::Unknown);
+    assert_eq!(finding(rcpt, 550, Some(Enhanced(5, 7, 1)), "blocked"), Finding::Unclear);
+    assert_eq!(finding(rcpt, 550, None, "no bounces for this user"), Finding::Unclear);
+    assert_eq!(finding(rcpt, 450, Some(Enhanced(4, 2, 0)), "greylisted"), Finding::Unclear);
+    assert_eq!(finding(rcpt, 421, None, "bye"), Finding::Unreachable);
+    assert_eq!(finding(Stage::Mail, 550, unknown, "User unknown"), Finding::Unreachable);
+    let unsupported = Response::unsupported(Stage::Mail, Enhanced(5, 6, 7), "no SMTPUTF8");
+    assert_eq!(verifier::interpret(&unsupported), Finding::Unclear);
+    assert_eq!(verifier::interpret(&Response::broken(rcpt, "lost")), Finding::Unreachable);
+}

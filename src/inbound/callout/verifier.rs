@@ -1,0 +1,206 @@
+//! A verifier: a task that makes callouts to the server of one domain, one after the other.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use mxfleet_cluster::{RecipientObservation, Verify};
+
+use super::{Finding, Inner};
+use crate::base::smtp::{Address, Destination};
+use crate::base::system::clock;
+use crate::base::system::random::random_u64;
+use crate::base::telemetry::metrics::METRICS;
+use crate::delivery::client::{Answer, Connection, Response, Stage};
+use crate::delivery::route::RouteInUse;
+use crate::delivery::verdict::{Class, classify};
+use crate::reports::blacklist::excerpt;
+
+/// Make callouts until there have been none for a while, or the server is unreachable.
+pub(super) async fn run(inner: Arc<Inner>, domain: String) {
+    let route = RouteInUse::new(inner.parts.cluster.view());
+    let mut verifier = Verifier { inner, domain, connection: None, route };
+    loop {
+        let next = verifier.inner.queue().next(&verifier.domain);
+        match next {
+            Some((key, recipient)) => verifier.verify(&key, &recipient).await,
+            None => verifier.wait().await,
+        }
+        let is_connected = verifier.connection.is_some();
+        if !is_connected && verifier.inner.queue().remove_verifier(&verifier.domain, Instant::now())
+        {
+            return;
+        }
+    }
+}
+
+struct Verifier {
+    inner: Arc<Inner>,
+    domain: String,
+    connection: Option<Connection>,
+    route: RouteInUse,
+}
+
+impl Verifier {
+    /// Make one callout, and send its result to the sessions that wait and to the fleet.
+    async fn verify(&mut self, key: &str, recipient: &Address) {
+        // The result is valid for the domain as it was configured before the callout.
+        let view = self.inner.parts.cluster.view();
+        let version = view.domains().version(&self.domain);
+        let (finding, reply) = self.ask(recipient).await;
+        let is_known = match finding {
+            Finding::Valid => Some(true),
+            Finding::Unknown => Some(false),
+            Finding::Unclear | Finding::Unreachable | Finding::Busy | Finding::Timeout => None,
+        };
+        // An unclear reply explains to operators why a recipient is still listed.
+        let explains =
+            || finding == Finding::Unclear && view.blacklist().is_listed(key, clock::wall_ms());
+        if is_known.is_some() || explains() {
+            self.inner.parts.observations.report(RecipientObservation::Answered {
+                address: key.to_owned(),
+                is_known,
+                version,
+                at_ms: clock::wall_ms(),
+                reply: excerpt(&reply),
+            });
+        }
+        self.inner.queue().finish(&self.domain, key, finding);
+        match finding {
+            Finding::Valid => self.check_random(version).await,
+            Finding::Unreachable => self.give_up().await,
+            Finding::Unknown | Finding::Unclear | Finding::Busy | Finding::Timeout => {}
+        }
+    }
+
+    /// Find out whether the server accepts any recipient, unless that is known.
+    async fn check_random(&mut self, version: u64) {
+        let parts = &self.inner.parts;
+        let view = parts.cluster.view();
+        let verify = view.domains().get(&self.domain).map(|row| row.recipients.verify);
+        if verify != Some(Verify::Callout)
+            || view.recipients().is_catch_all(&self.domain, clock::wall_ms()).is_some()
+            || parts.observations.get(&self.domain).is_some()
+            || !self.inner.queue().begin_random(&self.domain)
+        {
+            return;
+        }
+        let random = format!("{:016x}-nobody@{}", random_u64(), self.domain);
+        let finding = match Address::parse(&random, false) {
+            Ok(random) => self.ask(&random).await.0,
+            Err(_) => Finding::Unclear,
+        };
+        METRICS.callouts_total.with_label_values(&["random"]).inc();
+        if let Finding::Valid | Finding::Unknown = finding {
+            self.inner.parts.observations.report(RecipientObservation::CatchAll {
+                domain: self.domain.clone(),
+                is_catch_all: finding == Finding::Valid,
+                version,
+                at_ms: clock::wall_ms(),
+            });
+        }
+        self.inner.queue().end_random(&self.domain);
+        if finding == Finding::Unreachable {
+            self.give_up().await;
+        }
+    }
+
+    /// Ask the server within the time limit, and return its reply too. If a kept connection was
+    /// closed meanwhile, connect again.
+    async fn ask(&mut self, recipient: &Address) -> (Finding, String) {
+        let timeout = self.inner.parts.limits.callout_timeout;
+        let asked = tokio::time::timeout(timeout, async {
+            loop {
+                let was_kept = self.connection.is_some();
+                let Some(response) = self.send(recipient).await else {
+                    return (Finding::Unreachable, String::new());
+                };
+                if response.answer != Answer::NotTried || !was_kept {
+                    return (interpret(&response), reply_text(&response));
+                }
+                self.connection = None;
+            }
+        });
+        match asked.await {
+            Ok(finding) => finding,
+            Err(_) => {
+                // The connection may be in the middle of a command.
+                self.connection = None;
+                (Finding::Unreachable, String::new())
+            }
+        }
+    }
+
+    /// Send the commands on the connection, or on a new one; `None` if no server can be reached.
+    async fn send(&mut self, recipient: &Address) -> Option<Response> {
+        let view = self.inner.parts.cluster.view();
+        let is_current = self.route.is_current(&self.domain, Arc::clone(&view));
+        if !is_current || !self.connection.as_mut().is_some_and(Connection::is_usable) {
+            (self.connection, self.route) = (None, RouteInUse::new(view));
+            self.connection = self.connect().await;
+        }
+        Some(self.connection.as_mut()?.verify(recipient).await)
+    }
+
+    /// Connect to the first server that answers, as for a delivery.
+    async fn connect(&self) -> Option<Connection> {
+        let parts = &self.inner.parts;
+        let destination = Destination::Relayed(self.domain.as_str().into());
+        for hop in parts.router.hops(&destination).await.ok()? {
+            match parts.client.connect(&hop).await {
+                Ok(connection) => return Some(connection),
+                Err(response) => {
+                    tracing::debug!(relay = hop.relay(), ?response, "no callout to this server");
+                }
+            }
+        }
+        None
+    }
+
+    /// Wait for a callout until the connection has been idle for too long, then close it.
+    async fn wait(&mut self) {
+        let Some(added) = self.inner.queue().begin_idle(&self.domain) else { return };
+        let timeout = self.inner.parts.limits.connection_idle_timeout;
+        let woken = tokio::time::timeout(timeout, added.notified()).await;
+        self.inner.queue().end_idle(&self.domain);
+        if woken.is_err()
+            && let Some(connection) = self.connection.take()
+        {
+            connection.quit().await;
+        }
+    }
+
+    /// Make no callouts to this server for a while.
+    async fn give_up(&mut self) {
+        let pause = self.inner.parts.limits.callout_pause;
+        self.inner.queue().set_unreachable(&self.domain, Instant::now() + pause);
+        if let Some(connection) = self.connection.take() {
+            connection.quit().await;
+        }
+    }
+}
+
+fn reply_text(response: &Response) -> String {
+    match &response.answer {
+        Answer::Reply(reply) => reply.to_string(),
+        Answer::Unsupported { text, .. } => text.clone(),
+        Answer::Broken(_) | Answer::Unclear(_) | Answer::NotTried => String::new(),
+    }
+}
+
+/// What a response means for the recipient. Only a reply that means "unknown user" counts as such:
+/// a server may reject callouts, or this relay, for other reasons.
+pub(super) fn interpret(response: &Response) -> Finding {
+    match &response.answer {
+        Answer::Reply(reply) if response.stage == Stage::Rcpt && reply.code != 421 => {
+            match classify(Stage::Rcpt, reply).class {
+                _ if reply.is_positive() => Finding::Valid,
+                Class::UnknownUser => Finding::Unknown,
+                Class::RelayRejected | Class::OtherPermanent | Class::Temporary => Finding::Unclear,
+            }
+        }
+        // The server cannot accept this address at all, for example without SMTPUTF8.
+        Answer::Unsupported { .. } | Answer::Unclear(_) => Finding::Unclear,
+        // Before RCPT, or without a reply, it is a problem of the server.
+        Answer::Reply(_) | Answer::Broken(_) | Answer::NotTried => Finding::Unreachable,
+    }
+}

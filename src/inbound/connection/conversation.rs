@@ -1,0 +1,458 @@
+//! Runs one connection from the banner to its end: reads lines, passes them to the session and
+//! executes the steps that the session returns.
+
+use std::convert::Infallible;
+use std::net::IpAddr;
+use std::pin::pin;
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::Duration;
+
+use bytes::{Buf as _, BytesMut};
+use futures_util::poll;
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use super::Inbound;
+use super::counters::COUNTERS;
+use super::deadline::{Deadline, Interrupt};
+use super::intake::Intake;
+use super::message::Message;
+use super::wire::Wire;
+use crate::base::smtp::canned::{self, Canned};
+use crate::base::smtp::command::Rcpt;
+use crate::base::smtp::{Recipient, Reply};
+use crate::base::system::clock::wall_ms;
+use crate::base::system::gate::Pass;
+use crate::inbound::filter::{Link, Screening};
+use crate::inbound::policy::Decision;
+use crate::inbound::session::{Facts, Framed, LineReader, Outbox, Session, Step};
+
+/// Size of the read buffer for commands.
+const INPUT_BYTES_MIN: usize = 8 * 1024;
+/// Size of the read buffer while a client sends text fast.
+const INPUT_BYTES_MAX: usize = 64 * 1024;
+/// Replies to pipelined commands are sent early when they reach this size.
+const OUTBOX_BYTES_MAX: usize = 16 * 1024;
+/// Bytes that are discarded after we ended a session.
+const LINGER_BYTES_MAX: u64 = 64 * 1024 * 1024;
+
+/// The name in the log of a rejected `<Postmaster>` without a domain.
+const NO_POSTMASTER: &str = "role_address";
+
+/// How a conversation ends.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum End {
+    /// The client sent QUIT and waits for our reply.
+    Quit,
+    /// We end the session, and the client may still be sending.
+    Close,
+    /// The connection is lost, or the client does not deserve a reply.
+    Gone,
+    /// The connection is closed at once in favor of another client.
+    Replaced,
+}
+
+/// Serve the client that `pass` admits.
+pub(super) async fn converse<S, I>(
+    inbound: &Inbound<I>,
+    stream: S,
+    link: Link,
+    pass: &Pass,
+    stop: &CancellationToken,
+) where
+    S: AsyncRead + AsyncWrite + Unpin,
+    I: Intake,
+{
+    let limits = inbound.limits();
+    let client = pass.ip();
+    let untested = (!inbound.patient.contains(client, Instant::now().into_std())).then_some(client);
+    let crowded_timeout = limits.crowded_timeout;
+    let pause = if untested.is_some() { limits.greet_pause } else { crowded_timeout };
+    let sleep = pin!(tokio::time::sleep(pause));
+    let stop = pin!(stop.cancelled());
+    let mut conversation = Conversation {
+        inbound,
+        wire: Wire::Clear(stream),
+        input: BytesMut::with_capacity(INPUT_BYTES_MIN),
+        input_bytes: INPUT_BYTES_MIN,
+        lines: LineReader::default(),
+        out: Outbox::default(),
+        session: Session::new(Arc::clone(&inbound.server), client),
+        message: None,
+        link,
+        screening: Screening::default(),
+        deadline: Deadline::new(sleep, stop, pass, crowded_timeout),
+    };
+    let end = tokio::select! {
+        biased;
+        ended = conversation.run(untested) => match ended {
+            Ok(never) => match never {},
+            Err(end) => end,
+        },
+        () = pass.dismissed() => End::Replaced,
+    };
+    // Before the last reply, because a client may keep the connection open for long.
+    if end == End::Replaced {
+        conversation.out.rejections.reply(canned::BUSY);
+    }
+    inbound.log_rejections(&conversation.session, &conversation.out.rejections);
+    conversation.close_connection(end).await;
+}
+
+pub(super) struct Conversation<'a, 'p, 't, S, I: Intake> {
+    pub(super) inbound: &'a Inbound<I>,
+    pub(super) wire: Wire<S>,
+    pub(super) input: BytesMut,
+    /// Size of the next read.
+    input_bytes: usize,
+    lines: LineReader,
+    pub(super) out: Outbox,
+    pub(super) session: Session,
+    /// A message of which more chunks follow.
+    pub(super) message: Option<Message<I::Draft>>,
+    link: Link,
+    /// What filters know about the current transaction.
+    pub(super) screening: Screening,
+    pub(super) deadline: Deadline<'p, 't>,
+}
+
+impl<S, I> Conversation<'_, '_, '_, S, I>
+where
+    S: AsyncRead + AsyncWrite + Unpin,
+    I: Intake,
+{
+    /// `untested`: the client, unless it has waited for a greeting before.
+    async fn run(&mut self, untested: Option<IpAddr>) -> Result<Infallible, End> {
+        let limits = self.inbound.limits();
+        self.greet(untested).await?;
+        loop {
+            let framed = self.lines.next(
+                &self.input,
+                limits.command_bytes_max,
+                limits.command_discard_bytes_max,
+            );
+            match framed {
+                Framed::Line(bytes) => self.line(bytes).await?,
+                Framed::More { discard } => {
+                    self.input.advance(discard);
+                    self.read_command().await?;
+                }
+                Framed::TooLong(bytes) => {
+                    self.input.advance(bytes);
+                    self.start_command_timeout();
+                    let step = self.session.reject(canned::TOO_LONG, &mut self.out);
+                    self.check_end(&step)?;
+                }
+                Framed::BareLf => return self.close(canned::BARE_LF),
+                Framed::Endless => return self.close(canned::TOO_MUCH),
+                Framed::TlsHello => return Err(End::Gone),
+            }
+        }
+    }
+
+    /// Send the banner after a pause. A client that sends something before it is no mail server
+    /// (RFC 5321 section 4.3.1).
+    async fn greet(&mut self, untested: Option<IpAddr>) -> Result<(), End> {
+        let reading = self.wire.read_buf(&mut self.input);
+        let read = match untested {
+            Some(_) => self.deadline.or_stop(reading).await,
+            None => match poll!(pin!(reading)) {
+                Poll::Ready(read) => Ok(read),
+                Poll::Pending => Err(Interrupt::Late),
+            },
+        };
+        match read {
+            Err(Interrupt::Late) => {
+                let now = Instant::now().into_std();
+                untested.iter().for_each(|client| self.inbound.patient.add(*client, now));
+            }
+            Err(Interrupt::Stop) => return self.close(canned::STOPPING),
+            Ok(Ok(bytes)) if bytes > 0 => {
+                COUNTERS.early_talker.inc();
+                return self.close(canned::TALKED_EARLY);
+            }
+            Ok(_) => return Err(End::Gone),
+        }
+        COUNTERS.accepted.inc();
+        self.start_command_timeout();
+        self.session.greet(&mut self.out);
+        Ok(())
+    }
+
+    /// Handle one command line of `bytes` bytes, CRLF included.
+    async fn line(&mut self, bytes: usize) -> Result<(), End> {
+        let now = self.start_command_timeout();
+        let facts = Facts {
+            now: now.into_std(),
+            buffered: self.input.len() > bytes,
+            writable: self.inbound.intake.is_writable(),
+            stopping: self.deadline.is_stopping() || !self.inbound.serving.is_serving(),
+            tls: self.inbound.tls.as_ref().is_some_and(|tls| tls.is_ready()),
+        };
+        let step = self.session.line(&self.input[..bytes - 2], &facts, &mut self.out);
+        self.input.advance(bytes);
+        if !self.session.is_chunking() {
+            self.message = None;
+        }
+        match step {
+            Step::Rcpt(rcpt) => self.rcpt(rcpt).await?,
+            Step::StartTls => self.start_tls().await?,
+            Step::Data(incoming) => self.data(incoming).await?,
+            Step::Chunk(chunk, incoming) => self.chunk(chunk, incoming).await?,
+            Step::Discard(bytes, reply) => {
+                self.discard(bytes).await?;
+                let step = self.session.reject(reply, &mut self.out);
+                self.check_end(&step)?;
+            }
+            Step::Read | Step::Quit | Step::Close => self.check_end(&step)?,
+        }
+        if self.session.mail_command().is_none() && !self.session.is_chunking() {
+            self.screening = Screening::default();
+        }
+        if self.out.bytes().len() > OUTBOX_BYTES_MAX { self.send().await } else { Ok(()) }
+    }
+
+    /// Whether a step ends the connection.
+    pub(super) fn check_end(&self, step: &Step) -> Result<(), End> {
+        match step {
+            Step::Quit => Err(End::Quit),
+            Step::Close => Err(End::Close),
+            _ => Ok(()),
+        }
+    }
+
+    async fn rcpt(&mut self, rcpt: Rcpt) -> Result<(), End> {
+        let Rcpt { to, parameters } = rcpt;
+        let policy = &self.inbound.policy;
+        let decision = match policy.target(to) {
+            Ok(address) => {
+                let mut decision = policy.rcpt(self.session.sender(), &address, wall_ms());
+                if decision == Decision::Callout {
+                    // The callout takes time; send the earlier replies first.
+                    self.send().await?;
+                    decision = self.inbound.policy.verify(&address).await;
+                }
+                let rejection = match decision {
+                    Decision::OnlyBounces => {
+                        let step = self.session.accept_without_message(&mut self.out);
+                        return self.check_end(&step);
+                    }
+                    Decision::Reject { reply, check } => Some((reply, check)),
+                    Decision::Operators => {
+                        self.inbound.check_role_quota(&self.session, &address).await
+                    }
+                    Decision::Accept | Decision::Callout => {
+                        self.inbound
+                            .filter_recipient(&self.session, &mut self.screening, &address)
+                            .await
+                    }
+                };
+                let rejection = rejection.or_else(|| self.inbound.check_share(&address));
+                let (notify, orcpt) = (parameters.notify, parameters.orcpt);
+                self.ask_milters(Recipient { address, notify, orcpt }, rejection).await
+            }
+            Err(reply) => {
+                self.out.rejections.recipient();
+                self.inbound.log_recipient(&self.session, None, NO_POSTMASTER, &reply);
+                Err(reply)
+            }
+        };
+        let step = self.session.decide(decision, &mut self.out);
+        self.check_end(&step)
+    }
+
+    /// Ask the milters about a recipient that has no `rejection` yet, and log the result. They are
+    /// last, because they take each recipient that they accept for a recipient of the message.
+    async fn ask_milters(
+        &mut self,
+        to: Recipient,
+        mut rejection: Option<(Reply, &'static str)>,
+    ) -> Result<Recipient, Reply> {
+        let Self { inbound, session, screening, link, .. } = self;
+        if rejection.is_none() {
+            rejection = inbound.ask_milters(session, screening, link, &to).await;
+        }
+        let Some((reply, check)) = rejection else { return Ok(to) };
+        self.out.rejections.recipient();
+        self.inbound.log_recipient(&self.session, Some(&to.address), check, &reply);
+        Err(reply)
+    }
+
+    /// Upgrade to TLS. The buffer is empty: the session has rejected clients that pipelined
+    /// commands after STARTTLS (CVE-2011-0411).
+    async fn start_tls(&mut self) -> Result<(), End> {
+        self.send().await?;
+        self.input.clear();
+        let Some(identity) = &self.inbound.tls else { return Err(End::Gone) };
+        let Wire::Clear(stream) = std::mem::replace(&mut self.wire, Wire::Gone) else {
+            return Err(End::Gone);
+        };
+        let timeout = self.inbound.limits().tls_handshake_timeout;
+        let now = Instant::now();
+        self.deadline.set(now, now + timeout);
+        // The handshake needs more memory than the rest of the session.
+        match self.deadline.or_late(Box::pin(identity.accept(stream))).await {
+            Some(Ok(stream)) => {
+                let version = stream.get_ref().1.protocol_version();
+                COUNTERS.tls_ok(version);
+                let name = stream.get_ref().1.server_name().map(str::to_ascii_lowercase);
+                let is_newest = version == Some(rustls::ProtocolVersion::TLSv1_3);
+                let version = if is_newest { "TLSv1.3" } else { "TLSv1.2" };
+                let suite = stream.get_ref().1.negotiated_cipher_suite();
+                let cipher = suite.and_then(|suite| suite.suite().as_str());
+                self.link.tls = Some((version, cipher.unwrap_or_default()));
+                self.session.secured(version, name.filter(|name| identity.has_name(name)));
+                self.wire = Wire::Tls(Box::new(stream));
+                self.start_command_timeout();
+                Ok(())
+            }
+            // After a failed handshake nothing may be sent in clear text.
+            _ => {
+                COUNTERS.tls_failed.inc();
+                Err(End::Gone)
+            }
+        }
+    }
+
+    /// Read more of a command line.
+    async fn read_command(&mut self) -> Result<(), End> {
+        self.send().await?;
+        if self.deadline.is_stopping() && !self.session.is_chunking() {
+            return self.close(canned::STOPPING);
+        }
+        self.make_room();
+        match self.deadline.or_stop(self.wire.read_buf(&mut self.input)).await {
+            Ok(Ok(bytes)) if bytes > 0 => Ok(()),
+            Ok(_) => Err(End::Gone),
+            Err(Interrupt::Late) => self.close(canned::TIMED_OUT),
+            // The caller checks again and sends the reply.
+            Err(Interrupt::Stop) => Ok(()),
+        }
+    }
+
+    /// Read more of a message's text. Its deadline `due` moves with each byte, so that a slow
+    /// client can send a large message and one that hardly sends anything cannot stay.
+    pub(super) async fn read_text(&mut self, due: &mut Instant) -> Result<(), End> {
+        let limits = self.inbound.limits();
+        let now = Instant::now();
+        let idle = now + limits.data_idle_timeout;
+        self.deadline.set(now, idle.min(*due));
+        self.make_room();
+        match self.deadline.or_stop(self.wire.read_buf(&mut self.input)).await {
+            Ok(Ok(bytes)) if bytes > 0 => {
+                if !self.deadline.is_stopping() {
+                    *due = extended(*due, bytes, limits.data_rate_min, limits.data_timeout);
+                }
+                if self.input.len() >= self.input_bytes {
+                    self.input_bytes = (2 * self.input_bytes).min(INPUT_BYTES_MAX);
+                }
+                Ok(())
+            }
+            Ok(_) => Err(End::Gone),
+            Err(Interrupt::Late) => self.close(canned::TIMED_OUT),
+            Err(Interrupt::Stop) => {
+                *due = now + limits.shutdown_timeout;
+                Ok(())
+            }
+        }
+    }
+
+    /// Make room for the next read, reusing the space of consumed input.
+    fn make_room(&mut self) {
+        let missing = self.input_bytes.saturating_sub(self.input.len());
+        if self.input.capacity() - self.input.len() < missing {
+            self.input.reserve(missing);
+        }
+    }
+
+    /// Release a large buffer after a message.
+    pub(super) fn shrink_input(&mut self) {
+        if self.input_bytes > INPUT_BYTES_MIN {
+            self.input_bytes = INPUT_BYTES_MIN;
+            self.input = BytesMut::from(&self.input[..]);
+        }
+    }
+
+    /// The client must send its next command within `command_timeout`.
+    pub(super) fn start_command_timeout(&mut self) -> Instant {
+        let now = Instant::now();
+        let timeout = self.inbound.limits().command_timeout;
+        self.deadline.set(now, now + timeout);
+        now
+    }
+
+    pub(super) fn close<T>(&mut self, reply: Canned) -> Result<T, End> {
+        self.out.canned(reply);
+        Err(End::Close)
+    }
+
+    /// Send all pending replies in one write.
+    pub(super) async fn send(&mut self) -> Result<(), End> {
+        if self.out.bytes().is_empty() {
+            return Ok(());
+        }
+        let work = async {
+            self.wire.write_all(self.out.bytes()).await?;
+            self.wire.flush().await
+        };
+        let sent = self.deadline.or_late(work).await;
+        self.count_replies();
+        if matches!(sent, Some(Ok(()))) { Ok(()) } else { Err(End::Gone) }
+    }
+
+    fn count_replies(&mut self) {
+        for code in self.out.codes() {
+            COUNTERS.reply(*code);
+        }
+        self.out.clear();
+    }
+
+    /// Send the last reply and close. If we closed while the client is sending, the system would
+    /// send a reset, and the client could lose our reply.
+    async fn close_connection(&mut self, end: End) {
+        let now = Instant::now();
+        if end == End::Replaced {
+            COUNTERS.replaced.inc();
+            // Part of a reply may have been sent. What cannot be sent at once is dropped.
+            if self.out.bytes().is_empty() {
+                self.out.canned(canned::BUSY);
+                self.deadline.set(now, now);
+                let _ = self.send().await;
+            }
+            return;
+        }
+        if end == End::Gone {
+            return;
+        }
+        let timeout = self.inbound.limits().linger_timeout;
+        self.deadline.set(now, now + timeout);
+        // The end of the TLS session fits into the same packet.
+        if self.wire.buffer(self.out.bytes()) {
+            self.count_replies();
+        }
+        if self.send().await.is_err() || (end == End::Quit && matches!(self.wire, Wire::Clear(_))) {
+            return;
+        }
+        let farewell = async {
+            self.wire.shutdown().await?;
+            let mut left = LINGER_BYTES_MAX;
+            while end == End::Close && left > 0 {
+                self.input.clear();
+                match self.wire.read_buf(&mut self.input).await? {
+                    0 => break,
+                    bytes => left = left.saturating_sub(bytes as u64),
+                }
+            }
+            Ok::<(), std::io::Error>(())
+        };
+        let _ = self.deadline.or_late(farewell).await;
+    }
+}
+
+/// The deadline after more bytes have arrived.
+fn extended(due: Instant, bytes: usize, bytes_per_second: u64, timeout: Duration) -> Instant {
+    let earned_us = (bytes as u64).saturating_mul(1_000_000) / bytes_per_second;
+    (due + Duration::from_micros(earned_us)).min(Instant::now() + timeout)
+}

@@ -1,0 +1,107 @@
+//! One timer per session. Extending the deadline only changes a number, and the timer is reset when
+//! it fires too early. So a session with a thousand commands does not set a thousand timers.
+//!
+//! While the host is crowded, silent clients have less time. This is checked each time the timer
+//! fires, so it also applies to clients that were silent before.
+
+use std::future::poll_fn;
+use std::pin::{Pin, pin};
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use tokio::time::{Instant, Sleep};
+use tokio_util::sync::WaitForCancellationFuture;
+
+use crate::base::system::gate::Pass;
+
+/// Why waiting was interrupted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Interrupt {
+    /// The deadline passed.
+    Late,
+    /// The node is stopping. Reported once.
+    Stop,
+}
+
+/// A session's deadline, which also observes that the node stops.
+pub(super) struct Deadline<'p, 't> {
+    sleep: Pin<&'p mut Sleep>,
+    stop: Pin<&'p mut WaitForCancellationFuture<'t>>,
+    pass: &'p Pass,
+    /// Longest silence while the host is crowded.
+    crowded_timeout: Duration,
+    /// The last activity of the client.
+    since: Instant,
+    due: Instant,
+    stopping: bool,
+}
+
+impl<'p, 't> Deadline<'p, 't> {
+    pub(super) fn new(
+        sleep: Pin<&'p mut Sleep>,
+        stop: Pin<&'p mut WaitForCancellationFuture<'t>>,
+        pass: &'p Pass,
+        crowded_timeout: Duration,
+    ) -> Self {
+        let (since, due) = (Instant::now(), sleep.deadline());
+        Self { sleep, stop, pass, crowded_timeout, since, due, stopping: false }
+    }
+
+    /// The client was active at `now`; its next deadline is `due`.
+    pub(super) fn set(&mut self, now: Instant, due: Instant) {
+        self.pass.touch();
+        (self.since, self.due) = (now, due);
+        if due < self.sleep.deadline() {
+            self.sleep.as_mut().reset(due);
+        }
+    }
+
+    /// Whether [`Interrupt::Stop`] was reported.
+    pub(super) fn is_stopping(&self) -> bool {
+        self.stopping
+    }
+
+    /// Run `work` until the deadline, or until the node stops.
+    pub(super) async fn or_stop<F: Future>(&mut self, work: F) -> Result<F::Output, Interrupt> {
+        let mut work = pin!(work);
+        poll_fn(|cx| match work.as_mut().poll(cx) {
+            Poll::Ready(done) => Poll::Ready(Ok(done)),
+            Poll::Pending if self.is_late(cx) => Poll::Ready(Err(Interrupt::Late)),
+            Poll::Pending if self.is_stop(cx) => Poll::Ready(Err(Interrupt::Stop)),
+            Poll::Pending => Poll::Pending,
+        })
+        .await
+    }
+
+    /// Run `work` until the deadline, even if the node stops. `None` if the deadline passed.
+    pub(super) async fn or_late<F: Future>(&mut self, work: F) -> Option<F::Output> {
+        let mut work = pin!(work);
+        poll_fn(|cx| match work.as_mut().poll(cx) {
+            Poll::Ready(done) => Poll::Ready(Some(done)),
+            Poll::Pending if self.is_late(cx) => Poll::Ready(None),
+            Poll::Pending => Poll::Pending,
+        })
+        .await
+    }
+
+    fn is_late(&mut self, cx: &mut Context<'_>) -> bool {
+        while self.sleep.as_mut().poll(cx).is_ready() {
+            let now = Instant::now();
+            let crowded_due = self.since + self.crowded_timeout;
+            if now >= self.due || (now >= crowded_due && self.pass.is_crowded()) {
+                return true;
+            }
+            let next = if now < crowded_due { crowded_due } else { now + self.crowded_timeout };
+            self.sleep.as_mut().reset(next.min(self.due));
+        }
+        false
+    }
+
+    fn is_stop(&mut self, cx: &mut Context<'_>) -> bool {
+        if !self.stopping && self.stop.as_mut().poll(cx).is_ready() {
+            self.stopping = true;
+            return true;
+        }
+        false
+    }
+}

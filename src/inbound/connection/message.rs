@@ -1,0 +1,224 @@
+//! Passes a message from the socket to the spool.
+
+use std::io;
+
+use futures_util::future::BoxFuture;
+use tokio::time::Instant;
+
+use super::Inbound;
+use super::intake::{Draft, Intake};
+use crate::base::authentication::{Authenticator, Client, Evidence};
+use crate::base::smtp::canned::{self, Canned};
+use crate::base::smtp::dots::Unstuffer;
+use crate::base::smtp::{Authentication, Envelope, Recipient, ReversePath};
+use crate::base::system::clock;
+use crate::inbound::filter::{Arrived, Filters, Pieces, Refusal, Screening, Source};
+use crate::inbound::policy::IncomingMessage;
+use crate::inbound::session::{Incoming, OwnFields, Text};
+
+/// A message being received.
+pub(super) struct Message<D> {
+    pub(super) text: Text,
+    pub(super) incoming: Box<Incoming>,
+    /// The client's name in the Received field.
+    client_name: Option<String>,
+    /// When the text must be complete.
+    pub(super) due: Instant,
+    /// `None` once the message is going to be rejected.
+    draft: Option<D>,
+    /// Counts the text for the customers' shares of the spool.
+    share: Option<IncomingMessage>,
+    /// Input for SPF and DKIM, collected only if the result matters.
+    evidence: Option<Evidence>,
+    /// The size of the stored text, for filters.
+    size: Option<Size>,
+}
+
+/// Measures a text without dot-stuffing.
+#[derive(Default)]
+struct Size {
+    dots: Unstuffer,
+    bytes: u64,
+}
+
+/// Why a message was not accepted.
+pub(super) enum NotAccepted {
+    /// The reply has a constant text.
+    Rejected(Canned),
+    /// A filter has rejected it.
+    Filtered(Box<Filtered>),
+}
+
+/// A message that a filter has rejected.
+pub(super) struct Filtered {
+    /// The queue ID that it would have had.
+    pub(super) id: String,
+    pub(super) refusal: Refusal,
+    pub(super) sender: ReversePath,
+    pub(super) recipients: Vec<Recipient>,
+}
+
+impl From<Canned> for NotAccepted {
+    fn from(reply: Canned) -> Self {
+        Self::Rejected(reply)
+    }
+}
+
+/// The text of a draft, for filters.
+struct DraftText<'a, D>(&'a mut D);
+
+impl<D: Draft> Source for DraftText<'_, D> {
+    fn open(&mut self) -> BoxFuture<'_, io::Result<Box<dyn Pieces>>> {
+        Box::pin(self.0.text())
+    }
+}
+
+impl<D: Draft> Message<D> {
+    /// Begin the message in the spool with the Received field.
+    pub(super) async fn open<I: Intake<Draft = D>>(
+        inbound: &Inbound<I>,
+        incoming: Box<Incoming>,
+        due: Instant,
+    ) -> Result<Self, Canned> {
+        let server = &inbound.server;
+        let declared = incoming.declared_bytes();
+        let draft = inbound.intake.begin(declared).map_err(|_| canned::SPOOL_FULL)?;
+        let authenticator = inbound.authenticator.as_ref();
+        let evidence =
+            authenticator.and_then(|a| a.arrival(incoming.sender(), incoming.recipients()));
+        // Filters behind this relay see the client only in our field.
+        let client_name = match authenticator.filter(|_| evidence.is_some()) {
+            Some(authenticator) => authenticator.client_name(incoming.ip()).await,
+            None => None,
+        };
+        let (name, id) = (client_name.as_deref(), draft.id());
+        let trace = incoming.trace(server.hostname(), name, &id, clock::wall_us());
+        let mut message = Self {
+            text: Text::new(server, own_fields(inbound, incoming.recipients())),
+            client_name,
+            due,
+            draft: Some(draft),
+            share: inbound.shares.as_ref().map(|shares| shares.incoming(incoming.recipients())),
+            evidence,
+            size: inbound.filters.as_ref().filter(|f| f.checks_text()).map(|_| Size::default()),
+            incoming,
+        };
+        message.push(trace.as_bytes()).await;
+        Ok(message)
+    }
+
+    /// Store a piece of text, unless the message is going to be rejected.
+    pub(super) async fn keep(&mut self, piece: &[u8]) {
+        // Also after a fault, so that the reply does not depend on how the text arrives.
+        let (header, body) = self.text.normalize(piece);
+        if self.text.fault().is_some() {
+            (self.draft, self.share, self.evidence) = (None, None, None);
+            return;
+        }
+        if let Some(Err(fault)) = self.share.as_mut().map(|share| share.grow(piece.len())) {
+            self.text.fail(fault);
+            (self.draft, self.share, self.evidence) = (None, None, None);
+            return;
+        }
+        self.check_and_push(&header).await;
+        self.check_and_push(body).await;
+    }
+
+    async fn check_and_push(&mut self, text: &[u8]) {
+        if let Some(evidence) = &mut self.evidence {
+            evidence.see(text);
+        }
+        self.push(text).await;
+    }
+
+    async fn push(&mut self, text: &[u8]) {
+        if let Some(Size { dots, bytes }) = &mut self.size {
+            let mut rest = text;
+            while let Some(part) = dots.next(&mut rest) {
+                *bytes += part.len() as u64;
+            }
+        }
+        if !text.is_empty()
+            && let Some(draft) = &mut self.draft
+            && draft.push(text).await.is_err()
+        {
+            self.text.fail(canned::NOT_STORED);
+            self.draft = None;
+        }
+    }
+
+    /// The text has ended: store the message, or return why it is rejected.
+    pub(super) async fn commit(
+        mut self,
+        authenticator: Option<&Authenticator>,
+        filters: Option<&Filters>,
+        screening: Screening,
+    ) -> Result<Stored<D::Queued>, NotAccepted> {
+        let rest = self.text.finish();
+        self.check_and_push(&rest).await;
+        if let Some(fault) = self.text.fault() {
+            return Err(fault.into());
+        }
+        let authentication = self.authenticate(authenticator).await;
+        let mut draft = self.draft.take().ok_or(canned::NOT_STORED)?;
+        let id = draft.id().to_string();
+        let (bytes, started) = (self.text.bytes(), self.incoming.started());
+        let fields = self.text.header_fields();
+        let mut envelope = self.incoming.take_envelope(clock::wall_us(), fields, authentication);
+        envelope.origin.name = self.client_name;
+        if let Some(filters) = filters {
+            let (text, bytes) = (&mut DraftText(&mut draft), self.size.map(|size| size.bytes));
+            let arrived = Arrived { id: &id, envelope: &mut envelope, text, bytes };
+            match filters.message(screening, arrived).await {
+                Ok(None) => {}
+                Ok(Some(text)) => draft = stored_again(draft, text).await?,
+                Err(refusal) => return Err(filtered(id, envelope, refusal)),
+            }
+        }
+        let queued = draft.commit(envelope).await.map_err(|_| canned::NOT_STORED)?;
+        Ok(Stored { queued, id, bytes, started })
+    }
+
+    async fn authenticate(
+        &mut self,
+        authenticator: Option<&Authenticator>,
+    ) -> Option<Authentication> {
+        let (authenticator, incoming) = (authenticator?, &self.incoming);
+        let Some(evidence) = self.evidence.take() else {
+            return authenticator.unchecked(incoming.recipients());
+        };
+        let client = Client { ip: incoming.ip(), helo: incoming.helo() };
+        // In a box, because few sessions need this large future at the same time.
+        Some(Box::pin(authenticator.check(evidence, client, incoming.sender().as_ref())).await)
+    }
+}
+
+/// The fields that the sender of a message to these recipients may not write.
+fn own_fields<I: Intake>(inbound: &Inbound<I>, recipients: &[Recipient]) -> OwnFields {
+    let view = inbound.policy.view();
+    let is_filtered = recipients.iter().any(|to| view.is_filtered(to.address.domain()));
+    OwnFields::new(view.authserv_ids(), inbound.server.hostname(), is_filtered)
+}
+
+fn filtered(id: String, envelope: Envelope, refusal: Refusal) -> NotAccepted {
+    let Envelope { mail_from: sender, recipients, .. } = envelope;
+    NotAccepted::Filtered(Box::new(Filtered { id, refusal, sender, recipients }))
+}
+
+/// Store the text that filters have changed instead of the old one.
+async fn stored_again<D: Draft>(draft: D, mut text: Box<dyn Pieces>) -> Result<D, Canned> {
+    let mut draft = draft.restart();
+    while let Some(piece) = text.next().await.map_err(|_| canned::NOT_STORED)? {
+        draft.push(&piece).await.map_err(|_| canned::NOT_STORED)?;
+    }
+    Ok(draft)
+}
+
+/// A stored message.
+pub(super) struct Stored<Q> {
+    pub(super) queued: Q,
+    pub(super) id: String,
+    pub(super) bytes: u64,
+    /// When MAIL was accepted.
+    pub(super) started: std::time::Instant,
+}

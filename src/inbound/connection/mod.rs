@@ -1,0 +1,345 @@
+//! Stage 1: accepts connections within their limits, and connects each socket with a
+//! [`Session`](crate::inbound::session::Session).
+
+mod conversation;
+mod counters;
+mod deadline;
+mod intake;
+mod listener;
+mod message;
+mod patience;
+mod pem;
+mod receive;
+mod recipient_limits;
+mod role_quota;
+mod serving;
+mod tls;
+mod wire;
+
+use std::fmt;
+use std::io::Write as _;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use ipnet::IpNet;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::Semaphore;
+use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
+
+pub use intake::{Draft, Full, Intake, NotStored};
+pub use listener::{inherit, listen};
+pub use pem::{Pem, PemError};
+pub use serving::{Serving, ServingState};
+pub use tls::{CertificateFiles, CertificatePair, TlsError, TlsIdentity};
+
+use crate::base::authentication::{Authenticator, Client};
+use crate::base::config::Limits;
+use crate::base::smtp::canned::{self, Canned};
+use crate::base::smtp::{Address, Recipient, RejectionKind, RejectionLog, Reply, rejections};
+use crate::base::system::gate::{Busy, Gate, Rules};
+use crate::base::telemetry::delivery_log::{DeliveryLog, Rejection};
+use crate::base::telemetry::metrics::METRICS;
+use crate::inbound::filter::{Filters, Link, Screening};
+use crate::inbound::policy::{Policy, SpoolShares};
+use crate::inbound::session::{ServerIdentity, Session};
+use counters::COUNTERS;
+use message::Filtered;
+use patience::PatientClients;
+use role_quota::RoleQuota;
+
+/// Called with each stored message, when its reply has been sent or waits for the client. It must
+/// not block.
+pub type Accepted<Q> = Arc<dyn Fn(Q) + Send + Sync>;
+
+/// What [`Inbound`] needs.
+pub struct Parts<I: Intake> {
+    /// The name in the banner, in EHLO and in Received fields.
+    pub hostname: String,
+    /// Limits of the node.
+    pub limits: Arc<Limits>,
+    /// Decides which recipients are accepted.
+    pub policy: Arc<Policy>,
+    /// Verifies senders with SPF and DKIM where the result matters; `None` verifies none.
+    pub authenticator: Option<Authenticator>,
+    /// Filters mail; `None` accepts all.
+    pub filters: Option<Filters>,
+    /// Stores messages.
+    pub intake: I,
+    /// Schedules stored messages.
+    pub accepted: Accepted<<I::Draft as Draft>::Queued>,
+    /// Certificates for STARTTLS; it is not offered without one.
+    pub tls: Option<Arc<TlsIdentity>>,
+    /// Client networks without limits of their own, for which some sessions are reserved.
+    pub unlimited_networks: Vec<IpNet>,
+    /// Whether this host accepts mail.
+    pub serving: Serving,
+    /// Limits the share of the spool for each customer; `None` does not.
+    pub shares: Option<SpoolShares>,
+    /// The delivery log.
+    pub log: Option<DeliveryLog>,
+}
+
+/// The inbound side of a node; several listeners may share it.
+pub struct Inbound<I: Intake> {
+    server: Arc<ServerIdentity>,
+    policy: Arc<Policy>,
+    authenticator: Option<Authenticator>,
+    filters: Option<Filters>,
+    intake: I,
+    accepted: Accepted<<I::Draft as Draft>::Queued>,
+    tls: Option<Arc<TlsIdentity>>,
+    gate: Arc<Gate>,
+    patient: PatientClients,
+    serving: Serving,
+    shares: Option<SpoolShares>,
+    role_quota: Mutex<RoleQuota>,
+    /// Limits searches for contacts to one at a time: there may be many customers.
+    contact_search: Semaphore,
+    log: Option<DeliveryLog>,
+}
+
+impl<I: Intake> Inbound<I> {
+    /// The inbound side with these parts.
+    pub fn new(parts: Parts<I>) -> Self {
+        // Prometheus needs each series before the first connection.
+        std::sync::LazyLock::force(&COUNTERS);
+        let role_quota = RoleQuota::new(&parts.limits, parts.unlimited_networks.clone());
+        let rules = gate_rules(&parts.limits, parts.unlimited_networks);
+        let gate = Gate::new(rules, Some(METRICS.smtp_sessions.clone()));
+        Self {
+            server: Arc::new(ServerIdentity::new(&parts.hostname, parts.limits)),
+            policy: parts.policy,
+            authenticator: parts.authenticator,
+            filters: parts.filters,
+            intake: parts.intake,
+            accepted: parts.accepted,
+            tls: parts.tls,
+            gate: Arc::new(gate),
+            patient: PatientClients::new(Instant::now()),
+            serving: parts.serving,
+            shares: parts.shares,
+            role_quota: Mutex::new(role_quota),
+            contact_search: Semaphore::new(1),
+            log: parts.log,
+        }
+    }
+
+    /// Log a recipient that this check has rejected. `None` is `<Postmaster>` without a domain.
+    fn log_recipient(
+        &self,
+        session: &Session,
+        to: Option<&Address>,
+        check: &'static str,
+        reply: &Reply,
+    ) {
+        let Some(log) = &self.log else { return };
+        let from = session.sender().as_ref().map_or("", Address::as_str);
+        log.rejected(&Rejection {
+            id: None,
+            client: session.ip(),
+            helo: session.helo(),
+            tls: session.is_secured(),
+            kind: RejectionKind { name: check, command: "RCPT", is_error: false },
+            addresses: Some((from, to.map_or("postmaster", Address::as_str))),
+            reply: &reply.to_string(),
+        });
+    }
+
+    /// Whether filters reject the client or sender for this recipient.
+    async fn filter_recipient(
+        &self,
+        session: &Session,
+        screening: &mut Screening,
+        recipient: &Address,
+    ) -> Option<(Reply, &'static str)> {
+        let client = Client { ip: session.ip(), helo: session.helo().unwrap_or_default() };
+        let (filters, sender) = (self.filters.as_ref()?, session.sender());
+        let refusal =
+            filters.recipient(screening, client, sender, session.recipients(), recipient).await?;
+        Some((refusal.reply, refusal.check))
+    }
+
+    /// Whether a milter rejects or defers this recipient.
+    async fn ask_milters(
+        &self,
+        session: &Session,
+        screening: &mut Screening,
+        link: &Link,
+        recipient: &Recipient,
+    ) -> Option<(Reply, &'static str)> {
+        let (helo, mail) = (session.helo()?, session.mail_command()?);
+        let refusal =
+            self.filters.as_ref()?.milters(screening, link, helo, mail, recipient).await?;
+        Some((refusal.reply, refusal.check))
+    }
+
+    /// Log a message that a filter has rejected, for each recipient.
+    fn log_filtered(&self, session: &Session, filtered: &Filtered) {
+        let Some(log) = &self.log else { return };
+        let Filtered { id, refusal, sender, recipients } = filtered;
+        let from = sender.as_ref().map_or("", Address::as_str);
+        for recipient in recipients {
+            log.rejected(&Rejection {
+                id: Some(id),
+                client: session.ip(),
+                helo: session.helo(),
+                tls: session.is_secured(),
+                kind: RejectionKind { name: refusal.check, command: "DATA", is_error: false },
+                addresses: Some((from, recipient.address.as_str())),
+                reply: &refusal.reply.to_string(),
+            });
+        }
+    }
+
+    /// Log the other rejections of a connection.
+    fn log_rejections(&self, session: &Session, rejections: &RejectionLog) {
+        let Some(log) = &self.log else { return };
+        for reply in rejections.replies() {
+            log.rejected(&Rejection {
+                id: None,
+                client: session.ip(),
+                helo: session.helo(),
+                tls: session.is_secured(),
+                kind: rejections::kind(reply),
+                addresses: None,
+                reply: &reply.to_string(),
+            });
+        }
+    }
+
+    /// Reply to a client without a session, and close. One small write into an empty buffer never
+    /// blocks.
+    fn turn_away(&self, ip: IpAddr, stream: TcpStream, reply: Canned) {
+        COUNTERS.reply(reply.code());
+        if let Ok(mut stream) = stream.into_std() {
+            let _ = stream.write(reply.line().as_bytes());
+        }
+        if let Some(log) = &self.log {
+            let (kind, reply) = (rejections::kind(reply), reply.to_string());
+            let (id, helo, tls, addresses) = (None, None, false, None);
+            log.rejected(&Rejection { id, client: ip, helo, tls, kind, addresses, reply: &reply });
+        }
+    }
+
+    fn limits(&self) -> &Limits {
+        self.server.limits()
+    }
+}
+
+impl<I: Intake> fmt::Debug for Inbound<I> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Inbound").field("server", &self.server).finish_non_exhaustive()
+    }
+}
+
+fn gate_rules(limits: &Limits, exempt: Vec<IpNet>) -> Rules {
+    let percent = |share: usize| limits.sessions_max.saturating_mul(share.min(100)) / 100;
+    Rules {
+        places_max: limits.sessions_max,
+        per_client_max: limits.sessions_per_network_max,
+        reserved: percent(limits.sessions_reserved_percent),
+        crowded_from: percent(limits.sessions_crowded_percent),
+        exempt,
+        replaces_idle: false,
+    }
+}
+
+/// Serve `listener` until `stop`. Then idle clients are disconnected, and incoming messages may
+/// finish within `shutdown_timeout`.
+pub async fn serve<I: Intake>(
+    listener: TcpListener,
+    inbound: Arc<Inbound<I>>,
+    stop: CancellationToken,
+) {
+    let mut sessions = JoinSet::new();
+    accept_until(&listener, &inbound, &stop, &mut sessions).await;
+    drop(listener);
+    // The sessions observe this time themselves, unless they wait for the spool.
+    let drain = inbound.limits().shutdown_timeout + DRAIN_MARGIN;
+    let drained =
+        tokio::time::timeout(drain, async { while sessions.join_next().await.is_some() {} });
+    if drained.await.is_err() {
+        let late = sessions.len();
+        tracing::warn!(target: "mxfleet::inbound", "{late} sessions did not end in time");
+        sessions.shutdown().await;
+    }
+}
+
+const DRAIN_MARGIN: Duration = Duration::from_secs(1);
+
+async fn accept_until<I: Intake>(
+    listener: &TcpListener,
+    inbound: &Arc<Inbound<I>>,
+    stop: &CancellationToken,
+    sessions: &mut JoinSet<()>,
+) {
+    let mut stopped = std::pin::pin!(stop.cancelled());
+    let mut failing = false;
+    loop {
+        let accepted = tokio::select! {
+            biased;
+            () = &mut stopped => return,
+            accepted = listener.accept() => accepted,
+        };
+        while sessions.try_join_next().is_some() {}
+        match accepted {
+            Ok((stream, peer)) => {
+                failing = false;
+                admit(inbound, stream, peer, stop, sessions);
+            }
+            Err(error) if is_about_one_client(&error) => {}
+            Err(error) => {
+                // Without file descriptors or memory, a retry at once would only waste the CPU time
+                // that the sessions need to end.
+                if !std::mem::replace(&mut failing, true) {
+                    tracing::error!(target: "mxfleet::inbound", "accept failed: {error}");
+                }
+                let pause = inbound.limits().accept_pause;
+                tokio::select! {
+                    () = &mut stopped => return,
+                    () = tokio::time::sleep(pause) => {}
+                }
+            }
+        }
+    }
+}
+
+fn is_about_one_client(error: &std::io::Error) -> bool {
+    use std::io::ErrorKind::{ConnectionAborted, ConnectionReset, Interrupted};
+    matches!(error.kind(), ConnectionAborted | ConnectionReset | Interrupted)
+}
+
+fn admit<I: Intake>(
+    inbound: &Arc<Inbound<I>>,
+    stream: TcpStream,
+    peer: SocketAddr,
+    stop: &CancellationToken,
+    sessions: &mut JoinSet<()>,
+) {
+    let ip = peer.ip().to_canonical();
+    match inbound.serving.state() {
+        ServingState::Serving => {}
+        ServingState::Closed => return inbound.turn_away(ip, stream, canned::STOPPING),
+        ServingState::Retired => return inbound.turn_away(ip, stream, canned::RETIRED),
+    }
+    match inbound.gate.enter(ip) {
+        Ok(pass) => {
+            let (inbound, stop) = (Arc::clone(inbound), stop.clone());
+            // It fails only if the connection is lost already.
+            let server = stream.local_addr().unwrap_or(SocketAddr::from(([0; 4], 0)));
+            let link = Link { client: peer, server, tls: None };
+            sessions.spawn(async move {
+                conversation::converse(&inbound, stream, link, &pass, &stop).await;
+            });
+        }
+        Err(busy) => {
+            match busy {
+                Busy::Everywhere => COUNTERS.busy.inc(),
+                Busy::Network => COUNTERS.network_busy.inc(),
+            }
+            inbound.turn_away(ip, stream, canned::BUSY);
+        }
+    }
+}

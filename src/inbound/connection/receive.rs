@@ -1,0 +1,194 @@
+//! Receives the text of a message with DATA or BDAT.
+
+use std::pin::pin;
+use std::task::Poll;
+
+use bytes::Buf as _;
+use futures_util::poll;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::time::Instant;
+
+use super::conversation::{Conversation, End};
+use super::intake::{Draft, Intake};
+use super::message::{Message, NotAccepted};
+use crate::base::smtp::canned;
+use crate::base::smtp::command::Chunk;
+use crate::base::telemetry::metrics::METRICS;
+use crate::inbound::session::{Incoming, Step};
+
+impl<S, I> Conversation<'_, '_, '_, S, I>
+where
+    S: AsyncRead + AsyncWrite + Unpin,
+    I: Intake,
+{
+    /// DATA: send 354 and read the text up to the final dot. A text whose end is ambiguous ends the
+    /// session.
+    pub(super) async fn data(&mut self, incoming: Box<Incoming>) -> Result<(), End> {
+        let mut message = match self.open(incoming).await {
+            Ok(message) => message,
+            Err(step) => return self.check_end(&step),
+        };
+        self.out.canned(canned::START_DATA);
+        self.send().await?;
+        loop {
+            self.read_text(&mut message.due).await?;
+            let scan = message.text.scan(&self.input);
+            message.keep(&self.input[..scan.text]).await;
+            self.input.advance(scan.consumed);
+            if scan.end {
+                // After an ambiguous end, the following input may be text and not a command.
+                return match message.text.doubt() {
+                    Some(doubt) => self.close(doubt),
+                    None => self.finish(message).await,
+                };
+            }
+            self.check_size(&message)?;
+        }
+    }
+
+    /// BDAT: read one chunk, even if it is rejected.
+    pub(super) async fn chunk(
+        &mut self,
+        chunk: Chunk,
+        incoming: Option<Box<Incoming>>,
+    ) -> Result<(), End> {
+        let opened = match incoming {
+            Some(incoming) => self.open(incoming).await.map(Some),
+            None => Ok(self.message.take()),
+        };
+        let mut message = match opened {
+            Ok(Some(message)) => message,
+            // The session allows a chunk only with its message.
+            Ok(None) => return self.close(canned::AFTER_BDAT),
+            Err(step) => {
+                self.check_end(&step)?;
+                // The reply to a chunk is sent after the chunk.
+                let aside = self.out.set_aside();
+                self.discard(chunk.bytes).await?;
+                self.out.resume(aside);
+                return Ok(());
+            }
+        };
+        // The pause between two chunks has a limit of its own.
+        message.due = self.text_is_due();
+        let mut left = chunk.bytes;
+        while left > 0 {
+            if self.input.is_empty() {
+                self.send().await?;
+                self.read_text(&mut message.due).await?;
+            }
+            let take = self.part_of_input(left);
+            let mut input = &self.input[..take];
+            while let Some(piece) = message.text.stuff(&mut input) {
+                message.keep(piece).await;
+            }
+            self.input.advance(take);
+            left -= take as u64;
+            self.check_size(&message)?;
+        }
+        if chunk.last {
+            let missing = message.text.finish_chunks();
+            message.keep(missing).await;
+            return self.finish(message).await;
+        }
+        let fault = message.text.fault();
+        self.message = Some(message);
+        self.start_command_timeout();
+        match fault {
+            None => {
+                self.out.canned(canned::CHUNK_OK);
+                Ok(())
+            }
+            Some(fault) => {
+                let step = self.session.reject(fault, &mut self.out);
+                self.check_end(&step)
+            }
+        }
+    }
+
+    /// Read and discard a rejected chunk.
+    pub(super) async fn discard(&mut self, bytes: u64) -> Result<(), End> {
+        let limits = self.inbound.limits();
+        if bytes > limits.message_bytes_max.saturating_add(limits.discard_bytes_max) {
+            return self.close(canned::TOO_MUCH);
+        }
+        let mut due = self.text_is_due();
+        let mut left = bytes;
+        while left > 0 {
+            if self.input.is_empty() {
+                self.send().await?;
+                self.read_text(&mut due).await?;
+            }
+            let take = self.part_of_input(left);
+            self.input.advance(take);
+            left -= take as u64;
+        }
+        self.start_command_timeout();
+        Ok(())
+    }
+
+    async fn open(&mut self, incoming: Box<Incoming>) -> Result<Message<I::Draft>, Step> {
+        let due = self.text_is_due();
+        Message::open(self.inbound, incoming, due)
+            .await
+            .map_err(|reply| self.session.reject_message(reply, &mut self.out))
+    }
+
+    /// Store the message and reply.
+    async fn finish(&mut self, message: Message<I::Draft>) -> Result<(), End> {
+        let inbound = self.inbound;
+        let (authenticator, filters) = (&inbound.authenticator, &inbound.filters);
+        let screening = std::mem::take(&mut self.screening);
+        let stored = message.commit(authenticator.as_ref(), filters.as_ref(), screening).await;
+        self.shrink_input();
+        self.start_command_timeout();
+        match stored {
+            Ok(stored) => {
+                self.session.accepted(&stored.id, &mut self.out);
+                // The client waits for the reply, and nobody for the delivery. There must be no
+                // suspension between them: if this future ended there, the message would be stuck.
+                let mut sending = pin!(self.send_unless_pipelined());
+                let sent = poll!(sending.as_mut());
+                (inbound.accepted)(stored.queued);
+                METRICS.message_size_bytes.observe(stored.bytes as f64);
+                let seconds = stored.started.elapsed().as_secs_f64();
+                METRICS.smtp_transaction_duration_seconds.observe(seconds);
+                match sent {
+                    Poll::Ready(sent) => sent,
+                    Poll::Pending => sending.await,
+                }
+            }
+            Err(NotAccepted::Rejected(reply)) => {
+                let step = self.session.reject_message(reply, &mut self.out);
+                self.check_end(&step)
+            }
+            Err(NotAccepted::Filtered(filtered)) => {
+                self.inbound.log_filtered(&self.session, &filtered);
+                let step = self.session.reject_filtered(&filtered.refusal.reply, &mut self.out);
+                self.check_end(&step)
+            }
+        }
+    }
+
+    /// Send the reply now, or with those to the commands that have already arrived.
+    async fn send_unless_pipelined(&mut self) -> Result<(), End> {
+        if self.input.is_empty() { self.send().await } else { Ok(()) }
+    }
+
+    /// Disconnect a client whose text is far beyond the limit.
+    fn check_size(&mut self, message: &Message<impl Draft>) -> Result<(), End> {
+        let limits = self.inbound.limits();
+        let most = limits.message_bytes_max.saturating_add(limits.discard_bytes_max);
+        if message.text.bytes() > most { self.close(canned::TOO_MUCH) } else { Ok(()) }
+    }
+
+    fn text_is_due(&self) -> Instant {
+        let limits = self.inbound.limits();
+        let stopping = self.deadline.is_stopping();
+        Instant::now() + if stopping { limits.shutdown_timeout } else { limits.data_timeout }
+    }
+
+    fn part_of_input(&self, most: u64) -> usize {
+        usize::try_from(most).unwrap_or(usize::MAX).min(self.input.len())
+    }
+}

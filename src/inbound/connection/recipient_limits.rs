@@ -1,0 +1,72 @@
+//! Defers recipients that have passed the policy, when a customer or client has used up its share
+//! of a common resource.
+
+use std::sync::PoisonError;
+use std::time::Instant;
+
+use super::Inbound;
+use super::intake::Intake;
+use crate::base::authentication::Client;
+use crate::base::smtp::{Address, Enhanced, Reply};
+use crate::base::telemetry::metrics::METRICS;
+use crate::inbound::policy::contacts::customers_of;
+use crate::inbound::session::Session;
+
+/// The names of these checks in logs and metrics, next to those of the policy.
+const SHARE: &str = "spool_share";
+const ROLE_QUOTA: &str = "role_quota";
+
+/// A reply and the name of the check.
+type Rejection = (Reply, &'static str);
+
+impl<I: Intake> Inbound<I> {
+    /// Defer the recipient if its customer has used up its share of the spool.
+    pub(super) fn check_share(&self, recipient: &Address) -> Option<Rejection> {
+        let has_room = self.shares.as_ref()?.has_room(recipient);
+        (!has_room).then(|| {
+            let text = format!("<{recipient}>: too much mail is waiting for this domain");
+            rejection(Reply::new(452, Enhanced(4, 3, 1), text), SHARE)
+        })
+    }
+
+    /// Defer mail to a role address if this client, or all clients, have sent too much.
+    pub(super) async fn check_role_quota(
+        &self,
+        session: &Session,
+        recipient: &Address,
+    ) -> Option<Rejection> {
+        let has_room = {
+            let mut quota = self.role_quota.lock().unwrap_or_else(PoisonError::into_inner);
+            quota.take(session.ip(), Instant::now())
+        };
+        if has_room || self.is_contact_with_room(session).await {
+            return None;
+        }
+        let text = format!("<{recipient}>: too many messages within this hour, try again later");
+        Some(rejection(Reply::new(450, Enhanced(4, 7, 1), text), ROLE_QUOTA))
+    }
+
+    /// Whether the sender is a customer's contact, which has a quota of its own.
+    async fn is_contact_with_room(&self, session: &Session) -> bool {
+        let (Some(authenticator), Some(sender)) = (&self.authenticator, session.sender()) else {
+            return false;
+        };
+        let Ok(_turn) = self.contact_search.acquire().await else { return false };
+        let (view, contact) = (self.policy.view(), sender.clone());
+        let search = move || !customers_of(&view, &contact, 1).is_empty();
+        if !tokio::task::spawn_blocking(search).await.unwrap_or(false) {
+            return false;
+        }
+        let client = Client { ip: session.ip(), helo: session.helo().unwrap_or_default() };
+        if !authenticator.confirms(client, sender).await {
+            return false;
+        }
+        let mut quota = self.role_quota.lock().unwrap_or_else(PoisonError::into_inner);
+        quota.take_contact(sender.as_str().to_lowercase(), Instant::now())
+    }
+}
+
+fn rejection(reply: Reply, name: &'static str) -> Rejection {
+    METRICS.policy_decisions_total.with_label_values(&[name, "reject"]).inc();
+    (reply, name)
+}

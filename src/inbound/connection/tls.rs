@@ -1,0 +1,345 @@
+//! TLS certificates, selected by server name and replaced without a restart.
+
+use std::collections::HashMap;
+use std::fmt;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use arc_swap::ArcSwap;
+use rustls::client::ResolvesClientCert;
+use rustls::crypto::CryptoProvider;
+use rustls::crypto::ring::Ticketer; // that of aws_lc_rs delays the start to collect entropy
+use rustls::pki_types::CertificateDer;
+use rustls::server::{Acceptor, ClientHello, NoServerSessionStorage, ResolvesServerCert};
+use rustls::sign::CertifiedKey;
+use rustls::{InconsistentKeys, NamedGroup, ServerConfig, SignatureScheme};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio_rustls::LazyConfigAcceptor;
+use tokio_rustls::server::TlsStream;
+
+use super::pem::{self, Pem, PemError};
+use crate::base::system::crypto;
+
+/// PEM files of one certificate.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct CertificateFiles {
+    /// The certificate, followed by its intermediates.
+    pub chain: PathBuf,
+    /// The private key.
+    pub key: PathBuf,
+}
+
+/// Why a certificate cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum TlsError {
+    /// A file cannot be read, or has no PEM section of the expected kind.
+    #[error(transparent)]
+    Pem(#[from] PemError),
+    /// The certificate is invalid.
+    #[error("{}: not a certificate: {source}", path.display())]
+    Certificate {
+        /// The file.
+        path: PathBuf,
+        /// The cause.
+        source: webpki::Error,
+    },
+    /// The key cannot be used, or belongs to another certificate.
+    #[error("{}: {}", path.display(), key_fault(source))]
+    Key {
+        /// The file.
+        path: PathBuf,
+        /// The cause.
+        source: rustls::Error,
+    },
+    /// The TLS library rejects the configuration.
+    #[error("cannot configure TLS: {0}")]
+    Setup(rustls::Error),
+}
+
+fn key_fault(error: &rustls::Error) -> String {
+    match error {
+        rustls::Error::InconsistentKeys(_) => "the key belongs to another certificate".to_owned(),
+        other => other.to_string(),
+    }
+}
+
+/// The certificates in use: those of the configuration file and those of the fleet's MX names.
+pub struct TlsIdentity {
+    store: Arc<Store>,
+    /// For most clients.
+    config: Arc<ServerConfig>,
+    /// For clients that support no key exchange but [`EXPENSIVE`], or do not name any.
+    config_with_all_groups: Arc<ServerConfig>,
+}
+
+/// P-384 takes several times as long as the other groups. Clients may prefer it.
+const EXPENSIVE: NamedGroup = NamedGroup::secp384r1;
+
+/// Selects the certificate for a handshake.
+#[derive(Debug)]
+struct Store {
+    /// Certificates of the configuration file take precedence.
+    files: ArcSwap<Certificates>,
+    fleet: ArcSwap<Certificates>,
+}
+
+/// Valid certificates.
+#[derive(Debug, Default)]
+pub struct Certificates {
+    /// In order of preference for clients without a server name, or with an unknown one.
+    all: Vec<Arc<CertifiedKey>>,
+    /// By name in lower case, including wildcards such as `*.example`.
+    by_name: HashMap<String, Vec<Arc<CertifiedKey>>>,
+    /// When the first of them expires: seconds since 1970, UTC.
+    first_end: Option<i64>,
+    /// The files that they were read from.
+    sources: Vec<(CertificateFiles, CertificatePair)>,
+}
+
+/// A certificate with its key.
+#[derive(Debug, Clone)]
+pub struct CertificatePair {
+    key: Arc<CertifiedKey>,
+    /// Its names in lower case.
+    pub names: Vec<String>,
+    /// When the first certificate of the chain expires: seconds since 1970, UTC.
+    pub ends: Option<i64>,
+    /// SHA-256 of the public key, as in TLSA records.
+    pub key_hash: [u8; 32],
+}
+
+impl CertificatePair {
+    /// Parse a chain, leaf first, and its key from PEM.
+    pub fn parse(chain_pem: &[u8], key_pem: &[u8]) -> Result<Self, TlsError> {
+        let chain = Pem::new(Path::new("the certificate"), chain_pem)?;
+        parse(&chain, &Pem::new(Path::new("the key"), key_pem)?)
+    }
+
+    /// Parse files that were read before.
+    pub fn of(chain: &Pem, key: &Pem) -> Result<Self, TlsError> {
+        parse(chain, key)
+    }
+
+    /// The chain, leaf first, without the key that its file may contain.
+    pub fn chain_pem(&self) -> String {
+        pem::write(&self.key.cert)
+    }
+}
+
+impl TlsIdentity {
+    /// Load certificates from files. The first is the default; there may be none.
+    pub fn load(files: &[CertificateFiles]) -> Result<Self, TlsError> {
+        let files = ArcSwap::from_pointee(Self::read(files)?);
+        let store = Arc::new(Store { files, fleet: ArcSwap::default() });
+        let all = crypto::provider();
+        let mut usual = CryptoProvider::clone(&all);
+        usual.kx_groups.retain(|group| group.name() != EXPENSIVE);
+        let mut config = server_config(Arc::new(usual), &store)?;
+        config.ignore_client_order = true; // the fastest cipher first
+        // Clients keep their sessions, so that any number can resume them.
+        config.ticketer = Ticketer::new().map_err(TlsError::Setup)?;
+        config.session_storage = Arc::new(NoServerSessionStorage {});
+        config.send_tls13_tickets = 1;
+        let config_with_all_groups = Arc::new(server_config(all, &store)?);
+        Ok(Self { store, config: Arc::new(config), config_with_all_groups })
+    }
+
+    /// The TLS handshake with a client.
+    pub(crate) async fn accept<S>(&self, stream: S) -> io::Result<TlsStream<S>>
+    where
+        S: AsyncRead + AsyncWrite + Unpin,
+    {
+        let start = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
+        let offered = start.client_hello().named_groups().unwrap_or_default();
+        let supported = &self.config.crypto_provider().kx_groups;
+        let config = match supported.iter().any(|group| offered.contains(&group.name())) {
+            true => &self.config,
+            false => &self.config_with_all_groups,
+        };
+        start.into_stream(Arc::clone(config)).await
+    }
+
+    /// Read certificates for [`TlsIdentity::replace`].
+    pub fn read(files: &[CertificateFiles]) -> Result<Certificates, TlsError> {
+        let pairs = files.iter().map(|files| Ok((files.clone(), read(files)?)));
+        pairs.collect::<Result<_, _>>().map(Certificates::of_files)
+    }
+
+    /// Use those of these certificates that are valid. In place of the others, what was last read
+    /// from their files stays in use. Returns their errors.
+    pub fn renew(&self, files: &[CertificateFiles]) -> Vec<TlsError> {
+        let (old, mut errors) = (self.store.files.load(), Vec::new());
+        let pairs = files.iter().filter_map(|files| match read(files) {
+            Ok(pair) => Some((files.clone(), pair)),
+            Err(error) => {
+                errors.push(error);
+                old.sources.iter().find(|(known, _)| known == files).cloned()
+            }
+        });
+        self.replace(Certificates::of_files(pairs.collect()));
+        errors
+    }
+
+    /// Use these certificates for new handshakes.
+    pub fn replace(&self, certificates: Certificates) {
+        self.store.files.store(Arc::new(certificates));
+    }
+
+    /// Use these certificates of the fleet for new handshakes. The first is the default if the
+    /// configuration file has none.
+    pub fn replace_fleet(&self, pairs: Vec<CertificatePair>) {
+        self.store.fleet.store(Arc::new(Certificates::of(pairs)));
+    }
+
+    /// Whether there is a certificate.
+    pub fn is_ready(&self) -> bool {
+        self.store.has_certs()
+    }
+
+    /// Whether there is a certificate for `name`, in lower case.
+    pub fn has_name(&self, name: &str) -> bool {
+        [&self.store.files, &self.store.fleet].iter().any(|one| one.load().named(name).count() > 0)
+    }
+
+    /// When the first certificate expires: seconds since 1970, UTC.
+    pub fn first_end(&self) -> Option<i64> {
+        let (files, fleet) = (self.store.files.load(), self.store.fleet.load());
+        files.first_end.into_iter().chain(fleet.first_end).min()
+    }
+
+    /// The certificate for connections to servers that ask for one.
+    pub fn client_certificate(&self) -> Arc<dyn ResolvesClientCert> {
+        Arc::clone(&self.store) as Arc<dyn ResolvesClientCert>
+    }
+}
+
+/// TLS 1.2 and 1.3 (RFC 8996 deprecates older versions).
+fn server_config(
+    provider: Arc<CryptoProvider>,
+    store: &Arc<Store>,
+) -> Result<ServerConfig, TlsError> {
+    Ok(ServerConfig::builder_with_provider(provider)
+        .with_safe_default_protocol_versions()
+        .map_err(TlsError::Setup)?
+        .with_no_client_auth()
+        .with_cert_resolver(Arc::clone(store) as Arc<dyn ResolvesServerCert>))
+}
+
+impl fmt::Debug for TlsIdentity {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("TlsIdentity").field("store", &self.store).finish_non_exhaustive()
+    }
+}
+
+impl Certificates {
+    fn of_files(sources: Vec<(CertificateFiles, CertificatePair)>) -> Self {
+        let certificates = Self::of(sources.iter().map(|(_, pair)| pair.clone()).collect());
+        Self { sources, ..certificates }
+    }
+
+    fn of(pairs: Vec<CertificatePair>) -> Self {
+        let mut certificates = Self::default();
+        for CertificatePair { key, names, ends, .. } in pairs {
+            certificates.first_end = certificates.first_end.into_iter().chain(ends).min();
+            for name in names {
+                certificates.by_name.entry(name).or_default().push(Arc::clone(&key));
+            }
+            certificates.all.push(key);
+        }
+        certificates
+    }
+
+    /// Those of this name, then those with a wildcard for it.
+    fn named(&self, name: &str) -> impl Iterator<Item = &Arc<CertifiedKey>> {
+        let wildcard =
+            name.split_once('.').and_then(|(_, up)| self.by_name.get(&format!("*.{up}")));
+        self.by_name.get(name).into_iter().chain(wildcard).flatten()
+    }
+}
+
+impl Store {
+    /// The first certificate that a peer can use: of this name, or else of any. Most senders do not
+    /// check the name, and after a failed handshake they would send plaintext.
+    fn select(
+        &self,
+        name: Option<&str>,
+        is_usable: impl Fn(&CertifiedKey) -> bool,
+    ) -> Option<Arc<CertifiedKey>> {
+        let (files, fleet) = (self.files.load(), self.fleet.load());
+        let named = name.into_iter().flat_map(|name| files.named(name).chain(fleet.named(name)));
+        named.chain(&files.all).chain(&fleet.all).find(|key| is_usable(key)).cloned()
+    }
+}
+
+impl ResolvesServerCert for Store {
+    /// rustls has removed the schemes for which the client has no cipher suite.
+    fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        let schemes = hello.signature_schemes();
+        let usable = self.select(hello.server_name(), |key| can_sign(key, schemes));
+        // With any certificate, the client gets the alert that names the cause.
+        usable.or_else(|| self.select(None, |_| true))
+    }
+}
+
+impl ResolvesClientCert for Store {
+    fn resolve(&self, _: &[&[u8]], schemes: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
+        self.select(None, |key| can_sign(key, schemes))
+    }
+
+    fn has_certs(&self) -> bool {
+        !self.files.load().all.is_empty() || !self.fleet.load().all.is_empty()
+    }
+}
+
+fn can_sign(key: &CertifiedKey, schemes: &[SignatureScheme]) -> bool {
+    key.key.choose_scheme(schemes).is_some()
+}
+
+/// When the first certificate of a chain expires.
+fn end(key: &CertifiedKey) -> Option<i64> {
+    let ends = key.cert.iter().filter_map(|der| {
+        let (_, certificate) = x509_parser::parse_x509_certificate(der).ok()?;
+        Some(certificate.validity().not_after.timestamp())
+    });
+    ends.min()
+}
+
+/// SHA-256 of the leaf's public key. The leaf was parsed before.
+fn key_hash(key: &CertifiedKey) -> [u8; 32] {
+    let public = key.cert.first().and_then(|der| pem::public_key(der));
+    let digest = ring::digest::digest(&ring::digest::SHA256, &public.unwrap_or_default());
+    let mut hash = [0; 32];
+    hash.copy_from_slice(digest.as_ref());
+    hash
+}
+
+fn read(files: &CertificateFiles) -> Result<CertificatePair, TlsError> {
+    parse(&Pem::read(&files.chain)?, &Pem::read(&files.key)?)
+}
+
+/// Parse one certificate with its key.
+fn parse(chain_from: &Pem, key_from: &Pem) -> Result<CertificatePair, TlsError> {
+    let certificates = chain_from.certificates()?;
+    let key_error = |source| TlsError::Key { path: key_from.path(), source };
+    let key = crypto::provider().key_provider.load_private_key(key_from.key()?);
+    let key = key.map_err(key_error)?;
+    let public_key = key.public_key().map(|public| public.as_ref().to_vec()).unwrap_or_default();
+    let chain = pem::in_order(certificates, &public_key);
+    let leaf: &[u8] = chain.first().map_or(&[], |der| der);
+    let names = match webpki::EndEntityCert::try_from(&CertificateDer::from(leaf)) {
+        Ok(leaf) => leaf.valid_dns_names().map(str::to_ascii_lowercase).collect(),
+        // It has no such names, but most senders do not check them.
+        Err(webpki::Error::UnsupportedCertVersion) => Vec::new(),
+        Err(source) => return Err(TlsError::Certificate { path: chain_from.path(), source }),
+    };
+    if pem::public_key(leaf).as_ref() != Some(&public_key) {
+        return Err(key_error(InconsistentKeys::KeyMismatch.into()));
+    }
+    let key = CertifiedKey::new(chain, key);
+    let (ends, key_hash) = (end(&key), key_hash(&key));
+    Ok(CertificatePair { key: Arc::new(key), names, ends, key_hash })
+}
+
+#[cfg(test)]
+mod tests;

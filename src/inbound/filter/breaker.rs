@@ -1,0 +1,232 @@
+//! Stops asking a filter that is down, so that only the messages of that moment wait for it.
+//!
+//! A sender can make a filter fail on its message. So a failure only causes a health test, which
+//! contains nothing that a sender chose, and only a failed test suspends the filter.
+
+use std::sync::Mutex;
+use std::time::{Duration, Instant};
+
+use tokio::time::{sleep, timeout};
+
+use super::error::FilterError;
+use crate::base::system::lock;
+use crate::base::telemetry::metrics::METRICS;
+
+/// How long a filter is left alone after a failed test. Then one message tests it again.
+const PAUSE: Duration = Duration::from_secs(10);
+/// Maximum wait for the test. A filter that is only busy answers it between two messages.
+const TEST_WAIT: Duration = Duration::from_secs(5);
+/// After a failure the test is repeated at this interval until `TEST_WAIT` is over. A message may
+/// have crashed the filter, and its supervisor starts it again.
+const TEST_EVERY: Duration = Duration::from_millis(200);
+
+/// Remembers whether a filter works.
+#[derive(Debug)]
+pub(super) struct Breaker {
+    filter: String,
+    state: Mutex<State>,
+    /// Held during a test, so that many failures do not flood the filter with tests.
+    testing: tokio::sync::Mutex<()>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    /// How often the filter has answered or failed the test.
+    results: u64,
+    /// Until when the filter is not asked.
+    paused_until: Option<Instant>,
+}
+
+/// What to do with a message.
+#[derive(Debug, PartialEq, Eq)]
+enum Step {
+    Ask,
+    /// Ask only if the filter passes the test.
+    Test,
+    Skip,
+}
+
+/// Why a message was not checked.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Failure {
+    /// The filter is suspended.
+    Down,
+    /// The message may be the cause. With the reason for the client.
+    Message(&'static str),
+}
+
+impl Breaker {
+    pub(super) fn new(filter: String) -> Self {
+        METRICS.filter_failing.with_label_values(&[&*filter]).set(0);
+        Self { filter, state: Mutex::default(), testing: Default::default() }
+    }
+
+    /// Ask the filter, unless it is suspended. `test` completes if the filter works.
+    pub(super) async fn run<T, F: Future<Output = Result<(), FilterError>>>(
+        &self,
+        within: Duration,
+        test: impl Fn() -> F,
+        ask: impl Future<Output = Result<T, FilterError>>,
+    ) -> Result<T, Failure> {
+        let is_up = match self.next(Instant::now()) {
+            Step::Ask => true,
+            Step::Test => self.passes(within, test()).await,
+            Step::Skip => false,
+        };
+        if !is_up {
+            self.count("skipped");
+            return Err(Failure::Down);
+        }
+        let error = match answer(within, ask).await {
+            Ok(answer) => {
+                self.works();
+                return Ok(answer);
+            }
+            Err(error) => error,
+        };
+        self.count("failed");
+        if !self.passes(within, repeated(within.min(TEST_WAIT), test)).await {
+            return Err(Failure::Down);
+        }
+        tracing::warn!("{} failed on a message, which is deferred: {error}", self.filter);
+        Err(Failure::Message(error.public()))
+    }
+
+    /// Count a result of the filter.
+    pub(super) fn count(&self, result: &str) {
+        METRICS.filter_checks_total.with_label_values(&[&*self.filter, result]).inc();
+    }
+
+    /// After a pause, one message tests the filter, and the others are not checked until it has a
+    /// result.
+    fn next(&self, now: Instant) -> Step {
+        let mut state = lock(&self.state);
+        match state.paused_until {
+            None => Step::Ask,
+            Some(until) if now < until => Step::Skip,
+            Some(_) => {
+                state.paused_until = Some(now + PAUSE);
+                Step::Test
+            }
+        }
+    }
+
+    /// Test the filter, and suspend it if it fails.
+    async fn passes(
+        &self,
+        within: Duration,
+        test: impl Future<Output = Result<(), FilterError>>,
+    ) -> bool {
+        let before = lock(&self.state).results;
+        // What others find out meanwhile counts. A filter that answers them is only overloaded,
+        // as a sender may intend.
+        let found = |state: &State| (state.results != before).then(|| state.paused_until.is_none());
+        let _turn = self.testing.lock().await;
+        if let Some(works) = found(&lock(&self.state)) {
+            return works;
+        }
+        let Err(why) = answer(within.min(TEST_WAIT), test).await else {
+            self.works();
+            return true;
+        };
+        let mut state = lock(&self.state);
+        if let Some(works) = found(&state) {
+            return works;
+        }
+        state.results += 1;
+        if state.paused_until.replace(Instant::now() + PAUSE).is_none() {
+            METRICS.filter_failing.with_label_values(&[&*self.filter]).set(1);
+            tracing::warn!("{} does not work, so mail is not filtered: {why}", self.filter);
+        }
+        false
+    }
+
+    fn works(&self) {
+        let mut state = lock(&self.state);
+        state.results += 1;
+        if state.paused_until.take().is_some() {
+            METRICS.filter_failing.with_label_values(&[&*self.filter]).set(0);
+            tracing::info!("{} works again", self.filter);
+        }
+    }
+}
+
+/// Repeat a test that fails, and return its last error shortly before `within` is over.
+async fn repeated<F: Future<Output = Result<(), FilterError>>>(
+    within: Duration,
+    test: impl Fn() -> F,
+) -> Result<(), FilterError> {
+    let start = tokio::time::Instant::now();
+    loop {
+        match test().await {
+            Err(_) if start.elapsed() + 2 * TEST_EVERY < within => sleep(TEST_EVERY).await,
+            result => return result,
+        }
+    }
+}
+
+/// The answer of a filter, or why there is none.
+pub(super) async fn answer<T>(
+    within: Duration,
+    ask: impl Future<Output = Result<T, FilterError>>,
+) -> Result<T, FilterError> {
+    timeout(within, ask).await.unwrap_or(Err(FilterError::Late(within)))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::{pending, ready};
+
+    use super::*;
+
+    const WITHIN: Duration = Duration::from_secs(10);
+    type Answer = Result<(), FilterError>;
+
+    #[tokio::test]
+    async fn no_number_of_failed_messages_suspends_a_filter_that_passes_the_test() {
+        let breaker = Breaker::new("test".to_owned());
+        for _ in 0..10 {
+            let failed =
+                breaker.run(WITHIN, || ready(Ok(())), ready::<Answer>(Err(FilterError::Busy)));
+            assert_eq!(failed.await, Err(Failure::Message("it is busy")));
+        }
+        assert_eq!(breaker.run(WITHIN, pending, ready(Ok(1))).await, Ok(1));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_filter_that_is_restarted_after_a_crash_is_not_suspended() {
+        let breaker = Breaker::new("test".to_owned());
+        let up = tokio::time::Instant::now() + TEST_WAIT / 2;
+        let test =
+            || ready((tokio::time::Instant::now() >= up).then_some(()).ok_or(FilterError::Busy));
+        let crashed = breaker.run(WITHIN, test, ready::<Answer>(Err(FilterError::Busy))).await;
+        assert_eq!(crashed, Err(Failure::Message("it is busy")));
+        assert_eq!(breaker.next(Instant::now()), Step::Ask);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_one_message_in_each_pause_waits_for_a_filter_that_is_down() {
+        let breaker = Breaker::new("test".to_owned());
+        let start = tokio::time::Instant::now();
+        for _ in 0..5 {
+            assert_eq!(breaker.run(WITHIN, pending, pending::<Answer>()).await, Err(Failure::Down));
+        }
+        assert_eq!(start.elapsed(), WITHIN + TEST_WAIT);
+        let later = Instant::now() + PAUSE;
+        assert_eq!(breaker.next(later), Step::Test);
+        assert_eq!(breaker.next(later), Step::Skip, "another message is testing it");
+        assert!(breaker.passes(WITHIN, ready(Ok(()))).await);
+        assert_eq!(breaker.next(later), Step::Ask);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_filter_that_answers_others_during_the_test_is_not_suspended() {
+        let breaker = Breaker::new("test".to_owned());
+        let failing = breaker.run(WITHIN, pending, ready::<Answer>(Err(FilterError::Busy)));
+        let other = async {
+            sleep(TEST_WAIT / 2).await;
+            breaker.run(WITHIN, pending, ready(Ok(()))).await
+        };
+        assert_eq!(tokio::join!(failing, other), (Err(Failure::Message("it is busy")), Ok(())));
+    }
+}

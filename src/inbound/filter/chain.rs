@@ -1,0 +1,195 @@
+//! Passes a complete message through the milters and Rspamd. Each sees the changes of those before.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use mxfleet_cluster::State;
+use mxfleet_cluster::settings::{self, FilterMode};
+
+use super::body::NewBody;
+use super::edit::Changes;
+use super::entry::Reader;
+use super::envelope::{self, EnvelopeEdit};
+use super::milter::{Ending, Request, Verdict};
+use super::rspamd::About;
+use super::rules::{self, Accepted, Rules};
+use super::screening::{Milters, Screening};
+use super::text::{Pieces, Source, Text};
+use super::{Filters, MILTER, RSPAMD, Refusal, has_domain};
+use crate::base::smtp::{Enhanced, Envelope, Recipient, Reply};
+
+/// How much longer milters can make a message.
+const GROWTH_BYTES_MAX: u64 = 4 << 20;
+
+/// A message whose text is complete.
+pub struct Arrived<'a> {
+    /// Its queue ID.
+    pub id: &'a str,
+    /// Its envelope. Filters change it, and it holds the fields that they add.
+    pub envelope: &'a mut Envelope,
+    /// Its text, which begins with our Received field.
+    pub text: &'a mut dyn Source,
+    /// Size of the text without dot-stuffing, if [`Filters::checks_text`] was true when it began.
+    pub bytes: Option<u64>,
+}
+
+/// A message on its way through the filters.
+struct Chain<'a> {
+    filters: &'a Filters,
+    view: &'a State,
+    rules: Rules,
+    wait: Duration,
+    id: &'a str,
+    envelope: &'a mut Envelope,
+    text: Text<'a>,
+}
+
+impl Filters {
+    /// Filter a message before it is accepted. Returns the new text, if it has changed.
+    pub async fn message(
+        &self,
+        screening: Screening,
+        arrived: Arrived<'_>,
+    ) -> Result<Option<Box<dyn Pieces>>, Refusal> {
+        match screening.rules.filter(|rules| rules.mode != FilterMode::Off) {
+            // Otherwise each session would need 11 KB more.
+            Some(rules) => Box::pin(self.ask_all(rules, screening, arrived)).await,
+            None => Ok(None),
+        }
+    }
+
+    async fn ask_all(
+        &self,
+        rules: Rules,
+        mut screening: Screening,
+        Arrived { id, envelope, text, bytes }: Arrived<'_>,
+    ) -> Result<Option<Box<dyn Pieces>>, Refusal> {
+        let view = self.cluster.view();
+        // Only operators receive mail without a domain, also reports of spam.
+        if !envelope.recipients.iter().any(|to| has_domain(&view, to)) {
+            return Ok(None);
+        }
+        if rules.marks_listed()
+            && let Some(client) = envelope.origin.ip
+            && let Some(why) = self.listing(&mut screening, &view, client).await
+        {
+            rules::mark(&mut envelope.filter_fields, why);
+        }
+        let rspamd = view.settings().get(settings::filter::RSPAMD).filter(|_| !rules.is_allowed);
+        let has_readers = rspamd.is_some() || screening.milters.is_some();
+        let Some(bytes) = bytes.filter(|_| has_readers) else { return Ok(None) };
+        let check = if screening.milters.is_some() { MILTER } else { RSPAMD };
+        let unreadable = |error| {
+            tracing::warn!("cannot read the message {id} for filters: {error}");
+            let why = "the message could not be stored, try again later";
+            Refusal { reply: Reply::new(451, Enhanced(4, 3, 0), why), check }
+        };
+        let text = Text::read(text, bytes).await.map_err(unreadable)?;
+        let wait = view.settings().get(settings::filter::TIMEOUT);
+        let mut chain = Chain { filters: self, view: &view, rules, wait, id, envelope, text };
+        if let Some(milters) = screening.milters {
+            chain.ask_milters(*milters).await?;
+        }
+        if let Some(url) = rspamd {
+            chain.ask_rspamd(url).await?;
+        }
+        let (insertions, text) = chain.text.finish().await.map_err(unreadable)?;
+        chain.envelope.insertions = insertions;
+        Ok(text)
+    }
+}
+
+impl Chain<'_> {
+    /// A milter may have found malware, so what it rejects is never accepted and marked.
+    async fn ask_milters(&mut self, Milters { opening, sessions }: Milters) -> Result<(), Refusal> {
+        // All milters have had the original envelope at RCPT, as in Postfix.
+        let recipients = self.envelope.recipients.iter().filter(|to| has_domain(self.view, to));
+        let recipients: Vec<Recipient> = recipients.cloned().collect();
+        let (mut edits, body_bytes_max) = (Vec::new(), self.text.body_bytes + GROWTH_BYTES_MAX);
+        for mut session in sessions {
+            self.text.header.set_own(self.envelope.own_fields());
+            let body = NewBody::new(Arc::clone(&self.filters.body_memory));
+            let mut ending = Ending { changes: Changes::default(), body, body_bytes_max };
+            let request = Request {
+                view: self.view,
+                opening: &opening,
+                id: self.id,
+                recipients: &recipients,
+                text: &mut self.text,
+                ending: &mut ending,
+            };
+            match session.message(request, self.wait).await {
+                Ok(Verdict::Accept) => {
+                    self.text.header.apply(Reader::Milter, ending.changes.header);
+                    edits.extend(ending.changes.envelope);
+                    if let Some(body) = ending.body.finish() {
+                        self.text.replace_body(body);
+                    }
+                }
+                Ok(Verdict::Refuse(reply)) => return Err(Refusal { reply, check: MILTER }),
+                Err(failure) => {
+                    self.rules.fail(MILTER, failure, &mut self.envelope.filter_fields)?;
+                }
+            }
+        }
+        self.change_envelope(MILTER, edits)
+    }
+
+    async fn ask_rspamd(&mut self, url: &str) -> Result<(), Refusal> {
+        let Self { filters, view, rules, wait, id, .. } = *self;
+        let client_name = match self.envelope.origin.ip {
+            Some(client) => filters.client_name(client).await,
+            None => None,
+        };
+        self.text.header.set_own(self.envelope.own_fields());
+        let (hostname, client_name) = (&*filters.hostname, client_name.as_deref());
+        let about = About { hostname, client_name, id, envelope: self.envelope };
+        let ask = async {
+            let report = filters.rspamd.check(url, about, &mut self.text).await?;
+            let outcome = rules.outcome(&report);
+            let changes = match outcome {
+                Ok(_) => report.changes?,
+                Err(_) => Changes::default(),
+            };
+            envelope::check(&changes.envelope, view)?;
+            Ok((outcome, report.score, changes))
+        };
+        let breaker = filters.rspamd_breaker();
+        let (outcome, score, changes) = match breaker
+            .run(wait, || filters.rspamd.test(url), ask)
+            .await
+        {
+            Ok(answer) => answer,
+            Err(failure) => return rules.fail(RSPAMD, failure, &mut self.envelope.filter_fields),
+        };
+        breaker.count(match &outcome {
+            Ok(Accepted::Clean) => "accept",
+            Ok(Accepted::Spam) => "tag",
+            Err(reply) if reply.is_transient() => "defer",
+            Err(_) => "reject",
+        });
+        if outcome.map_err(|reply| Refusal { reply, check: RSPAMD })? == Accepted::Spam {
+            rules::mark(&mut self.envelope.filter_fields, &format!("score={score:.1}, Rspamd"));
+        }
+        self.text.header.apply(Reader::Rspamd, changes.header);
+        self.change_envelope(RSPAMD, changes.envelope)
+    }
+
+    fn change_envelope(
+        &mut self,
+        check: &'static str,
+        edits: Vec<EnvelopeEdit>,
+    ) -> Result<(), Refusal> {
+        if envelope::apply(edits, self.envelope) {
+            return Ok(());
+        }
+        let reply = Reply::new(550, Enhanced(5, 7, 1), "the message is not accepted");
+        Err(Refusal { reply, check })
+    }
+}
+
+impl std::fmt::Debug for Arrived<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Arrived").field("id", &self.id).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,314 @@
+//! DNS blocklists and allowlists of clients (RFC 5782).
+//!
+//! An answer that a list gives for everybody is no entry: lists that are abandoned, or whose quota
+//! is used up, begin to do that at any moment. So an answer counts only after addresses that no
+//! list contains were found not to get it. A list that fails its test is ignored, so that nobody
+//! waits for it. Only a test decides that, never the lookup of a client.
+
+use std::collections::HashMap;
+use std::fmt::Write as _;
+use std::net::{IpAddr, Ipv4Addr};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use mxfleet_cluster::settings::{DnsList, Zone};
+use quick_cache::sync::Cache;
+use tokio::time::{Instant, timeout_at};
+
+use crate::base::resolver::Dns;
+use crate::base::system::lock;
+use crate::base::system::random::random_u64;
+use crate::base::telemetry::metrics::METRICS;
+
+/// How long a client waits for all lists together. Those that do not answer in time are ignored.
+const TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a list that works is used before it is tested again.
+const WORKS_FOR: Duration = Duration::from_mins(10);
+/// How long a list that fails is ignored before it is tested again.
+const IGNORED_FOR: Duration = Duration::from_mins(1);
+/// How long an answer for everybody does not count. Caches keep it after the list has recovered.
+const FOR_EVERYBODY_FOR: Duration = Duration::from_mins(15);
+/// Entries that are not compared again for `WORKS_FOR`; about 100 bytes each.
+const CONFIRMED_MAX: usize = 10_000;
+/// Answers that are used of one lookup. Spamhaus has about ten different ones.
+const ANSWERS_MAX: usize = 32;
+/// RFC 5782 section 5: each list contains the first address and not the second.
+const LISTED: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 0, 2));
+const NOT_LISTED: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
+const SILENT: &str = "it does not answer";
+/// Maximum length of a list's explanation.
+const REASON_BYTES_MAX: usize = 200;
+
+/// Looks up clients. Clones share the state of the lists.
+#[derive(Clone)]
+pub(super) struct DnsLists {
+    dns: Dns,
+    known: Arc<Mutex<HashMap<Zone, Known>>>,
+    /// When an answer for a client was last found not to be one for everybody.
+    confirmed: Arc<Cache<(Zone, IpAddr, Ipv4Addr), Instant>>,
+}
+
+/// What is known about a zone.
+#[derive(Default)]
+struct Known {
+    /// Whether it passed its last test, and when it is tested again.
+    tested: Option<(bool, Instant)>,
+    is_being_tested: bool,
+    /// Its answers for everybody, with the time until which they do not count.
+    for_everybody: Vec<(Ipv4Addr, Instant)>,
+}
+
+/// A zone with the name that logs and metrics have for it.
+#[derive(Clone)]
+struct Site {
+    zone: Zone,
+    label: String,
+}
+
+impl DnsLists {
+    pub(super) fn new(dns: Dns) -> Self {
+        Self { dns, known: Arc::default(), confirmed: Arc::new(Cache::new(CONFIRMED_MAX)) }
+    }
+
+    /// Why a client is regarded as a source of spam: the sum of the lists that contain it reaches
+    /// the threshold.
+    pub(super) async fn check(
+        &self,
+        client: IpAddr,
+        lists: &[DnsList],
+        threshold: u64,
+    ) -> Option<String> {
+        let (until, sites) = (Instant::now() + TIMEOUT, sites(lists));
+        let entries = join_all(sites.iter().map(|site| self.entries(client, site, until))).await;
+        let contains = |list: &&DnsList| {
+            let of_zone = sites.iter().zip(&entries).filter(|(site, _)| site.zone == list.zone);
+            of_zone.flat_map(|(_, entries)| entries).any(|entry| list.counts(*entry))
+        };
+        let found: Vec<&DnsList> = lists.iter().filter(contains).collect();
+        let sum: i64 = found.iter().map(|list| i64::from(list.weight)).sum();
+        if sum < i64::try_from(threshold).unwrap_or(i64::MAX) {
+            return None;
+        }
+        let zone = &found.iter().find(|list| list.weight > 0)?.zone;
+        let texts = timeout_at(until, self.dns.texts(&name(client, zone.expose()))).await;
+        let reason = texts.ok().and_then(Result::ok).and_then(|texts| texts.into_iter().next());
+        let mut why = format!("your address {client} is listed at {}", zone.provider());
+        if let Some(reason) = reason {
+            let reason = zone.hidden_in(&reason);
+            let reason = &reason[..reason.floor_char_boundary(REASON_BYTES_MAX)];
+            let _ = write!(why, ": {reason}"); // cannot fail
+        }
+        Some(why)
+    }
+
+    /// Test these lists now. Returns the names of those that do not work, and why.
+    pub(super) async fn problems(&self, lists: &[DnsList]) -> Vec<(String, &'static str)> {
+        let tests = sites(lists).into_iter().map(async |site| {
+            let problem = self.test(&site, Instant::now() + TIMEOUT).await?;
+            Some((site.label, problem))
+        });
+        join_all(tests).await.into_iter().flatten().collect()
+    }
+
+    /// The entries of a client in a zone; none if that does not work.
+    async fn entries(&self, client: IpAddr, site: &Site, until: Instant) -> Vec<Ipv4Addr> {
+        if !self.works(site, until).await {
+            return Vec::new();
+        }
+        let Some(entries) = self.confirmed_answers(client, site, until).await else {
+            self.test_in_background(site);
+            return Vec::new();
+        };
+        let result = if entries.is_empty() { "not_listed" } else { "listed" };
+        METRICS.dns_list_lookups_total.with_label_values(&[&site.label, result]).inc();
+        entries
+    }
+
+    /// The answers for a client that are not those for everybody; `None` if that is unknown.
+    async fn confirmed_answers(
+        &self,
+        client: IpAddr,
+        site: &Site,
+        until: Instant,
+    ) -> Option<Vec<Ipv4Addr>> {
+        let zone = &site.zone;
+        let mut answers = look_up(&self.dns, client, zone, until).await?;
+        self.drop_those_for_everybody(zone, &mut answers);
+        let key = |answer: &Ipv4Addr| (zone.clone(), client, *answer);
+        let is_recent = |at: Instant| at.elapsed() < WORKS_FOR;
+        if answers.iter().all(|answer| self.confirmed.get(&key(answer)).is_some_and(is_recent)) {
+            return Some(answers);
+        }
+        self.learn_answers_for_everybody(zone, until).await?;
+        if self.drop_those_for_everybody(zone, &mut answers) {
+            self.test_in_background(site); // so that operators learn of it
+        }
+        answers.iter().for_each(|answer| self.confirmed.insert(key(answer), Instant::now()));
+        Some(answers)
+    }
+
+    /// Look up addresses that no list contains. The random one is in no name server's cache.
+    async fn learn_answers_for_everybody(&self, zone: &Zone, until: Instant) -> Option<()> {
+        let [second, third, fourth, ..] = random_u64().to_le_bytes();
+        let random = IpAddr::from([127, second.clamp(1, 254), third, fourth]);
+        let dns = self.dns.uncached();
+        let (fixed, random) = tokio::join!(
+            look_up(&dns, NOT_LISTED, zone, until),
+            look_up(&dns, random, zone, until)
+        );
+        let found: Vec<Ipv4Addr> = fixed.iter().chain(&random).flatten().copied().collect();
+        let (now, mut known) = (Instant::now(), lock(&self.known));
+        let answers = &mut known.entry(zone.clone()).or_default().for_everybody;
+        answers.retain(|(answer, until)| *until > now && !found.contains(answer));
+        answers.splice(..0, found.iter().map(|answer| (*answer, now + FOR_EVERYBODY_FOR)));
+        answers.truncate(4 * ANSWERS_MAX);
+        fixed.and(random).map(drop)
+    }
+
+    /// Returns whether there were any.
+    fn drop_those_for_everybody(&self, zone: &Zone, answers: &mut Vec<Ipv4Addr>) -> bool {
+        let before = answers.len();
+        if before > 0 {
+            let (now, known) = (Instant::now(), lock(&self.known));
+            let all = known.get(zone).map_or(&[][..], |known| &known.for_everybody);
+            answers.retain(|one| !all.iter().any(|(answer, until)| answer == one && *until > now));
+        }
+        answers.len() < before
+    }
+
+    /// Whether a list has passed its last test. Only the first one is waited for.
+    async fn works(&self, site: &Site, until: Instant) -> bool {
+        let tested = lock(&self.known).get(&site.zone).and_then(|known| known.tested);
+        let Some((works, due)) = tested else { return self.test(site, until).await.is_none() };
+        if due <= Instant::now() {
+            self.test_in_background(site);
+        }
+        works
+    }
+
+    fn test_in_background(&self, site: &Site) {
+        let mut known = lock(&self.known);
+        let is_running = &mut known.entry(site.zone.clone()).or_default().is_being_tested;
+        if !std::mem::replace(is_running, true) {
+            let (lists, site) = (self.clone(), site.clone());
+            tokio::spawn(async move { lists.test(&site, Instant::now() + TIMEOUT).await });
+        }
+    }
+
+    /// Find out and record why a list does not work.
+    async fn test(&self, site: &Site, until: Instant) -> Option<&'static str> {
+        let (zone, dns) = (&site.zone, self.dns.uncached());
+        let (listed, others) = tokio::join!(
+            look_up(&dns, LISTED, zone, until),
+            self.learn_answers_for_everybody(zone, until)
+        );
+        let problem = match others.and(listed) {
+            None => Some(SILENT),
+            Some(answers) if answers.is_empty() => Some("it lacks the test address 127.0.0.2"),
+            Some(mut answers) => {
+                self.drop_those_for_everybody(zone, &mut answers);
+                answers.is_empty().then_some("it contains every address")
+            }
+        };
+        METRICS.dns_list_failing.with_label_values(&[&site.label]).set(problem.is_some().into());
+        let due = Instant::now() + if problem.is_none() { WORKS_FOR } else { IGNORED_FOR };
+        let mut known = lock(&self.known);
+        let known = known.entry(zone.clone()).or_default();
+        known.is_being_tested = false;
+        let worked = known.tested.replace((problem.is_none(), due)).is_none_or(|(works, _)| works);
+        if let Some(problem) = problem.filter(|_| worked) {
+            tracing::warn!("the DNS list {} is ignored: {problem}", site.label);
+        }
+        problem
+    }
+}
+
+/// Each zone once. It is named after its provider, and numbered from that provider's second zone.
+fn sites(lists: &[DnsList]) -> Vec<Site> {
+    let mut sites: Vec<Site> = Vec::new();
+    for DnsList { zone, .. } in lists {
+        if sites.iter().all(|site| site.zone != *zone) {
+            let provider = zone.provider();
+            let label = match sites.iter().filter(|site| site.zone.provider() == provider).count() {
+                0 => provider.to_owned(),
+                before => format!("{provider} #{}", before + 1),
+            };
+            sites.push(Site { zone: zone.clone(), label });
+        }
+    }
+    sites
+}
+
+/// The answers of a zone for an address; `None` after an error. That has the zone in its text.
+async fn look_up(dns: &Dns, client: IpAddr, zone: &Zone, until: Instant) -> Option<Vec<Ipv4Addr>> {
+    let name = name(client, zone.expose());
+    let answers = timeout_at(until, dns.addresses_of_family(&name, true)).await.ok()?.ok()?;
+    // Other answers come from parked domains, and 127.255.255.0/24 means an error.
+    let entries = answers.iter().filter_map(|answer| match answer {
+        IpAddr::V4(ip) if ip.is_loopback() && ip.octets()[..3] != [127, 255, 255] => Some(*ip),
+        IpAddr::V4(_) | IpAddr::V6(_) => None,
+    });
+    let entries: Vec<Ipv4Addr> = entries.take(ANSWERS_MAX).collect();
+    (answers.is_empty() || !entries.is_empty()).then_some(entries)
+}
+
+/// The name of an address in a list (RFC 5782 sections 2.1 and 2.4).
+fn name(client: IpAddr, zone: &str) -> String {
+    let mut name = String::new();
+    match client.to_canonical() {
+        IpAddr::V4(ip) => {
+            for byte in ip.octets().into_iter().rev() {
+                let _ = write!(name, "{byte}."); // cannot fail
+            }
+        }
+        IpAddr::V6(ip) => {
+            for byte in ip.octets().into_iter().rev() {
+                let _ = write!(name, "{:x}.{:x}.", byte & 15, byte >> 4); // as above
+            }
+        }
+    }
+    name + zone
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::config::Limits;
+    use crate::base::resolver::testing::{Respond, serve_by};
+    use mxfleet_cluster::settings::Value as _;
+    use std::sync::atomic::Ordering;
+
+    /// The time only advances while everything waits.
+    #[tokio::test(start_paused = true)]
+    async fn lists_that_are_silent_or_corrupted_delay_one_client_by_one_wait() {
+        let answers: [Respond; 2] = [|_, _, _| None, |_, _, _| Some(vec![0xff; 40])];
+        for answer in answers {
+            let (server, asked) = serve_by(HashMap::new(), answer).await;
+            let lists = DnsLists::new(Dns::new(&[server], &Limits::default()));
+            let two = <Vec<DnsList>>::read("a.test,b.test").unwrap();
+            let start = Instant::now();
+            assert_eq!(lists.check("192.0.2.9".parse().unwrap(), &two, 1).await, None);
+            assert!(start.elapsed() <= TIMEOUT, "{:?}", start.elapsed());
+            let (start, first) = (Instant::now(), asked.load(Ordering::Relaxed));
+            assert!(first > 0);
+            for host in 1..=200 {
+                let client = IpAddr::from([192, 0, 2, host]);
+                assert_eq!(lists.check(client, &two, 1).await, None);
+            }
+            assert_eq!(start.elapsed(), Duration::ZERO, "nobody else waits");
+            assert_eq!(asked.load(Ordering::Relaxed), first);
+        }
+    }
+
+    #[test]
+    fn an_address_is_looked_up_in_reverse() {
+        let of = |client: &str| name(client.parse().unwrap(), "list.test");
+        assert_eq!(of("192.0.2.99"), "99.2.0.192.list.test");
+        assert_eq!(of("::ffff:192.0.2.99"), "99.2.0.192.list.test");
+        assert_eq!(
+            of("2001:db8:1:2:3:4:567:89ab"),
+            "b.a.9.8.7.6.5.0.4.0.0.0.3.0.0.0.2.0.0.0.1.0.0.0.8.b.d.0.1.0.0.2.list.test"
+        );
+    }
+}

@@ -1,0 +1,111 @@
+//! Changes of the sender and the recipients of a message. Pure.
+
+use mxfleet_cluster::State;
+
+use super::error::FilterError;
+use crate::base::smtp::parameters::RcptParameters;
+use crate::base::smtp::{Address, AddressError, Envelope, Recipient, ReversePath};
+
+/// One change.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum EnvelopeEdit {
+    Sender(ReversePath),
+    Add(Recipient),
+    Remove(Address),
+}
+
+/// Filters write addresses with or without angle brackets.
+impl EnvelopeEdit {
+    pub(super) fn sender(path: &str) -> Result<Self, FilterError> {
+        match bare(path) {
+            "" => Ok(Self::Sender(None)),
+            address => valid(Address::parse_sender(address)).map(Some).map(Self::Sender),
+        }
+    }
+
+    /// `parameters`: those of RCPT. As in Postfix, invalid ones are ignored.
+    pub(super) fn add(path: &str, parameters: &str) -> Result<Self, FilterError> {
+        let address = valid(Address::parse(bare(path), true))?;
+        let RcptParameters { notify, orcpt } =
+            RcptParameters::parse(parameters, true).unwrap_or_default();
+        Ok(Self::Add(Recipient { address, notify, orcpt }))
+    }
+
+    pub(super) fn remove(path: &str) -> Result<Self, FilterError> {
+        valid(Address::parse(bare(path), true)).map(Self::Remove)
+    }
+}
+
+fn bare(path: &str) -> &str {
+    path.trim().trim_start_matches('<').trim_end_matches('>')
+}
+
+fn valid(address: Result<Address, AddressError>) -> Result<Address, FilterError> {
+    address.map_err(|error| FilterError::invalid(format!("an address: {error}")))
+}
+
+/// This relay accepts mail only for the domains of customers, also if a filter adds a recipient.
+pub(super) fn check(edits: &[EnvelopeEdit], state: &State) -> Result<(), FilterError> {
+    edits.iter().try_for_each(|edit| match edit {
+        EnvelopeEdit::Add(to) if state.domains().get(to.address.domain()).is_none() => {
+            Err(FilterError::invalid(format!("no customer has the domain of <{}>", to.address)))
+        }
+        EnvelopeEdit::Add(_) | EnvelopeEdit::Remove(_) | EnvelopeEdit::Sender(_) => Ok(()),
+    })
+}
+
+/// Change an envelope. Returns `false` and keeps the recipients if none would be left.
+pub(super) fn apply(edits: Vec<EnvelopeEdit>, envelope: &mut Envelope) -> bool {
+    if edits.is_empty() {
+        return true;
+    }
+    let keyed = |to: Recipient| (to.address.canonical(), to);
+    let mut recipients: Vec<_> = envelope.recipients.iter().cloned().map(keyed).collect();
+    for edit in edits {
+        match edit {
+            EnvelopeEdit::Sender(sender) => {
+                // The results were found for the old sender, and confirm nothing about the new one.
+                envelope.filter_fields = envelope.own_fields();
+                (envelope.authentication, envelope.mail_from) = (None, sender);
+            }
+            EnvelopeEdit::Remove(to) => {
+                let removed = to.canonical();
+                recipients.retain(|(key, _)| *key != removed);
+            }
+            EnvelopeEdit::Add(to) => {
+                let added = keyed(to);
+                if recipients.iter().all(|(key, _)| *key != added.0) {
+                    recipients.push(added);
+                }
+            }
+        }
+    }
+    let has_recipients = !recipients.is_empty();
+    if has_recipients {
+        envelope.recipients = recipients.into_iter().map(|(_, to)| to).collect();
+    }
+    has_recipients
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn changes_apply_in_their_order() {
+        let found = |edits: Vec<EnvelopeEdit>| {
+            let mut envelope = Envelope::question(&Address::parse("a@x.test", false).unwrap());
+            if !apply(edits, &mut envelope) {
+                return String::new();
+            }
+            let names = envelope.recipients.iter().map(|to| to.address.as_str());
+            names.collect::<Vec<_>>().join(" ")
+        };
+        let add = |to| EnvelopeEdit::add(to, "").unwrap();
+        let remove = |to| EnvelopeEdit::remove(to).unwrap();
+        assert_eq!(found(vec![remove("<A@X.test>"), add("c@x.test")]), "c@x.test");
+        assert_eq!(found(vec![add("b@x.test"), add("<b@x.test>")]), "a@x.test b@x.test", "once");
+        assert_eq!(found(vec![add("b@x.test"), remove("a@x.test"), remove("b@x.test")]), "");
+        assert_eq!(found(vec![EnvelopeEdit::sender("<>").unwrap()]), "a@x.test");
+    }
+}

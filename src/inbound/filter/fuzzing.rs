@@ -1,0 +1,51 @@
+//! The entry of the fuzz target for the answers of filters and the changes of a header.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use tokio::sync::Semaphore;
+
+use super::body::NewBody;
+use super::edit::Changes;
+use super::entry::Reader;
+use super::field::Field;
+use super::header::Header;
+use super::milter::{self, Ending, Verdict};
+use super::rspamd;
+use crate::base::smtp::Inserter;
+
+/// The limit for a new body. It is low, so that short inputs reach it.
+const BODY_BYTES_MAX: usize = 1000;
+
+/// A message after the changes of a filter. All parts are dot-stuffed.
+#[derive(Debug)]
+pub struct Filtered {
+    /// The header that the next filter would see, with our Received field.
+    pub seen: Vec<u8>,
+    /// The header that would be delivered.
+    pub delivered: Bytes,
+    /// The new body.
+    pub body: Option<Bytes>,
+}
+
+/// Apply `answer`, the JSON of Rspamd or the packets of a milter, to a stored header before which
+/// this relay puts `own`. `None`: the message is not accepted.
+pub fn filter(own: &str, stored: Bytes, answer: &[u8]) -> Option<Filtered> {
+    let body = NewBody::new(Arc::new(Semaphore::new(2 * BODY_BYTES_MAX)));
+    let body_bytes_max = BODY_BYTES_MAX as u64;
+    let mut ending = Ending { changes: Changes::default(), body, body_bytes_max };
+    let reader = if answer.starts_with(b"{") { Reader::Rspamd } else { Reader::Milter };
+    match reader {
+        Reader::Rspamd => ending.changes = rspamd::read(answer).ok()?.changes.ok()?,
+        Reader::Milter if milter::read_answer(answer, &mut ending)? == Verdict::Accept => {}
+        Reader::Milter => return None,
+    }
+    let mut header = Header::new(stored.clone());
+    header.set_own(own.to_owned());
+    header.apply(reader, ending.changes.header);
+    let seen = header.seen_by(Reader::Rspamd).map(Field::stuffed).collect::<Vec<_>>().concat();
+    let new = header.stored();
+    let text = if new.is_changed { new.text.into() } else { stored };
+    let delivered = Inserter::new(own.to_owned(), &new.insertions).whole(text);
+    Some(Filtered { seen, delivered, body: ending.body.finish().map(|body| body.stuffed) })
+}

@@ -1,0 +1,230 @@
+//! Reads what a milter answers to a step: its changes, and its verdict.
+//!
+//! A message that it would drop silently or keep in a quarantine is rejected, so that its sender
+//! learns of it.
+
+use std::borrow::Cow;
+
+use tokio::io::AsyncRead;
+
+use super::packet::{self, number, string};
+use crate::base::smtp::{Enhanced, Reply};
+use crate::inbound::filter::body::NewBody;
+use crate::inbound::filter::edit::{Changes, Edit};
+use crate::inbound::filter::envelope::EnvelopeEdit;
+use crate::inbound::filter::error::FilterError;
+use crate::inbound::filter::field::Field;
+use crate::inbound::filter::reply_text;
+
+/// Packets without content in one answer, such as reports of progress. They do not extend
+/// `filter.timeout`.
+const EMPTY_PACKETS_MAX: usize = 1000;
+/// Lines of a reply to the client, as in libmilter (`MAXREPLIES`).
+const REPLY_LINES_MAX: usize = 32;
+
+/// The dialog continues.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Next {
+    Continue,
+    /// The milter needs no more steps of this kind.
+    Skip,
+}
+
+/// Why the dialog does not continue.
+#[derive(Debug)]
+pub(super) enum Stop {
+    /// The milter accepts the message, and needs no further steps.
+    Accept,
+    /// It rejects or defers the message, or the recipient of this step.
+    Refuse(Reply),
+    Error(FilterError),
+}
+
+impl<E: Into<FilterError>> From<E> for Stop {
+    fn from(error: E) -> Self {
+        Self::Error(error.into())
+    }
+}
+
+/// What a milter changes at the end of a message.
+#[derive(Debug)]
+pub(in crate::inbound::filter) struct Ending {
+    pub(in crate::inbound::filter) changes: Changes,
+    pub(in crate::inbound::filter) body: NewBody,
+    pub(in crate::inbound::filter) body_bytes_max: u64,
+}
+
+/// Read the answer to a step. Changes are valid only with an `ending`. `keeps_spaces`: the values
+/// of fields include the space after the colon.
+pub(super) async fn read(
+    from: &mut (impl AsyncRead + Unpin),
+    mut ending: Option<&mut Ending>,
+    keeps_spaces: bool,
+) -> Result<Next, Stop> {
+    let refuse = |code, enhanced, why: &str| Stop::Refuse(Reply::new(code, enhanced, why));
+    let (mut is_quarantined, mut empty) = (false, 0);
+    loop {
+        let (command, data) = packet::read(from).await?;
+        let is_accepted = matches!(command, b'c' | b's' | b'a');
+        if command == b'd' || (is_accepted && is_quarantined) {
+            return Err(refuse(550, Enhanced(5, 7, 1), "the message is not accepted"));
+        }
+        // A part of a body may consist of what is dropped from it.
+        empty += usize::from(command == b'q' || data.iter().all(|b| matches!(b, b'\r' | 0)));
+        match (command, &mut ending) {
+            (b'c', _) => return Ok(Next::Continue),
+            (b's', _) => return Ok(Next::Skip),
+            (b'a', _) => return Err(Stop::Accept),
+            (b'r', _) => return Err(refuse(550, Enhanced(5, 7, 1), "rejected by a filter")),
+            // With the last two, the milter wants the SMTP connection to end.
+            (b't' | b'4' | b'f', _) => {
+                return Err(refuse(
+                    451,
+                    Enhanced(4, 7, 1),
+                    "deferred by a filter, try again later",
+                ));
+            }
+            (b'y', _) => return Err(Stop::Refuse(reply(&text(&mut &data[..])?)?)),
+            (b'p', _) if data.is_empty() => {}
+            (b'q', _) => is_quarantined = true,
+            (b'b', Some(ending)) => {
+                ending.body.push(&data)?;
+                if ending.body.bytes() > ending.body_bytes_max {
+                    // The old body may contain what the milter removes, so it is not accepted.
+                    let why = "the message is too long after it was filtered";
+                    return Err(refuse(552, Enhanced(5, 3, 4), why));
+                }
+            }
+            (_, Some(ending)) => change(&mut ending.changes, command, &data, keeps_spaces)?,
+            (_, None) => return Err(unexpected(command).into()),
+        }
+        if empty > EMPTY_PACKETS_MAX {
+            return Err(FilterError::invalid("it does not end").into());
+        }
+    }
+}
+
+fn change(
+    changes: &mut Changes,
+    command: u8,
+    mut data: &[u8],
+    keeps_spaces: bool,
+) -> Result<(), FilterError> {
+    let data = &mut data;
+    match command {
+        b'h' | b'i' | b'm' => {
+            let index = if command == b'h' { Some(u32::MAX) } else { number(data) };
+            let (Some(index), Some(name), Some(value)) = (index, string(data), string(data)) else {
+                return Err(FilterError::invalid("a header field is incomplete"));
+            };
+            let (index, space) = (index as usize, if keeps_spaces { "" } else { " " });
+            let field = Field::new(name, &[space.as_bytes(), value].concat())?;
+            changes.edit_header(match command {
+                b'm' => {
+                    let field = (!value.is_empty()).then_some(field);
+                    Edit::Change { name: name.to_vec(), place: index, field }
+                }
+                _ => Edit::Insert { index, field },
+            })
+        }
+        b'+' | b'2' => {
+            let (path, parameters) = (text(data)?, text(data).unwrap_or_default());
+            changes.edit_envelope(EnvelopeEdit::add(&path, &parameters)?)
+        }
+        b'-' => changes.edit_envelope(EnvelopeEdit::remove(&text(data)?)?),
+        b'e' => changes.edit_envelope(EnvelopeEdit::sender(&text(data)?)?),
+        _ => Err(unexpected(command)),
+    }
+}
+
+fn unexpected(command: u8) -> FilterError {
+    FilterError::invalid(format!("the unexpected packet '{}'", command.escape_ascii()))
+}
+
+fn text<'a>(data: &mut &'a [u8]) -> Result<Cow<'a, str>, FilterError> {
+    string(data)
+        .map(String::from_utf8_lossy)
+        .ok_or_else(|| FilterError::invalid("a NUL is missing"))
+}
+
+/// A reply such as `550 5.7.1 text`, in which `%` is doubled.
+fn reply(text: &str) -> Result<Reply, FilterError> {
+    let code = text.get(..3).and_then(|code| code.parse().ok());
+    let (code, class) = match code {
+        // This would announce that we close the connection.
+        Some(421) => (451, 4),
+        Some(code @ 400..500) => (code, 4),
+        Some(code @ 500..600) => (code, 5),
+        _ => return Err(FilterError::invalid("a reply that neither rejects nor defers")),
+    };
+    let (mut enhanced, mut lines) = (None, Vec::new());
+    for line in text.lines().take(REPLY_LINES_MAX) {
+        let line = line.get(4..).unwrap_or_default();
+        let found = Enhanced::parse_prefix(line);
+        enhanced = enhanced.or(found.map(|(code, _)| code).filter(|code| code.0 == class));
+        lines.push(reply_text(&found.map_or(line, |(_, rest)| rest).replace("%%", "%")));
+    }
+    Ok(Reply { code, enhanced: enhanced.or(Some(Enhanced(class, 7, 1))), lines })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use tokio::sync::Semaphore;
+
+    use super::*;
+
+    /// The result of these packets at the end of a message. The last one follows all others.
+    async fn result(packets: &[&[u8]], times: usize) -> String {
+        let mut wire = Vec::new();
+        for packet in packets.repeat(times).into_iter().chain([&b"c"[..]]) {
+            packet::write(&mut wire, packet[0], &packet[1..]);
+        }
+        let body = NewBody::new(Arc::new(Semaphore::new(1 << 20)));
+        let mut ending = Ending { changes: Changes::default(), body, body_bytes_max: 5000 };
+        match read(&mut &wire[..], Some(&mut ending), false).await {
+            Ok(_) | Err(Stop::Accept) => "accepted".to_owned(),
+            Err(Stop::Refuse(reply)) => reply.to_string(),
+            Err(Stop::Error(error)) => error.to_string(),
+        }
+    }
+
+    #[tokio::test]
+    async fn everything_that_a_milter_repeats_has_a_limit() {
+        let long = [b"hX\0", &[b'x'; 60_000][..], b"\0"].concat();
+        for (packet, times, expected) in [
+            (&b"p"[..], 1001, "it does not end"),
+            (b"b\r", 1001, "it does not end"),
+            (b"qwhy\0", 1001, "it does not end"),
+            (b"bx", 5001, "552 5.3.4"),
+            (b"hX\0y\0", 1001, "more than 1000 changes"),
+            (b"+<a@b.test>\0", 1001, "more than 1000 changes"),
+            (&long, 9, "fields of over"),
+            (&[b'b'; 300_000], 1, "a packet of 300000 bytes"),
+        ] {
+            let found = result(&[packet], times).await;
+            assert!(found.contains(expected), "{expected}: {found}");
+        }
+        assert_eq!(result(&[b"p", b"bx", b"hX\0y\0"], 1000).await, "accepted");
+    }
+
+    #[tokio::test]
+    async fn a_verdict_becomes_a_reply() {
+        for (packet, expected) in [
+            (&b"t"[..], "451 4.7.1"),
+            (b"d", "550 5.7.1"),
+            (b"qheld\0", "550 5.7.1"),
+            (b"y550 5.7.0 100%% spam\0", "550 5.7.0 100% spam"),
+            (b"y421-4.7.0 a\r\n421 4.7.0 b\0", "451 4.7.0 a b"),
+            (b"y554 4.1.1 no\0", "554 5.7.1 no"),
+            (b"y250 ok\0", "its answer is invalid"),
+            (b"hX", "its answer is invalid"),
+            (b"m\0\0", "its answer is invalid"),
+            (b"?", "its answer is invalid"),
+        ] {
+            let found = result(&[packet], 1).await;
+            assert!(found.starts_with(expected), "{expected}: {found}");
+        }
+    }
+}

@@ -1,0 +1,184 @@
+//! One connection to a milter, which serves one SMTP transaction.
+
+use futures_util::FutureExt as _;
+use tokio::io::{AsyncBufReadExt as _, AsyncRead, AsyncWrite, AsyncWriteExt as _, BufReader};
+use tokio::net::{TcpStream, UnixStream};
+
+use super::answer::{self, Ending, Next, Stop};
+use super::opening::{self, Context, Opening};
+use super::packet::{self, DATA_BYTES_MAX, Negotiated, Step};
+use crate::base::smtp::dots::Unstuffer;
+use crate::base::smtp::{Enhanced, Recipient, Reply};
+use crate::inbound::filter::entry::Reader;
+use crate::inbound::filter::error::FilterError;
+use crate::inbound::filter::header::Header;
+use crate::inbound::filter::text::Text;
+
+/// Any connection to a milter.
+trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
+impl<T: AsyncRead + AsyncWrite + Unpin + Send> Stream for T {}
+
+/// A dialog with a milter.
+pub(super) struct Dialog {
+    stream: BufReader<Box<dyn Stream>>,
+    /// Packets that are not sent yet, or not completely.
+    out: Vec<u8>,
+    negotiated: Negotiated,
+    /// The kind of step of which the milter needs no more.
+    skipped: Option<Step>,
+}
+
+impl Dialog {
+    /// Connect to `host:port`, `inet:host:port` or `unix:/path`, and negotiate.
+    pub(super) async fn open(address: &str) -> Result<Self, FilterError> {
+        let stream: Box<dyn Stream> = match address.strip_prefix("unix:") {
+            Some(path) => Box::new(UnixStream::connect(path).await?),
+            None => {
+                let server = address.strip_prefix("inet:").unwrap_or(address);
+                let stream = TcpStream::connect(server).await?;
+                // Each step is a small packet. With Nagle's algorithm it would take 40 ms.
+                stream.set_nodelay(true)?;
+                Box::new(stream)
+            }
+        };
+        let (stream, negotiated) = (BufReader::new(stream), Negotiated::default());
+        let mut dialog = Self { stream, out: Vec::new(), negotiated, skipped: None };
+        packet::write(&mut dialog.out, b'O', &Negotiated::offer());
+        dialog.flush().await?;
+        let (command, data) = packet::read(&mut dialog.stream).await?;
+        dialog.negotiated = Negotiated::parse(command, &data)?;
+        Ok(dialog)
+    }
+
+    /// Whether the milter still waits for the next step. It may have closed an idle connection.
+    pub(super) fn is_waiting(&mut self) -> bool {
+        self.stream.fill_buf().now_or_never().is_none()
+    }
+
+    /// Report the client, its EHLO and its MAIL.
+    pub(super) async fn begin(&mut self, opening: &Opening) -> Result<(), Stop> {
+        let context = Context { opening, recipient: None, id: None };
+        let client = packet::client(opening.link.client, opening.client_name.as_deref());
+        self.step(context, packet::CONNECT, &client).await?;
+        self.step(context, packet::HELO, &packet::strings([&opening.helo])).await?;
+        self.step(context, packet::MAIL, &opening::mail(&opening.mail)).await
+    }
+
+    pub(super) async fn recipient(
+        &mut self,
+        opening: &Opening,
+        to: &Recipient,
+    ) -> Result<(), Stop> {
+        let context = Context { opening, recipient: Some(&to.address), id: None };
+        self.step(context, packet::RCPT, &opening::rcpt(to)).await?;
+        Ok(self.flush().await?)
+    }
+
+    /// Send the message, and read the changes into `ending`.
+    pub(super) async fn message(
+        &mut self,
+        context: Context<'_>,
+        text: &mut Text<'_>,
+        ending: &mut Ending,
+    ) -> Result<(), Stop> {
+        self.step(context, packet::DATA, &[]).await?;
+        self.header(context, &text.header).await?;
+        self.step(context, packet::HEADER_END, &[]).await?;
+        self.body(context, text).await?;
+        self.queue(context, packet::END, &[]);
+        self.flush().await?;
+        answer::read(&mut self.stream, Some(ending), self.negotiated.keeps_spaces()).await?;
+        Ok(())
+    }
+
+    async fn header(&mut self, context: Context<'_>, header: &Header) -> Result<(), Stop> {
+        for field in header.seen_by(Reader::Milter) {
+            if !self.wants(packet::HEADER) {
+                break;
+            }
+            let value = field.value();
+            let value = match value.strip_prefix(b" ") {
+                Some(rest) if !self.negotiated.keeps_spaces() => rest,
+                _ => &value,
+            };
+            let data = [field.name(), b"\0", value, b"\0"].concat();
+            // If it were cut, the customer would get what the milter has not seen.
+            if data.len() > DATA_BYTES_MAX {
+                let why = "a header field is longer than the 64 KiB that a filter can check";
+                return Err(Stop::Refuse(Reply::new(552, Enhanced(5, 3, 4), why)));
+            }
+            self.step(context, packet::HEADER, &data).await?;
+        }
+        Ok(())
+    }
+
+    async fn body(&mut self, context: Context<'_>, text: &mut Text<'_>) -> Result<(), Stop> {
+        if !self.wants(packet::BODY) {
+            return Ok(());
+        }
+        let mut pieces = text.body().await.map_err(FilterError::Text)?;
+        let (mut dots, mut chunk) = (Unstuffer::default(), Vec::new());
+        while self.wants(packet::BODY)
+            && let Some(piece) = pieces.next().await.map_err(FilterError::Text)?
+        {
+            let mut rest = &piece[..];
+            while let Some(mut part) = dots.next(&mut rest) {
+                while let Some((now, later)) = part.split_at_checked(DATA_BYTES_MAX - chunk.len()) {
+                    chunk.extend_from_slice(now);
+                    self.step(context, packet::BODY, &chunk).await?;
+                    chunk.clear();
+                    part = later;
+                }
+                chunk.extend_from_slice(part);
+            }
+        }
+        if chunk.is_empty() { Ok(()) } else { self.step(context, packet::BODY, &chunk).await }
+    }
+
+    /// Send a step, and read the answer if there is one.
+    async fn step(&mut self, context: Context<'_>, step: Step, data: &[u8]) -> Result<(), Stop> {
+        let is_answered = self.queue(context, step, data) && self.negotiated.answers(step);
+        if is_answered || self.out.len() >= DATA_BYTES_MAX {
+            self.flush().await?;
+        }
+        if is_answered && answer::read(&mut self.stream, None, false).await? == Next::Skip {
+            self.skipped = Some(step);
+        }
+        Ok(())
+    }
+
+    /// Returns whether the milter wants the step. It gets the macros in any case.
+    fn queue(&mut self, context: Context<'_>, step: Step, data: &[u8]) -> bool {
+        if !self.negotiated.knows(step) {
+            return false;
+        }
+        if let Some(macros) = context.macros(step, &self.negotiated) {
+            packet::write(&mut self.out, b'D', &macros);
+        }
+        let is_wanted = self.wants(step);
+        if is_wanted {
+            packet::write(&mut self.out, step.command, data);
+        }
+        is_wanted
+    }
+
+    fn wants(&self, step: Step) -> bool {
+        self.negotiated.wants(step) && self.skipped != Some(step)
+    }
+
+    async fn flush(&mut self) -> std::io::Result<()> {
+        self.stream.write_all(&self.out).await?;
+        self.out.clear();
+        Ok(())
+    }
+}
+
+impl Drop for Dialog {
+    /// Without `QUIT`, libmilter logs an error. It does no other harm, so nobody waits for it.
+    fn drop(&mut self) {
+        if self.out.is_empty() {
+            packet::write(&mut self.out, b'Q', &[]);
+            let _ = self.flush().now_or_never();
+        }
+    }
+}

@@ -1,0 +1,209 @@
+//! Asks milters about each recipient and about the message, as Postfix and Sendmail do.
+//!
+//! The dialog begins at the first recipient that our own checks accept, because most transactions
+//! have none, and only the recipient's domain decides whether mail is filtered.
+
+mod answer;
+mod dialog;
+mod opening;
+mod packet;
+mod pool;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::FutureExt as _;
+use mxfleet_cluster::State;
+
+pub(super) use self::answer::Ending;
+use self::answer::Stop;
+use self::dialog::Dialog;
+use self::opening::Context;
+pub use self::opening::Link;
+pub(super) use self::opening::Opening;
+pub(super) use self::pool::Milter;
+use self::pool::Ticket;
+use super::breaker::Failure;
+use super::envelope;
+use super::error::FilterError;
+use super::text::Text;
+use crate::base::smtp::{Enhanced, Recipient, Reply};
+
+/// One milter in one SMTP transaction.
+pub(super) struct Session {
+    milter: Arc<Milter>,
+    /// The dialog so far, which has had all recipients.
+    ticket: Option<Ticket>,
+    /// Whether a recipient was accepted. A new dialog would not know it.
+    has_recipients: bool,
+    /// What the milter has decided about the whole transaction.
+    verdict: Option<Verdict>,
+    /// Whether the current request has reached the milter.
+    is_reached: bool,
+}
+
+/// A final decision.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Verdict {
+    Accept,
+    /// Reject or defer.
+    Refuse(Reply),
+}
+
+/// A complete message.
+pub(super) struct Request<'a, 't> {
+    pub(super) view: &'a State,
+    pub(super) opening: &'a Opening,
+    /// The queue ID.
+    pub(super) id: &'a str,
+    /// The recipients that were accepted at RCPT.
+    pub(super) recipients: &'a [Recipient],
+    pub(super) text: &'a mut Text<'t>,
+    /// Receives the changes.
+    pub(super) ending: &'a mut Ending,
+}
+
+/// Whether the milter at `address` answers.
+pub(super) async fn test(address: &str) -> Result<(), FilterError> {
+    Dialog::open(address).await.map(drop)
+}
+
+/// Read the last answer of a milter from memory.
+pub(super) fn read_answer(mut packets: &[u8], ending: &mut Ending) -> Option<Verdict> {
+    verdict(answer::read(&mut packets, Some(ending), false).now_or_never()?.map(drop)).ok()
+}
+
+impl Session {
+    pub(super) fn new(milter: Arc<Milter>) -> Self {
+        Self { milter, ticket: None, has_recipients: false, verdict: None, is_reached: false }
+    }
+
+    /// Ask about a recipient. A verdict about the client or the sender applies to each of them.
+    pub(super) async fn recipient(
+        &mut self,
+        opening: &Opening,
+        to: &Recipient,
+        within: Duration,
+    ) -> Result<Verdict, Failure> {
+        if let Some(verdict) = &self.verdict {
+            return Ok(verdict.clone());
+        }
+        let milter = Arc::clone(&self.milter);
+        // If the milter is not asked, the dialog misses a recipient and must not be used again.
+        let ticket = self.ticket.take();
+        let ask = self.ask_recipient(ticket, opening, to);
+        let result = milter.breaker.run(within, || milter.test(), ask).await;
+        self.has_recipients |= matches!(result, Ok(Verdict::Accept) | Err(Failure::Down));
+        self.judge(result)
+    }
+
+    /// Ask about the message.
+    pub(super) async fn message(
+        &mut self,
+        request: Request<'_, '_>,
+        within: Duration,
+    ) -> Result<Verdict, Failure> {
+        let milter = Arc::clone(&self.milter);
+        let result = match self.verdict.clone() {
+            Some(verdict) => Ok(verdict),
+            None => {
+                let ask = self.ask_message(request);
+                milter.breaker.run(within, || milter.test(), ask).await
+            }
+        };
+        if result == Ok(Verdict::Accept) {
+            milter.breaker.count("accept");
+        }
+        self.judge(result)
+    }
+
+    /// Count a refusal. A milter that goes down with the sender's data may have crashed on it.
+    fn judge(&mut self, result: Result<Verdict, Failure>) -> Result<Verdict, Failure> {
+        if let Ok(Verdict::Refuse(reply)) = &result {
+            self.milter.breaker.count(if reply.is_transient() { "defer" } else { "reject" });
+        }
+        match (result, std::mem::take(&mut self.is_reached)) {
+            (Err(Failure::Down), true) => Err(Failure::Message("it stopped working")),
+            (result, _) => result,
+        }
+    }
+
+    async fn ask_recipient(
+        &mut self,
+        ticket: Option<Ticket>,
+        opening: &Opening,
+        to: &Recipient,
+    ) -> Result<Verdict, FilterError> {
+        let milter = Arc::clone(&self.milter);
+        let _turn = milter.turn().await?;
+        let (mut dialog, is_new) = self.connect(ticket).await?;
+        if is_new && let Err(stop) = dialog.begin(opening).await {
+            return Ok(self.verdict.insert(verdict(Err(stop))?).clone());
+        }
+        let answer = dialog.recipient(opening, to).await;
+        if matches!(answer, Err(Stop::Accept)) {
+            return Ok(self.verdict.insert(Verdict::Accept).clone());
+        }
+        let verdict = verdict(answer)?;
+        // Repeating the earlier recipients at each RCPT would take quadratic time.
+        if !(is_new && self.has_recipients) {
+            self.ticket = Some(milter.keep(dialog));
+        }
+        Ok(verdict)
+    }
+
+    async fn ask_message(&mut self, request: Request<'_, '_>) -> Result<Verdict, FilterError> {
+        let Request { view, opening, id, recipients, text, ending } = request;
+        let milter = Arc::clone(&self.milter);
+        let _turn = milter.turn().await?;
+        let ticket = self.ticket.take();
+        let (mut dialog, is_new) = self.connect(ticket).await?;
+        if is_new && let Err(stop) = repeat(&mut dialog, opening, recipients).await {
+            return verdict(Err(stop));
+        }
+        let context = Context { opening, recipient: None, id: Some(id) };
+        let verdict = verdict(dialog.message(context, text, ending).await)?;
+        if verdict == Verdict::Accept {
+            envelope::check(&ending.changes.envelope, view)?;
+        }
+        Ok(verdict)
+    }
+
+    /// The dialog, and whether it is a new one.
+    async fn connect(&mut self, ticket: Option<Ticket>) -> Result<(Dialog, bool), FilterError> {
+        let found = match ticket.and_then(Ticket::redeem) {
+            Some(dialog) => (dialog, false),
+            None => (self.milter.open().await?, true),
+        };
+        self.is_reached = true;
+        Ok(found)
+    }
+}
+
+/// Repeat the commands of a transaction whose recipients are accepted already.
+async fn repeat(
+    dialog: &mut Dialog,
+    opening: &Opening,
+    recipients: &[Recipient],
+) -> Result<(), Stop> {
+    dialog.begin(opening).await?;
+    for to in recipients {
+        dialog.recipient(opening, to).await.map_err(|stop| match stop {
+            // One reply must serve all recipients. At the next attempt each gets its own.
+            Stop::Refuse(_) if recipients.len() > 1 => {
+                let why = "a filter no longer accepts one of the recipients, try again later";
+                Stop::Refuse(Reply::new(451, Enhanced(4, 7, 1), why))
+            }
+            stop => stop,
+        })?;
+    }
+    Ok(())
+}
+
+fn verdict(answer: Result<(), Stop>) -> Result<Verdict, FilterError> {
+    match answer {
+        Ok(()) | Err(Stop::Accept) => Ok(Verdict::Accept),
+        Err(Stop::Refuse(reply)) => Ok(Verdict::Refuse(reply)),
+        Err(Stop::Error(error)) => Err(error),
+    }
+}

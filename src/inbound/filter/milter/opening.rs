@@ -1,0 +1,127 @@
+//! What milters learn about the SMTP session: the arguments of commands, and macros. Pure.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use super::packet::{self, Negotiated, Step};
+use crate::base::smtp::command::Mail;
+use crate::base::smtp::{Address, BodyType, Notify, Recipient, Ret};
+
+/// The macros of each stage, as by default in Postfix (`milter_connect_macros` and the others).
+/// Those about SASL and client certificates are absent, because this relay asks for neither.
+const DEFAULT_MACROS: [&str; 7] = [
+    "j {daemon_name} {daemon_addr} v _",
+    "{tls_version} {cipher} {cipher_bits}",
+    "i {mail_addr} {mail_host} {mail_mailer}",
+    "i {rcpt_addr} {rcpt_host} {rcpt_mailer}",
+    "i",
+    "i",
+    "i",
+];
+/// The macros of one stage that a milter can ask for. There are fewer than 20.
+const MACROS_MAX: usize = 50;
+
+/// The connection of an SMTP client.
+#[derive(Debug, Clone, Copy)]
+pub struct Link {
+    /// The client's end.
+    pub client: SocketAddr,
+    /// Our end.
+    pub server: SocketAddr,
+    /// The version of TLS, such as `TLSv1.3`, and the name of the cipher suite in rustls.
+    pub tls: Option<(&'static str, &'static str)>,
+}
+
+/// The session up to MAIL.
+#[derive(Debug)]
+pub(in crate::inbound::filter) struct Opening {
+    /// The name of this host.
+    pub(in crate::inbound::filter) hostname: Arc<str>,
+    pub(in crate::inbound::filter) link: Link,
+    /// The name of the client, according to DNS.
+    pub(in crate::inbound::filter) client_name: Option<String>,
+    pub(in crate::inbound::filter) helo: String,
+    pub(in crate::inbound::filter) mail: Mail,
+}
+
+/// What the macros of a step describe.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Context<'a> {
+    pub(super) opening: &'a Opening,
+    /// The recipient of this step.
+    pub(super) recipient: Option<&'a Address>,
+    /// The queue ID. As in Postfix, there is none yet at MAIL and the first RCPT.
+    pub(super) id: Option<&'a str>,
+}
+
+impl Context<'_> {
+    /// The data of the packet with the macros of a step; `None` if it has none.
+    pub(super) fn macros(self, step: Step, negotiated: &Negotiated) -> Option<Vec<u8>> {
+        let stage = step.stage?;
+        let names = negotiated.macros[stage].as_deref().unwrap_or(DEFAULT_MACROS[stage]);
+        let mut data = vec![step.command];
+        for name in names.split([' ', ',']).filter(|name| !name.is_empty()).take(MACROS_MAX) {
+            if let Some(value) = self.value(name.trim_matches(['{', '}'])) {
+                data.extend(packet::strings([name, &value]));
+            }
+        }
+        Some(data)
+    }
+
+    fn value(self, name: &str) -> Option<String> {
+        let Opening { hostname, link, client_name, mail, .. } = self.opening;
+        let (ip, sender) = (link.client.ip().to_canonical(), mail.from.as_ref());
+        let client_name = client_name.as_deref().unwrap_or("unknown");
+        Some(match name {
+            "i" => self.id?.to_owned(),
+            "j" | "daemon_name" => hostname.to_string(),
+            "v" => concat!("mxfleet ", env!("CARGO_PKG_VERSION")).to_owned(),
+            "_" => format!("{client_name} [{ip}]"),
+            "daemon_addr" => link.server.ip().to_canonical().to_string(),
+            "daemon_port" => link.server.port().to_string(),
+            "client_addr" => packet::literal(ip),
+            "client_port" => link.client.port().to_string(),
+            "client_name" => client_name.to_owned(),
+            "tls_version" => link.tls?.0.to_owned(),
+            "cipher" => link.tls?.1.replace("TLS13_", "TLS_"),
+            "cipher_bits" => if link.tls?.1.contains("_128_") { "128" } else { "256" }.to_owned(),
+            "mail_addr" => sender.map_or("", Address::as_str).to_owned(),
+            "mail_host" => sender.map_or("", Address::domain).to_owned(),
+            "mail_mailer" => "smtp".to_owned(),
+            "rcpt_addr" => self.recipient?.as_str().to_owned(),
+            "rcpt_host" => self.recipient?.domain().to_owned(),
+            "rcpt_mailer" => self.recipient.map(|_| "relay")?.to_owned(),
+            _ => return None,
+        })
+    }
+}
+
+/// The data of the packet `MAIL`: the sender and the parameters.
+pub(super) fn mail(Mail { from, parameters }: &Mail) -> Vec<u8> {
+    let arguments = [
+        Some(format!("<{}>", from.as_ref().map_or("", Address::as_str))),
+        parameters.size.map(|size| format!("SIZE={size}")),
+        parameters.body.map(|body| match body {
+            BodyType::SevenBit => "BODY=7BIT".to_owned(),
+            BodyType::EightBitMime => "BODY=8BITMIME".to_owned(),
+        }),
+        parameters.smtputf8.then(|| "SMTPUTF8".to_owned()),
+        parameters.ret.map(|ret| match ret {
+            Ret::Full => "RET=FULL".to_owned(),
+            Ret::Hdrs => "RET=HDRS".to_owned(),
+        }),
+        parameters.envid.as_ref().map(|envid| format!("ENVID={envid}")),
+    ];
+    packet::strings(arguments.into_iter().flatten())
+}
+
+/// The data of the packet `RCPT`: the recipient and the parameters.
+pub(super) fn rcpt(Recipient { address, notify, orcpt }: &Recipient) -> Vec<u8> {
+    let notify = notify.map(|Notify { success, failure, delay }| {
+        let events = [(success, "SUCCESS"), (failure, "FAILURE"), (delay, "DELAY")];
+        let names: Vec<&str> = events.iter().filter(|event| event.0).map(|event| event.1).collect();
+        format!("NOTIFY={}", if names.is_empty() { "NEVER".to_owned() } else { names.join(",") })
+    });
+    let orcpt = orcpt.as_ref().map(|orcpt| format!("ORCPT={orcpt}"));
+    packet::strings([Some(format!("<{}>", address.as_str())), notify, orcpt].into_iter().flatten())
+}

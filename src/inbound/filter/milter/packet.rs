@@ -1,0 +1,177 @@
+//! The packets of the milter protocol, version 6: a length, a letter and data.
+//!
+//! Source: `mfdef.h` and the documentation of libmilter.
+
+use std::net::{IpAddr, SocketAddr};
+
+use tokio::io::{AsyncRead, AsyncReadExt as _};
+
+use crate::inbound::filter::error::FilterError;
+
+/// The data of the largest packet that libmilter accepts.
+pub(super) const DATA_BYTES_MAX: usize = 65_535;
+/// The largest packet that is read. libmilter does not limit a new header field.
+const PACKET_BYTES_MAX: usize = 256 * 1024;
+const VERSION: u32 = 6;
+/// Every change that a filter can ask for, and its own lists of macros.
+const ACTIONS: u32 = 0x1ff;
+/// Steps that a filter can leave out (`SMFIP_NO*`), those that it does not answer (`SMFIP_NR_*`),
+/// `SMFIP_SKIP` and `SMFIP_HDR_LEADSPC`.
+const STEPS: u32 = 0x1f_f7ff;
+/// `SMFIP_HDR_LEADSPC`: header values keep their leading spaces.
+const LEADING_SPACE: u32 = 0x10_0000;
+/// The number of steps that have macros.
+const STAGES: usize = 7;
+
+/// A step of the dialog.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Step {
+    pub(super) command: u8,
+    /// Its flags in the negotiation: the filter does not want it, or does not answer it.
+    unwanted: u32,
+    unanswered: u32,
+    /// Its number in the negotiation of macros (`SMFIM_*`).
+    pub(super) stage: Option<usize>,
+}
+
+const fn step(command: u8, unwanted: u32, unanswered: u32, stage: Option<usize>) -> Step {
+    Step { command, unwanted, unanswered, stage }
+}
+
+pub(super) const CONNECT: Step = step(b'C', 0x1, 0x1000, Some(0));
+pub(super) const HELO: Step = step(b'H', 0x2, 0x2000, Some(1));
+pub(super) const MAIL: Step = step(b'M', 0x4, 0x4000, Some(2));
+pub(super) const RCPT: Step = step(b'R', 0x8, 0x8000, Some(3));
+pub(super) const DATA: Step = step(b'T', 0x200, 0x1_0000, Some(4));
+pub(super) const HEADER: Step = step(b'L', 0x20, 0x80, None);
+pub(super) const HEADER_END: Step = step(b'N', 0x40, 0x4_0000, Some(6));
+pub(super) const BODY: Step = step(b'B', 0x10, 0x8_0000, None);
+pub(super) const END: Step = step(b'E', 0, 0, Some(5));
+
+/// What both sides support.
+#[derive(Debug, Default)]
+pub(super) struct Negotiated {
+    version: u32,
+    steps: u32,
+    /// For each stage, the macros that the filter wants instead of the default ones.
+    pub(super) macros: [Option<String>; STAGES],
+}
+
+impl Negotiated {
+    /// The data of our first packet.
+    pub(super) fn offer() -> Vec<u8> {
+        [VERSION, ACTIONS, STEPS].map(u32::to_be_bytes).concat()
+    }
+
+    /// Read the answer to it.
+    pub(super) fn parse(command: u8, data: &[u8]) -> Result<Self, FilterError> {
+        let mut rest = data;
+        let numbers = (number(&mut rest), number(&mut rest), number(&mut rest));
+        let (b'O', (Some(version @ 2..=VERSION), Some(_), Some(steps))) = (command, numbers) else {
+            return Err(FilterError::invalid("it is no milter of version 2 to 6"));
+        };
+        let mut negotiated = Self { version, steps, ..Self::default() };
+        while let (Some(stage), Some(names)) = (number(&mut rest), string(&mut rest)) {
+            if let Some(macros) = negotiated.macros.get_mut(stage as usize) {
+                *macros = Some(String::from_utf8_lossy(names).into_owned());
+            }
+        }
+        Ok(negotiated)
+    }
+
+    /// Whether the filter's version of the protocol has this step.
+    pub(super) fn knows(&self, step: Step) -> bool {
+        step != DATA || self.version >= 4
+    }
+
+    /// Whether the filter wants it.
+    pub(super) fn wants(&self, step: Step) -> bool {
+        self.steps & step.unwanted == 0
+    }
+
+    /// Whether the filter answers it.
+    pub(super) fn answers(&self, step: Step) -> bool {
+        self.steps & step.unanswered == 0
+    }
+
+    /// Whether header values have their leading spaces, in both directions.
+    pub(super) fn keeps_spaces(&self) -> bool {
+        self.steps & LEADING_SPACE != 0
+    }
+}
+
+/// Append a packet. `data` is far below 4 GiB, because commands and headers have limits.
+pub(super) fn write(out: &mut Vec<u8>, command: u8, data: &[u8]) {
+    out.extend_from_slice(&u32::try_from(data.len() + 1).unwrap_or(u32::MAX).to_be_bytes());
+    out.push(command);
+    out.extend_from_slice(data);
+}
+
+/// Read the letter and the data of a packet.
+pub(super) async fn read(
+    from: &mut (impl AsyncRead + Unpin),
+) -> Result<(u8, Vec<u8>), FilterError> {
+    let length = from.read_u32().await? as usize;
+    if !(1..=PACKET_BYTES_MAX).contains(&length) {
+        return Err(FilterError::invalid(format!("a packet of {length} bytes")));
+    }
+    let command = from.read_u8().await?;
+    let mut data = vec![0; length - 1];
+    from.read_exact(&mut data).await?;
+    Ok((command, data))
+}
+
+/// Take a number from the data of a packet.
+pub(super) fn number(data: &mut &[u8]) -> Option<u32> {
+    let (number, rest) = data.split_first_chunk()?;
+    *data = rest;
+    Some(u32::from_be_bytes(*number))
+}
+
+/// Take a string that ends in NUL.
+pub(super) fn string<'a>(data: &mut &'a [u8]) -> Option<&'a [u8]> {
+    let (string, rest) = data.split_at(memchr::memchr(0, data)?);
+    *data = &rest[1..];
+    Some(string)
+}
+
+/// Strings that end in NUL.
+pub(super) fn strings(texts: impl IntoIterator<Item = impl AsRef<str>>) -> Vec<u8> {
+    let mut data = Vec::new();
+    for text in texts {
+        data.extend(text.as_ref().bytes().filter(|b| *b != 0));
+        data.push(0);
+    }
+    data
+}
+
+/// The client in the packet `CONNECT`. Without a name in DNS, it is the address.
+pub(super) fn client(client: SocketAddr, name: Option<&str>) -> Vec<u8> {
+    let ip = client.ip().to_canonical();
+    let mut data = strings([name.unwrap_or(&format!("[{ip}]"))]);
+    data.push(if ip.is_ipv4() { b'4' } else { b'6' });
+    data.extend_from_slice(&client.port().to_be_bytes());
+    data.extend(strings([literal(ip)]));
+    data
+}
+
+/// An address as in an address literal (RFC 5321 section 4.1.3).
+pub(super) fn literal(ip: IpAddr) -> String {
+    match ip.to_canonical() {
+        IpAddr::V4(ip) => ip.to_string(),
+        IpAddr::V6(ip) => format!("IPv6:{ip}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_client_is_described_by_its_address() {
+        let found = client("192.0.2.9:25".parse().unwrap(), None);
+        assert_eq!(found, b"[192.0.2.9]\x004\0\x19192.0.2.9\0");
+        let found = client("[::1]:25".parse().unwrap(), Some("a.test"));
+        assert_eq!(found, b"a.test\x006\0\x19IPv6:::1\0");
+    }
+}

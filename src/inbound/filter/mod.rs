@@ -1,0 +1,162 @@
+//! Filters mail before it is accepted: rules of customers about senders, DNS lists and milters at
+//! RCPT, and milters and Rspamd at the end of the text. What is rejected is rejected during the
+//! session, so this relay never has to return it.
+//!
+//! A filter that fails never loses mail. While it fails its health test, mail is accepted and
+//! marked, or deferred if the domain wants that. After any other failure the message is deferred.
+
+mod body;
+mod breaker;
+mod chain;
+mod dns_lists;
+mod edit;
+mod entry;
+mod envelope;
+mod error;
+mod field;
+pub mod fuzzing;
+mod header;
+mod milter;
+mod reachable;
+mod rspamd;
+mod rules;
+mod screening;
+#[cfg(test)]
+mod tests;
+mod text;
+
+use std::collections::HashMap;
+use std::net::IpAddr;
+use std::sync::{Arc, Mutex, OnceLock};
+
+use mxfleet_cluster::settings;
+use mxfleet_cluster::{Cluster, State};
+use tokio::sync::Semaphore;
+
+use crate::base::authentication::Authenticator;
+use crate::base::config::Limits;
+use crate::base::resolver::Dns;
+use crate::base::smtp::{Recipient, Reply};
+use crate::base::system::lock;
+
+use breaker::Breaker;
+use dns_lists::DnsLists;
+use milter::{Milter, Session};
+use rspamd::Rspamd;
+
+pub use chain::Arrived;
+pub use milter::Link;
+pub use screening::Screening;
+pub use text::{Pieces, Source, whole};
+
+/// A line of a filter's reply to the client. With its codes it must fit into 512 bytes (RFC 5321
+/// section 4.5.3.1.5).
+const REPLY_BYTES_MAX: usize = 400;
+
+/// The names of the checks in logs, metrics and `mxfleet explain rcpt`.
+const BLOCKED_SENDER: &str = "blocked_sender";
+const DNS_LIST: &str = "dns_list";
+const RSPAMD: &str = "rspamd";
+const MILTER: &str = "milter";
+const RULES: &str = "filter_rules";
+
+/// The filters of a node. Clones share them.
+#[derive(Clone)]
+pub struct Filters {
+    cluster: Cluster,
+    authenticator: Option<Authenticator>,
+    dns_lists: DnsLists,
+    rspamd: Arc<Rspamd>,
+    /// The name of this host.
+    hostname: Arc<str>,
+    /// Whether Rspamd works, from the first time that it is asked.
+    rspamd_breaker: Arc<OnceLock<Breaker>>,
+    /// The milters that were asked, by address.
+    milters: Arc<Mutex<HashMap<String, Arc<Milter>>>>,
+    /// A permit for each byte of `filter_body_bytes_max`.
+    body_memory: Arc<Semaphore>,
+    limits: Arc<Limits>,
+}
+
+/// Mail that is rejected or deferred.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Refusal {
+    /// The reply to the client.
+    pub reply: Reply,
+    /// The name of the check.
+    pub check: &'static str,
+}
+
+impl Filters {
+    /// Filters that look up lists with `dns`, and senders with `authenticator`.
+    pub fn new(
+        cluster: Cluster,
+        dns: Dns,
+        authenticator: Option<Authenticator>,
+        hostname: &str,
+        limits: Arc<Limits>,
+    ) -> Self {
+        Self {
+            cluster,
+            authenticator,
+            dns_lists: DnsLists::new(dns),
+            rspamd: Arc::new(Rspamd::new()),
+            hostname: hostname.into(),
+            rspamd_breaker: Arc::default(),
+            milters: Arc::default(),
+            body_memory: Arc::new(Semaphore::new(limits.filter_body_bytes_max)),
+            limits,
+        }
+    }
+
+    /// Whether the text of messages is filtered.
+    pub fn checks_text(&self) -> bool {
+        self.cluster.view().filters().text
+    }
+
+    /// Why the DNS lists regard a client as a source of spam.
+    async fn listed(&self, view: &State, client: IpAddr) -> Option<String> {
+        let lists = view.settings().get(settings::filter::DNS_LISTS);
+        // An operator may ask about a recipient without a client.
+        if lists.is_empty() || client.is_unspecified() {
+            return None;
+        }
+        let threshold = view.settings().get(settings::filter::DNS_THRESHOLD);
+        self.dns_lists.check(client, &lists, threshold).await
+    }
+
+    /// The name of a client, according to DNS.
+    async fn client_name(&self, client: IpAddr) -> Option<String> {
+        self.authenticator.as_ref()?.client_name(client).await
+    }
+
+    fn rspamd_breaker(&self) -> &Breaker {
+        self.rspamd_breaker.get_or_init(|| Breaker::new(RSPAMD.to_owned()))
+    }
+
+    /// A new session with each milter of the setting `filter.milters`.
+    fn sessions(&self, addresses: &str) -> Vec<Session> {
+        let mut milters = lock(&self.milters);
+        let session = |address: &str| {
+            let new = || Arc::new(Milter::new(address, &self.limits));
+            Session::new(Arc::clone(milters.entry(address.to_owned()).or_insert_with(new)))
+        };
+        addresses.split(',').map(str::trim).map(session).collect()
+    }
+}
+
+/// Whether a recipient belongs to a customer. Only those are filtered.
+fn has_domain(view: &State, to: &Recipient) -> bool {
+    view.domains().get(to.address.domain()).is_some()
+}
+
+/// A filter's words for the client.
+fn reply_text(text: &str) -> String {
+    text[..text.floor_char_boundary(REPLY_BYTES_MAX)].to_owned()
+}
+
+impl std::fmt::Debug for Filters {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Filters").finish_non_exhaustive()
+    }
+}

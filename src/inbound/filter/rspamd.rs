@@ -1,0 +1,156 @@
+//! Asks Rspamd about a message, with the HTTP protocol of its normal worker (`/checkv2`).
+
+mod report;
+
+use bytes::Bytes;
+use http_body_util::channel::{Channel, Sender};
+use http_body_util::{BodyExt as _, Limited};
+use hyper::body::Incoming;
+use hyper::header::CONTENT_LENGTH;
+use hyper::http::request::Builder;
+use hyper::{Request, Response, StatusCode};
+use hyper_util::client::legacy::Client;
+use hyper_util::client::legacy::connect::HttpConnector;
+use hyper_util::rt::TokioExecutor;
+
+pub(super) use self::report::{Action, Report, read};
+use super::entry::Reader;
+use super::error::FilterError;
+use super::field::Field;
+use super::text::{Pieces, Text};
+use crate::base::smtp::Envelope;
+use crate::base::smtp::dots::Unstuffer;
+
+/// Pieces of text that wait for the network.
+const PIECES: usize = 2;
+/// The size up to which short parts of the text are joined.
+const JOINED_BYTES: usize = 64 * 1024;
+/// The JSON for one message. With many matching rules it has about 10 KB.
+const ANSWER_BYTES_MAX: usize = 1024 * 1024;
+
+/// Keeps connections to Rspamd.
+pub(super) struct Rspamd {
+    client: Client<HttpConnector, Channel<Bytes>>,
+}
+
+/// What Rspamd learns besides the text.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct About<'a> {
+    /// The name of this host.
+    pub(super) hostname: &'a str,
+    /// The name of the client, according to DNS.
+    pub(super) client_name: Option<&'a str>,
+    /// The queue ID.
+    pub(super) id: &'a str,
+    pub(super) envelope: &'a Envelope,
+}
+
+impl Rspamd {
+    pub(super) fn new() -> Self {
+        let mut connector = HttpConnector::new();
+        // The request and its body are separate packets. With Nagle's algorithm, a small message
+        // could wait for 40 ms.
+        connector.set_nodelay(true);
+        Self { client: Client::builder(TokioExecutor::new()).build(connector) }
+    }
+
+    /// Whether the worker at `url` answers.
+    pub(super) async fn test(&self, url: &str) -> Result<(), FilterError> {
+        let (_, body) = Channel::new(1);
+        self.ask(Request::get(format!("{url}/ping")).header(CONTENT_LENGTH, 0), body).await?;
+        Ok(())
+    }
+
+    /// Ask the worker at `url` about a message.
+    pub(super) async fn check(
+        &self,
+        url: &str,
+        about: About<'_>,
+        text: &mut Text<'_>,
+    ) -> Result<Report, FilterError> {
+        let fields = text.header.seen_by(Reader::Rspamd).map(Field::unstuffed);
+        let header = fields.chain([text.gap()]).collect::<Vec<_>>().concat();
+        let bytes = header.len() as u64 + text.body_bytes;
+        let body = text.body().await.map_err(FilterError::Text)?;
+        let (sender, channel) = Channel::new(PIECES);
+        let response = self.ask(request(url, about).header(CONTENT_LENGTH, bytes), channel);
+        let (sent, response) = tokio::join!(send(header.into(), body, sender), response);
+        sent.map_err(FilterError::Text)?;
+        let answer = Limited::new(response?.into_body(), ANSWER_BYTES_MAX).collect().await;
+        read(&answer.map_err(|error| FilterError::invalid(error.to_string()))?.to_bytes())
+    }
+
+    async fn ask(
+        &self,
+        request: Builder,
+        body: Channel<Bytes>,
+    ) -> Result<Response<Incoming>, FilterError> {
+        let request = request.body(body).map_err(|error| no_connection(&error))?;
+        let response = self.client.request(request).await.map_err(|error| no_connection(&error))?;
+        match response.status() {
+            StatusCode::OK => Ok(response),
+            status => Err(FilterError::Status(status)),
+        }
+    }
+}
+
+/// With the last error of a chain, such as `Connection refused`. The others only name the client.
+fn no_connection(error: &dyn std::error::Error) -> FilterError {
+    let mut cause = error;
+    while let Some(source) = cause.source() {
+        cause = source;
+    }
+    FilterError::Connection(format!("no connection: {cause}"))
+}
+
+/// A value that HTTP does not allow makes the request fail: nothing is checked without it.
+fn request(url: &str, About { hostname, client_name, id, envelope }: About<'_>) -> Builder {
+    let origin = &envelope.origin;
+    let (ip, tls) = (origin.ip.map(|ip| ip.to_string()), origin.tls.as_deref());
+    let values = [
+        ("MTA-Name", Some(hostname)),
+        ("Queue-Id", Some(id)),
+        ("IP", ip.as_deref()),
+        ("Helo", Some(origin.helo.as_str())),
+        ("Hostname", client_name),
+        ("From", envelope.mail_from.as_ref().map(|from| from.as_str())),
+        ("TLS-Version", tls),
+        ("TLS-Cipher", tls),
+    ];
+    let recipients = envelope.recipients.iter().map(|to| ("Rcpt", Some(to.address.as_str())));
+    let values = values.into_iter().chain(recipients);
+    let values = values.filter_map(|(name, value)| Some((name, value?.as_bytes())));
+    let request = Request::post(format!("{url}/checkv2"));
+    values.fold(request, |request, (name, value)| request.header(name, value))
+}
+
+/// Send the text without dot-stuffing. If the request has ended, its result counts.
+async fn send(
+    header: Bytes,
+    mut body: Box<dyn Pieces>,
+    mut sender: Sender<Bytes>,
+) -> std::io::Result<()> {
+    if sender.send_data(header).await.is_err() {
+        return Ok(());
+    }
+    let mut dots = Unstuffer::default();
+    while let Some(piece) = body.next().await? {
+        let mut rest = &piece[..];
+        while let Some(mut part) = dots.next(&mut rest).map(|part| piece.slice_ref(part)) {
+            // Otherwise each line that begins with a dot would cost a write.
+            if !rest.is_empty() {
+                let mut joined = part.to_vec();
+                while joined.len() < JOINED_BYTES
+                    && let Some(more) = dots.next(&mut rest)
+                {
+                    joined.extend_from_slice(more);
+                }
+                part = joined.into();
+            }
+            if sender.send_data(part).await.is_err() {
+                return Ok(());
+            }
+        }
+    }
+    Ok(())
+}

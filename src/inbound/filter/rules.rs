@@ -1,0 +1,154 @@
+//! What happens to a message, given the report of a filter. Pure.
+
+use mxfleet_cluster::settings::{self, FilterFailure, FilterMode};
+use mxfleet_cluster::{Domain, SenderRule, State};
+
+use super::Refusal;
+use super::breaker::Failure;
+use super::rspamd::{Action, Report};
+use crate::base::smtp::{Enhanced, Reply};
+
+const SPAM_FLAG: &str = "X-Spam-Flag: YES\r\n";
+
+/// What an accepted message is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Accepted {
+    Clean,
+    Spam,
+}
+
+/// The rules for a message.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Rules {
+    pub(super) mode: FilterMode,
+    pub(super) on_failure: FilterFailure,
+    /// Scores in tenths; `None` follows the filter.
+    pub(super) tag_score: Option<u32>,
+    pub(super) reject_score: Option<u32>,
+    /// Whether the domain allows the sender. Then only milters check the message.
+    pub(super) is_allowed: bool,
+}
+
+impl Rules {
+    /// The rules of a domain. `rule`: its own rule for the sender of this message.
+    pub(super) fn new(state: &State, domain: &Domain, rule: Option<SenderRule>) -> Self {
+        let (own, settings) = (&domain.filter, state.settings());
+        let mode = own.mode.unwrap_or_else(|| settings.get(settings::filter::MODE));
+        let on_failure = own.on_failure;
+        Self {
+            mode,
+            on_failure: on_failure.unwrap_or_else(|| settings.get(settings::filter::ON_FAILURE)),
+            tag_score: own.tag_score,
+            reject_score: own.reject_score,
+            is_allowed: rule == Some(SenderRule::Allow),
+        }
+    }
+
+    /// Whether the mail of a client that DNS lists contain is marked.
+    pub(super) fn marks_listed(self) -> bool {
+        self.mode == FilterMode::Tag && !self.is_allowed
+    }
+
+    /// Whether mail goes on without a filter. Never if the sender can have caused the failure.
+    pub(super) fn allows(self, filter: &'static str, failure: Failure) -> Result<(), Refusal> {
+        let why = match (failure, self.on_failure) {
+            (Failure::Down, FilterFailure::Accept) => return Ok(()),
+            (Failure::Down, FilterFailure::Defer) => {
+                "the message cannot be checked at the moment, try again later".to_owned()
+            }
+            (Failure::Message(why), _) => format!("a filter could not check this message: {why}"),
+        };
+        Err(Refusal { reply: Reply::new(451, Enhanced(4, 7, 1), why), check: filter })
+    }
+
+    /// A filter has not checked the message. If it goes on, that is noted in `fields`.
+    pub(super) fn fail(
+        self,
+        filter: &'static str,
+        failure: Failure,
+        fields: &mut String,
+    ) -> Result<(), Refusal> {
+        self.allows(filter, failure)?;
+        fields.push_str(&format!("X-Spam-Status: Unknown, {filter} did not answer\r\n"));
+        Ok(())
+    }
+
+    /// What follows from the report of Rspamd. An error is the reply that rejects or defers.
+    pub(super) fn outcome(self, report: &Report) -> Result<Accepted, Reply> {
+        let Report { action, score, ref text, .. } = *report;
+        let reaches = |tenths: u32| score * 10.0 >= f64::from(tenths);
+        // Rspamd explains a rejection that does not depend on the score, such as that of malware.
+        let is_forced = action == Action::Reject && text.is_some();
+        let is_rejected = is_forced || self.reject_score.map_or(action == Action::Reject, reaches);
+        let is_spam =
+            self.tag_score.map_or(matches!(action, Action::Reject | Action::Mark), reaches);
+        let refuse = |code, enhanced, default: &str| {
+            Err(Reply::new(code, enhanced, text.as_deref().unwrap_or(default)))
+        };
+        match (self.mode == FilterMode::Reject, action) {
+            (true, _) if is_rejected => {
+                refuse(550, Enhanced(5, 7, 1), "the message was identified as spam")
+            }
+            // It may mean that a scanner has failed, so it is not accepted and marked instead.
+            (_, Action::Defer) => refuse(451, Enhanced(4, 7, 1), "try again later"),
+            _ if is_spam || is_rejected => Ok(Accepted::Spam),
+            _ => Ok(Accepted::Clean),
+        }
+    }
+}
+
+/// Add the fields that mark a message as spam.
+pub(super) fn mark(fields: &mut String, why: &str) {
+    if !fields.contains(SPAM_FLAG) {
+        fields.push_str(SPAM_FLAG);
+    }
+    let why = why.replace(char::is_control, " ");
+    fields.push_str(&format!("X-Spam-Status: Yes, {why}\r\n"));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::inbound::filter::edit::Changes;
+
+    const RULES: Rules = Rules {
+        mode: FilterMode::Reject,
+        on_failure: FilterFailure::Accept,
+        tag_score: None,
+        reject_score: None,
+        is_allowed: false,
+    };
+
+    fn report(action: Action, score: f64) -> Report {
+        Report { action, score, text: None, changes: Ok(Changes::default()) }
+    }
+
+    #[test]
+    fn a_rejection_with_a_reason_does_not_depend_on_the_score() {
+        let rules = Rules { reject_score: Some(200), ..RULES };
+        let found = Report { text: Some("infected".to_owned()), ..report(Action::Reject, 15.0) };
+        assert_eq!(rules.outcome(&found).unwrap_err().to_string(), "550 5.7.1 infected");
+    }
+
+    #[test]
+    fn a_filter_decides_unless_the_domain_has_its_own_scores() {
+        let own = Rules { tag_score: Some(30), reject_score: Some(80), ..RULES };
+        let tag = Rules { mode: FilterMode::Tag, ..RULES };
+        let (clean, spam) = (Ok(Accepted::Clean), Ok(Accepted::Spam));
+        for (rules, action, score, expected) in [
+            (RULES, Action::Accept, 99.0, clean),
+            (RULES, Action::Reject, 1.0, Err(550)),
+            (RULES, Action::Defer, 1.0, Err(451)),
+            (RULES, Action::Mark, 7.0, spam),
+            (tag, Action::Reject, 20.0, spam),
+            (tag, Action::Defer, 5.0, Err(451)),
+            (own, Action::Accept, 2.9, clean),
+            (own, Action::Accept, 3.0, spam),
+            (own, Action::Reject, 7.9, spam),
+            (own, Action::Mark, 8.0, Err(550)),
+        ] {
+            let found = rules.outcome(&report(action, score)).map_err(|reply| reply.code);
+            assert_eq!(found, expected, "{rules:?} {action:?} {score}");
+        }
+    }
+}

@@ -1,0 +1,175 @@
+//! The checks at RCPT, and what they remember until the end of the transaction.
+//!
+//! DNS can answer differently each time, and the sender may control it. So each question is asked
+//! once, and the rules under which the first recipient was accepted apply to the message.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use mxfleet_cluster::settings::{self, FilterMode};
+use mxfleet_cluster::{Domain, SenderRule, State};
+
+use super::milter::{Link, Opening, Session, Verdict};
+use super::rules::Rules;
+use super::{BLOCKED_SENDER, DNS_LIST, Filters, MILTER, RULES, Refusal, has_domain};
+use crate::base::authentication::Client;
+use crate::base::smtp::command::Mail;
+use crate::base::smtp::{Address, Enhanced, Recipient, Reply, ReversePath};
+use crate::base::telemetry::metrics::METRICS;
+
+/// What filters know about one SMTP transaction. Dropping it ends the dialogs with milters.
+#[derive(Default)]
+pub struct Screening {
+    /// The rules for the message; `None` if nothing is to be checked.
+    pub(super) rules: Option<Rules>,
+    /// Whether SPF confirms the sender, once that was needed.
+    is_confirmed: Option<bool>,
+    /// The result of the DNS lists, once that was needed.
+    listing: Option<Option<String>>,
+    /// The milters, from the first recipient that they were asked about.
+    pub(super) milters: Option<Box<Milters>>,
+}
+
+/// The milters in a transaction.
+pub(super) struct Milters {
+    pub(super) opening: Opening,
+    pub(super) sessions: Vec<Session>,
+}
+
+impl Filters {
+    /// Whether a recipient rejects the sender or the client. Waits for DNS if a list is not cached.
+    /// `accepted`: the recipients before this one.
+    pub async fn recipient(
+        &self,
+        screening: &mut Screening,
+        client: Client<'_>,
+        sender: &ReversePath,
+        accepted: &[Recipient],
+        recipient: &Address,
+    ) -> Option<Refusal> {
+        let view = self.cluster.view();
+        let domain = view.domains().get(recipient.domain())?;
+        let filters = view.filters();
+        if domain.filter.senders.is_empty() && !filters.text && !filters.dns_lists {
+            return None;
+        }
+        let rule = self.sender_rule(screening, domain, client, sender).await;
+        let rules = Rules::new(&view, domain, rule);
+        let objection = match rule {
+            // Rejected senders can ask the postmaster (RFC 5321 section 4.5.1).
+            _ if recipient.is_postmaster() => None,
+            Some(SenderRule::Block) => {
+                Some((BLOCKED_SENDER, "the recipient does not accept mail from this sender"))
+            }
+            None if rules.mode == FilterMode::Reject => {
+                self.listing(screening, &view, client.ip).await.map(|why| (DNS_LIST, why))
+            }
+            Some(SenderRule::Allow) | None => None,
+        };
+        if let Some((check, why)) = objection {
+            METRICS.policy_decisions_total.with_label_values(&[check, "reject"]).inc();
+            let text = format!("<{recipient}>... {why}");
+            return Some(Refusal { reply: Reply::new(550, Enhanced(5, 7, 1), text), check });
+        }
+        let earlier = screening.rules.filter(|_| accepted.iter().any(|to| has_domain(&view, to)));
+        let differs = match earlier {
+            None => false,
+            Some(earlier) if filters.text => earlier != rules,
+            // Without filters, only the mark of a listed client can differ.
+            Some(earlier) => {
+                earlier.marks_listed() != rules.marks_listed()
+                    && self.listing(screening, &view, client.ip).await.is_some()
+            }
+        };
+        if differs {
+            let text = format!("<{recipient}>... has other filter rules, send a separate message");
+            return Some(Refusal { reply: Reply::new(452, Enhanced(4, 5, 3), text), check: RULES });
+        }
+        screening.rules = earlier.or(Some(rules));
+        None
+    }
+
+    /// Whether a milter rejects or defers a recipient that all other checks have accepted.
+    pub async fn milters(
+        &self,
+        screening: &mut Screening,
+        link: &Link,
+        helo: &str,
+        mail: &Mail,
+        recipient: &Recipient,
+    ) -> Option<Refusal> {
+        let rules = screening.rules.filter(|rules| rules.mode != FilterMode::Off)?;
+        let view = self.cluster.view();
+        let addresses = view.settings().get(settings::filter::MILTERS);
+        if (addresses.is_none() && screening.milters.is_none()) || !has_domain(&view, recipient) {
+            return None;
+        }
+        let wait = view.settings().get(settings::filter::TIMEOUT);
+        // In a box, because sessions that ask no milter must not need its memory.
+        Box::pin(async {
+            if screening.milters.is_none() {
+                let client_name = self.client_name(link.client.ip().to_canonical()).await;
+                let (hostname, helo) = (Arc::clone(&self.hostname), helo.to_owned());
+                let (link, mail) = (*link, mail.clone());
+                let opening = Opening { hostname, link, client_name, helo, mail };
+                let sessions = self.sessions(addresses.unwrap_or_default());
+                screening.milters = Some(Box::new(Milters { opening, sessions }));
+            }
+            let Milters { opening, sessions } = screening.milters.as_deref_mut()?;
+            for session in sessions {
+                match session.recipient(opening, recipient, wait).await {
+                    Ok(Verdict::Accept) => {}
+                    Ok(Verdict::Refuse(reply)) => return Some(Refusal { reply, check: MILTER }),
+                    Err(failure) => {
+                        if let Err(refusal) = rules.allows(MILTER, failure) {
+                            return Some(refusal);
+                        }
+                    }
+                }
+            }
+            None
+        })
+        .await
+    }
+
+    /// Why the DNS lists regard the client of this transaction as a source of spam.
+    pub(super) async fn listing<'a>(
+        &self,
+        screening: &'a mut Screening,
+        view: &State,
+        client: IpAddr,
+    ) -> Option<&'a str> {
+        if screening.listing.is_none() {
+            screening.listing = Some(self.listed(view, client).await);
+        }
+        screening.listing.as_ref()?.as_deref()
+    }
+
+    /// What a domain has decided about a sender or its client. Anybody can write the name of an
+    /// allowed sender, so it counts only if SPF confirms it.
+    async fn sender_rule(
+        &self,
+        screening: &mut Screening,
+        domain: &Domain,
+        client: Client<'_>,
+        sender: &ReversePath,
+    ) -> Option<SenderRule> {
+        let named = domain.filter.sender_rule(sender.as_ref().map_or("", Address::as_str));
+        let is_authentic = match (named, &self.authenticator, sender) {
+            (Some(SenderRule::Allow), Some(authenticator), Some(sender)) => {
+                if screening.is_confirmed.is_none() {
+                    screening.is_confirmed = Some(authenticator.confirms(client, sender).await);
+                }
+                screening.is_confirmed == Some(true)
+            }
+            (named, ..) => named == Some(SenderRule::Block),
+        };
+        named.filter(|_| is_authentic).or_else(|| domain.filter.client_rule(client.ip))
+    }
+}
+
+impl std::fmt::Debug for Screening {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Screening").field("rules", &self.rules).finish_non_exhaustive()
+    }
+}

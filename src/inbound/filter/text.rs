@@ -1,0 +1,171 @@
+//! The text of a message as the next filter reads it: the header in memory, the body in pieces.
+
+use std::io;
+
+use bytes::{Buf as _, Bytes, BytesMut};
+use futures_util::future::BoxFuture;
+
+use super::body::Body;
+use super::entry::Reader;
+use super::header::Header;
+use crate::base::smtp::Insertion;
+
+/// Reads a text in pieces.
+pub trait Pieces: Send {
+    /// The next piece; `None` at the end.
+    fn next(&mut self) -> BoxFuture<'_, io::Result<Option<Bytes>>>;
+}
+
+/// A text that can be read several times: dot-stuffed, with CRLF, without the final dot.
+pub trait Source: Send {
+    /// Begin to read it.
+    fn open(&mut self) -> BoxFuture<'_, io::Result<Box<dyn Pieces>>>;
+}
+
+/// A text with the changes of the filters so far.
+pub(super) struct Text<'a> {
+    pub(super) header: Header,
+    /// Size of the body without dot-stuffing.
+    pub(super) body_bytes: u64,
+    source: &'a mut dyn Source,
+    /// Where the body begins in `source`; `None` if there is no empty line.
+    body_at: Option<usize>,
+    /// The rest of what was opened for the header, so that one filter needs one pass.
+    unread: Option<Joined>,
+    new_body: Option<Bytes>,
+}
+
+impl<'a> Text<'a> {
+    /// Read the header, whose size was limited when it arrived. `bytes`: the size of the text
+    /// without dot-stuffing.
+    pub(super) async fn read(source: &'a mut dyn Source, bytes: u64) -> io::Result<Self> {
+        let (mut pieces, mut start, mut end) = (source.open().await?, BytesMut::new(), None);
+        while end.is_none()
+            && let Some(piece) = pieces.next().await?
+        {
+            let from = start.len().saturating_sub(3);
+            start.unsplit(piece.into());
+            end = memchr::memmem::find(&start[from..], b"\r\n\r\n").map(|at| from + at + 2);
+        }
+        let mut rest = start.freeze();
+        let header = Header::new(rest.split_to(end.unwrap_or(rest.len())));
+        let gap = rest.len().min(2);
+        rest.advance(gap);
+        let fields = header.seen_by(Reader::Rspamd).map(|field| field.unstuffed().len());
+        let body_bytes = bytes.saturating_sub((fields.sum::<usize>() + gap) as u64);
+        let (body_at, unread) = (end.map(|end| end + 2), Some(Joined::new(rest, 0, Some(pieces))));
+        Ok(Self { header, body_bytes, source, body_at, unread, new_body: None })
+    }
+
+    /// The empty line after the header, if there is one.
+    pub(super) fn gap(&self) -> &'static [u8] {
+        if self.body_at.is_some() || self.new_body.is_some() { b"\r\n" } else { b"" }
+    }
+
+    /// Begin to read the body, which is dot-stuffed.
+    pub(super) async fn body(&mut self) -> io::Result<Box<dyn Pieces>> {
+        Ok(match (self.new_body.clone(), self.unread.take(), self.body_at) {
+            (Some(body), ..) => whole(body),
+            (None, Some(unread), _) => Box::new(unread),
+            (None, None, Some(at)) => {
+                Box::new(Joined::new(Bytes::new(), at, Some(self.source.open().await?)))
+            }
+            (None, None, None) => whole(Bytes::new()),
+        })
+    }
+
+    pub(super) fn replace_body(&mut self, body: Body) {
+        (self.body_bytes, self.new_body) = (body.bytes, Some(body.stuffed));
+    }
+
+    /// The fields that the envelope must hold, and the text to store if it has changed.
+    pub(super) async fn finish(mut self) -> io::Result<(Vec<Insertion>, Option<Box<dyn Pieces>>)> {
+        let mut stored = self.header.stored();
+        if !stored.is_changed && self.new_body.is_none() {
+            return Ok((stored.insertions, None));
+        }
+        stored.text.extend_from_slice(self.gap());
+        let text = Joined::new(stored.text.into(), 0, Some(self.body().await?));
+        Ok((stored.insertions, Some(Box::new(text))))
+    }
+}
+
+/// A text in memory.
+pub fn whole(text: Bytes) -> Box<dyn Pieces> {
+    Box::new(Joined::new(text, 0, None))
+}
+
+/// One piece, followed by another text without its first `skip` bytes.
+struct Joined {
+    first: Bytes,
+    skip: usize,
+    rest: Option<Box<dyn Pieces>>,
+}
+
+impl Joined {
+    fn new(first: Bytes, skip: usize, rest: Option<Box<dyn Pieces>>) -> Self {
+        Self { first, skip, rest }
+    }
+}
+
+impl Pieces for Joined {
+    fn next(&mut self) -> BoxFuture<'_, io::Result<Option<Bytes>>> {
+        Box::pin(async {
+            let mut piece = std::mem::take(&mut self.first);
+            while piece.is_empty() {
+                let Some(rest) = &mut self.rest else { return Ok(None) };
+                match rest.next().await? {
+                    Some(next) => piece = next,
+                    None => self.rest = None,
+                }
+                let skipped = self.skip.min(piece.len());
+                piece.advance(skipped);
+                self.skip -= skipped;
+            }
+            Ok(Some(piece))
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A text, and the size of its pieces.
+    #[derive(Clone)]
+    struct Split(Bytes, usize);
+
+    impl Pieces for Split {
+        fn next(&mut self) -> BoxFuture<'_, io::Result<Option<Bytes>>> {
+            let piece = self.0.split_to(self.1.min(self.0.len()));
+            Box::pin(async { Ok((!piece.is_empty()).then_some(piece)) })
+        }
+    }
+
+    impl Source for Split {
+        fn open(&mut self) -> BoxFuture<'_, io::Result<Box<dyn Pieces>>> {
+            let pieces: Box<dyn Pieces> = Box::new(self.clone());
+            Box::pin(async { Ok(pieces) })
+        }
+    }
+
+    #[tokio::test]
+    async fn each_filter_reads_the_same_body_however_the_text_is_split() {
+        for (gap, body) in [("", ""), ("\r\n", ""), ("\r\n", "\r\nC: 3\r\n\r\nx\r\n")] {
+            let stored = format!("A: 1\r\n..B: 2\r\n{gap}{body}");
+            for size in 1..=stored.len() {
+                let mut source = Split(stored.clone().into(), size);
+                let mut text = Text::read(&mut source, stored.len() as u64 - 1).await.unwrap();
+                assert_eq!(text.header.seen_by(Reader::Rspamd).count(), 2);
+                assert_eq!((text.gap(), text.body_bytes), (gap.as_bytes(), body.len() as u64));
+                for _ in 0..2 {
+                    let (mut pieces, mut read) = (text.body().await.unwrap(), Vec::new());
+                    while let Some(piece) = pieces.next().await.unwrap() {
+                        read.extend(piece);
+                    }
+                    assert_eq!(read, body.as_bytes());
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,215 @@
+//! The checks in the order of their execution.
+
+use std::cell::OnceCell;
+
+use mxfleet_cluster::{
+    Cluster, CustomerStatus, Domain, State, Verification, Verify, domain_of, settings,
+};
+
+use super::list;
+use crate::base::smtp::{Address, Enhanced, Reply, Role};
+use crate::reports::bounce::verp::{VerpToken, is_verp_token, signing_keys};
+
+/// Hits of this check have a metric of their own.
+pub(super) const BLACKLIST: &str = "blacklist";
+pub(super) const CUSTOMER_ACTIVE: &str = "customer_active";
+pub(super) const CALLOUT: &str = "callout";
+const RETURN_PATH: &str = "return_path";
+pub(super) const ROLE: &str = "role_address";
+
+/// The input of the checks.
+pub(super) struct Facts<'a> {
+    /// Has the signing keys of return paths.
+    pub(super) cluster: &'a Cluster,
+    pub(super) state: &'a State,
+    /// All names of this host.
+    pub(super) own_names: &'a [String],
+    /// A webhook receives alerts for mail to `trouble`.
+    pub(super) has_webhook: bool,
+    pub(super) recipient: &'a Address,
+    /// The recipient's domain, if it belongs to a customer.
+    pub(super) row: Option<&'a Domain>,
+    /// The canonical address, computed when a check needs it.
+    pub(super) canonical: OnceCell<String>,
+    /// Milliseconds since 1970, UTC.
+    pub(super) now_ms: u64,
+    /// The same, but never later than the fleet's clocks, for checks of expiry.
+    pub(super) agreed_ms: u64,
+}
+
+impl Facts<'_> {
+    fn canonical(&self) -> &str {
+        self.canonical.get_or_init(|| self.recipient.canonical())
+    }
+}
+
+/// One check of a recipient.
+pub(super) struct Check {
+    /// The name in metrics, logs and `mxfleet explain rcpt`.
+    pub(super) name: &'static str,
+    /// Returns the reply if the recipient is rejected.
+    pub(super) run: fn(&Facts<'_>) -> Option<Reply>,
+    /// The result may change with the replicated state, for example when a domain is added. While
+    /// the state is out of date, the rejection is temporary.
+    pub(super) depends_on_state: bool,
+}
+
+impl Check {
+    const fn of_state(name: &'static str, run: fn(&Facts<'_>) -> Option<Reply>) -> Self {
+        Self { name, run, depends_on_state: true }
+    }
+}
+
+/// All checks, in order.
+pub(super) const CHECKS: &[Check] = &[
+    Check::of_state(RETURN_PATH, valid_return_path),
+    Check::of_state(ROLE, role_has_reader),
+    Check::of_state("served_domain", served_domain),
+    Check { name: "relay_syntax", run: relay_syntax, depends_on_state: false },
+    Check::of_state(CUSTOMER_ACTIVE, customer_active),
+    Check::of_state(BLACKLIST, not_blacklisted),
+    Check::of_state("recipient_list", on_recipient_list),
+    Check::of_state(CALLOUT, known_to_server),
+];
+
+/// A return path needs our signature and must not be expired.
+fn valid_return_path(facts: &Facts<'_>) -> Option<Reply> {
+    if !is_return_path(facts) {
+        return None;
+    }
+    let local_part = facts.recipient.local_part();
+    let Ok(keys) = signing_keys(facts.cluster) else {
+        let why = "the return path cannot be verified yet, try again later";
+        return Some(rejection(450, Enhanced(4, 3, 0), facts, why));
+    };
+    let forged = VerpToken::open_at(&keys, local_part, facts.agreed_ms / 1000).err()?;
+    Some(rejection(550, Enhanced(5, 7, 1), facts, &format!("invalid return path: {forged}")))
+}
+
+/// Whether the address has the form of a return path. After the check above, it is a valid one.
+pub(super) fn is_return_path(facts: &Facts<'_>) -> bool {
+    let recipient = facts.recipient;
+    is_verp_token(recipient.local_part())
+        && facts.own_names.iter().any(|name| name == recipient.domain())
+}
+
+/// Mail to role addresses is deferred while no operators are configured. Mail to `postmaster` must
+/// be accepted (RFC 5321 section 4.5.1), and is kept in the queue.
+fn role_has_reader(facts: &Facts<'_>) -> Option<Reply> {
+    let role = role(facts)?;
+    let is_accepted = role == Role::Postmaster
+        || has_reader(facts.state, facts.own_names, facts.has_webhook, role);
+    (!is_accepted)
+        .then(|| rejection(450, Enhanced(4, 3, 5), facts, "no operators are configured yet"))
+}
+
+/// The role of a recipient at the service's domain, at this host or at an MX name. Customers'
+/// domains have none.
+pub(super) fn role(facts: &Facts<'_>) -> Option<Role> {
+    if facts.row.is_some() {
+        return None;
+    }
+    let role = Role::of(facts.recipient)?;
+    let domain = facts.recipient.domain();
+    let is_ours = facts.state.settings().service_domain() == Some(domain)
+        || is_host(facts.state, facts.own_names, domain);
+    is_ours.then_some(role)
+}
+
+/// Whether a domain is a name of this host, an MX name or the domain of test messages, whose sender
+/// some servers verify.
+pub(super) fn is_host(state: &State, own_names: &[String], domain: &str) -> bool {
+    own_names.iter().any(|name| name == domain)
+        || state.names().get(domain).is_some()
+        || state.settings().get(settings::service::TEST_DOMAIN) == Some(domain)
+}
+
+/// Whether mail to this role reaches somebody: the webhook, or an operator with a mailbox
+/// elsewhere.
+pub(super) fn has_reader(
+    state: &State,
+    own_names: &[String],
+    has_webhook: bool,
+    role: Role,
+) -> bool {
+    let is_elsewhere = |operator: &str| {
+        let at = domain_of(operator);
+        !own_names.iter().any(|name| name.eq_ignore_ascii_case(at))
+    };
+    state.settings().operators().any(is_elsewhere) || (has_webhook && role == Role::Trouble)
+}
+
+/// The domain must belong to a customer. Subdomains are separate domains.
+fn served_domain(facts: &Facts<'_>) -> Option<Reply> {
+    if is_return_path(facts) || role(facts).is_some() {
+        return None;
+    }
+    match facts.row {
+        Some(_) => None,
+        None => Some(rejection(550, Enhanced(5, 7, 1), facts, "relaying denied")),
+    }
+}
+
+/// A local part such as `user%other` asks the customer's server to relay, and that server trusts us
+/// (`allow_untrusted_routing` in Postfix).
+fn relay_syntax(facts: &Facts<'_>) -> Option<Reply> {
+    let routed = facts.recipient.local_part().bytes().any(|b| matches!(b, b'@' | b'%' | b'!'));
+    routed.then(|| rejection(550, Enhanced(5, 7, 1), facts, "no source routing"))
+}
+
+/// Mail for suspended customers is deferred.
+fn customer_active(facts: &Facts<'_>) -> Option<Reply> {
+    match facts.state.customers().get(&facts.row?.customer)?.status {
+        CustomerStatus::Active => None,
+        CustomerStatus::Suspended => {
+            Some(rejection(450, Enhanced(4, 2, 1), facts, "mail for this domain is suspended"))
+        }
+    }
+}
+
+/// The recipient must not be blacklisted. `postmaster` never is (RFC 5321 section 4.5.1).
+fn not_blacklisted(facts: &Facts<'_>) -> Option<Reply> {
+    let recipient = facts.recipient;
+    if recipient.is_postmaster() {
+        return None;
+    }
+    let listed = facts.state.blacklist().is_listed(facts.canonical(), facts.now_ms);
+    let text = || format!("<{recipient}>... too many failures for this recipient");
+    listed.then(|| Reply::new(550, Enhanced(5, 7, 1), text()))
+}
+
+/// The recipient must be on the customer's recipient list, if there is one.
+fn on_recipient_list(facts: &Facts<'_>) -> Option<Reply> {
+    let list = facts.state.recipients().list(facts.recipient.domain())?;
+    let passes = facts.recipient.is_postmaster() || list.has(&list::folded(facts.recipient));
+    (!passes).then(|| unknown(facts.recipient))
+}
+
+/// A recent callout must not have found that the recipient is unknown.
+fn known_to_server(facts: &Facts<'_>) -> Option<Reply> {
+    (verification(facts) == Verification::Unknown).then(|| unknown(facts.recipient))
+}
+
+/// The result of earlier callouts, in domains that use them. `postmaster` always exists.
+pub(super) fn verification(facts: &Facts<'_>) -> Verification {
+    let asks = facts.row.is_some_and(|row| row.recipients.verify == Verify::Callout);
+    if !asks || facts.recipient.is_postmaster() {
+        return Verification::Passes;
+    }
+    facts.state.recipients().verification(facts.canonical(), facts.now_ms)
+}
+
+/// A temporary rejection in place of one that may be out of date.
+pub(super) fn try_later(recipient: &Address) -> Reply {
+    let text = format!("<{recipient}>: cannot be verified at the moment, try again later");
+    Reply::new(450, Enhanced(4, 3, 2), text)
+}
+
+/// The text follows the examples of RFC 5321.
+pub(super) fn unknown(recipient: &Address) -> Reply {
+    Reply::new(550, Enhanced(5, 1, 1), format!("<{recipient}>... no such user here"))
+}
+
+fn rejection(code: u16, enhanced: Enhanced, facts: &Facts<'_>, why: &str) -> Reply {
+    Reply::new(code, enhanced, format!("<{}>: {why}", facts.recipient))
+}

@@ -1,0 +1,258 @@
+//! Stage 3: decides which recipients are accepted. An ordered list of pure checks is run, and the
+//! first that fails decides. `mxfleet explain rcpt` shows its name.
+//!
+//! **Invariant:** mail is accepted only for customers' domains, for role addresses of the service
+//! ([`Role`], with `postmaster` as required by RFC 5321 section 4.5.1), and for return paths that
+//! we have issued. No spelling of an address makes us relay elsewhere.
+
+mod checks;
+pub mod contacts;
+pub mod list;
+mod rejection_monitor;
+mod spool_shares;
+
+use std::cell::OnceCell;
+use std::time::Instant;
+
+use mxfleet_cluster::{Cluster, State, Verification};
+use prometheus::IntCounter;
+
+use crate::base::config::Limits;
+use crate::base::smtp::{Address, Enhanced, Reply, ReversePath, Role};
+use crate::base::telemetry::metrics::METRICS;
+use crate::inbound::callout::Callout;
+use checks::{BLACKLIST, CALLOUT, CHECKS, CUSTOMER_ACTIVE, Facts, ROLE};
+pub use rejection_monitor::{RateChange, RejectionMonitor};
+pub use spool_shares::{IncomingMessage, SpoolShares};
+
+/// The decision about one recipient.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Decision {
+    /// The recipient is accepted.
+    Accept,
+    /// A check has failed.
+    Reject {
+        /// The reply to the client.
+        reply: Reply,
+        /// The name of the check.
+        check: &'static str,
+    },
+    /// The customer's server must be asked with [`Policy::verify`].
+    Callout,
+    /// The recipient is a role address, whose mail goes to the operators.
+    Operators,
+    /// The recipient is a return path, and the sender is not null. The recipient is accepted, since
+    /// customers' servers verify it this way, but no message for it.
+    OnlyBounces,
+}
+
+/// The checks and their dependencies.
+pub struct Policy {
+    cluster: Cluster,
+    hostnames: Vec<String>,
+    has_webhook: bool,
+    callout: Option<Callout>,
+    counted: Counted,
+    monitor: RejectionMonitor,
+}
+
+/// The result of all checks.
+enum Checked {
+    /// The check with this index has failed.
+    Rejected(usize, Reply),
+    /// All have passed, but the customer's server must be asked.
+    NeedsCallout,
+    /// All have passed, and the recipient is a role address.
+    Role,
+    /// All have passed, and the recipient is a return path that accepts no mail from this sender.
+    OnlyBounces,
+    /// All have passed.
+    Passed,
+}
+
+/// A counter for each check and one for accepted recipients.
+struct Counted {
+    accepted: IntCounter,
+    rejected: Vec<IntCounter>,
+}
+
+impl Policy {
+    /// `hostnames`: all names of this host, in lower case.
+    pub fn new(cluster: Cluster, hostnames: Vec<String>) -> Self {
+        let counter = |check: &str, decision: &str| {
+            METRICS.policy_decisions_total.with_label_values(&[check, decision])
+        };
+        let counted = Counted {
+            accepted: counter("all", "accept"),
+            rejected: CHECKS.iter().map(|check| counter(check.name, "reject")).collect(),
+        };
+        let window = Limits::default().rejections_window;
+        let monitor = RejectionMonitor::new(window, Instant::now());
+        Self { cluster, hostnames, has_webhook: false, callout: None, counted, monitor }
+    }
+
+    /// Verify recipients with callouts, in domains that have them enabled.
+    #[must_use]
+    pub fn with_callout(self, callout: Callout) -> Self {
+        Self { callout: Some(callout), ..self }
+    }
+
+    /// Whether a webhook receives alerts for mail to `trouble`.
+    #[must_use]
+    pub fn with_webhook(self, has_webhook: bool) -> Self {
+        Self { has_webhook, ..self }
+    }
+
+    /// Use this monitor for rejection rates.
+    #[must_use]
+    pub fn with_monitor(self, monitor: RejectionMonitor) -> Self {
+        Self { monitor, ..self }
+    }
+
+    /// Decide about one recipient, and count it. The sender matters only for return paths: anybody
+    /// may write to customers. `now_ms`: milliseconds since 1970, UTC.
+    pub fn rcpt(&self, sender: &ReversePath, recipient: &Address, now_ms: u64) -> Decision {
+        match self.check(sender, recipient, now_ms) {
+            Checked::Rejected(index, reply) => {
+                if CHECKS[index].name == BLACKLIST {
+                    METRICS.blacklist_hits_total.inc();
+                    if let Some(callout) = &self.callout {
+                        callout.recheck(recipient);
+                    }
+                }
+                self.counted.rejected[index].inc();
+                // Suspended customers and missing operators are no sudden change of the domain.
+                if ![CUSTOMER_ACTIVE, ROLE].contains(&CHECKS[index].name) {
+                    self.monitor.count(recipient.domain(), false);
+                }
+                Decision::Reject { reply, check: CHECKS[index].name }
+            }
+            Checked::Role => {
+                self.counted.accepted.inc();
+                Decision::Operators
+            }
+            Checked::OnlyBounces => Decision::OnlyBounces,
+            // Counted after the callout.
+            Checked::NeedsCallout if self.callout.is_some() => Decision::Callout,
+            Checked::NeedsCallout | Checked::Passed => {
+                self.counted.accepted.inc();
+                self.monitor.count(recipient.domain(), true);
+                Decision::Accept
+            }
+        }
+    }
+
+    /// Monitors the rejection rate of each domain.
+    pub fn monitor(&self) -> &RejectionMonitor {
+        &self.monitor
+    }
+
+    /// The decision of [`Policy::rcpt`], without counting it.
+    pub fn explain(&self, sender: &ReversePath, recipient: &Address, now_ms: u64) -> Decision {
+        match self.check(sender, recipient, now_ms) {
+            Checked::Rejected(index, reply) => {
+                Decision::Reject { reply, check: CHECKS[index].name }
+            }
+            Checked::NeedsCallout => Decision::Callout,
+            Checked::Role => Decision::Operators,
+            Checked::OnlyBounces => Decision::OnlyBounces,
+            Checked::Passed => Decision::Accept,
+        }
+    }
+
+    fn check(&self, sender: &ReversePath, recipient: &Address, now_ms: u64) -> Checked {
+        let state = self.cluster.view();
+        let agreed_ms = self.cluster.agreed_ms().unwrap_or(now_ms);
+        let facts = Facts {
+            cluster: &self.cluster,
+            state: &state,
+            own_names: &self.hostnames,
+            has_webhook: self.has_webhook,
+            recipient,
+            row: state.domains().get(recipient.domain()),
+            canonical: OnceCell::new(),
+            // The later time, so that entries expire even if this host's clock is years behind.
+            now_ms: now_ms.max(agreed_ms),
+            agreed_ms: now_ms.min(agreed_ms),
+        };
+        let mut checks = CHECKS.iter().enumerate();
+        match checks.find_map(|(index, check)| Some((index, (check.run)(&facts)?))) {
+            Some((index, reply)) => {
+                let is_final = !CHECKS[index].depends_on_state || self.cluster.is_current();
+                let reply = if is_final || reply.is_transient() {
+                    reply
+                } else {
+                    checks::try_later(recipient)
+                };
+                Checked::Rejected(index, reply)
+            }
+            None if checks::role(&facts).is_some() => Checked::Role,
+            None if sender.is_some() && checks::is_return_path(&facts) => Checked::OnlyBounces,
+            None if checks::verification(&facts) == Verification::Ask => Checked::NeedsCallout,
+            None => Checked::Passed,
+        }
+    }
+
+    /// Ask the customer's server about a recipient and count the result. Takes at most
+    /// `callout_timeout` and never returns [`Decision::Callout`].
+    pub async fn verify(&self, recipient: &Address) -> Decision {
+        let passes = match &self.callout {
+            Some(callout) => callout.accepts(recipient).await,
+            None => true,
+        };
+        if passes {
+            self.counted.accepted.inc();
+            self.monitor.count(recipient.domain(), true);
+            return Decision::Accept;
+        }
+        let check = CHECKS.iter().position(|check| check.name == CALLOUT);
+        if let Some(counter) = check.and_then(|index| self.counted.rejected.get(index)) {
+            counter.inc();
+        }
+        self.monitor.count(recipient.domain(), false);
+        // The domain may have a new server that this host does not know yet.
+        let reply = match self.cluster.is_current() {
+            true => checks::unknown(recipient),
+            false => checks::try_later(recipient),
+        };
+        Decision::Reject { reply, check: CALLOUT }
+    }
+
+    /// The recipient that an address stands for. `None` is `<Postmaster>` without a domain, the one
+    /// of this host. A role address at a host or MX name becomes the one at the service's domain if
+    /// somebody reads it, so that any host can forward the mail.
+    pub fn target(&self, given: Option<Address>) -> Result<Address, Reply> {
+        let view = self.cluster.view();
+        let role = match &given {
+            None => Role::Postmaster,
+            Some(address) => match Role::of(address) {
+                Some(role) if checks::is_host(&view, &self.hostnames, address.domain()) => role,
+                _ => return given.ok_or_else(no_postmaster),
+            },
+        };
+        let domain =
+            view.settings().service_domain().or(self.hostnames.first().map(String::as_str));
+        let ours = domain.and_then(|domain| role_at(role, domain));
+        let target = match checks::has_reader(&view, &self.hostnames, self.has_webhook, role) {
+            true => ours.or(given),
+            false => given.or(ours),
+        };
+        target.ok_or_else(no_postmaster)
+    }
+
+    /// The replicated state as of now.
+    pub fn view(&self) -> std::sync::Arc<State> {
+        self.cluster.view()
+    }
+}
+
+fn role_at(role: Role, domain: &str) -> Option<Address> {
+    Address::parse(&format!("{}@{domain}", role.as_str()), false).ok()
+}
+
+fn no_postmaster() -> Reply {
+    Reply::new(550, Enhanced(5, 1, 1), "No postmaster is configured yet")
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,289 @@
+//! Shares of the spool, so that queued mail for one customer cannot use up the disk for all others.
+//!
+//! The queued mail of a customer may use a percentage of the space that others leave free, however
+//! many domains the customer has. Beyond it, its recipients are answered 452. Mail to role
+//! addresses has a small fixed share, and so have bounces to signed return paths.
+
+use std::collections::{HashMap, HashSet};
+use std::fmt;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use mxfleet_cluster::{Cluster, State};
+
+use crate::base::config::Limits;
+use crate::base::smtp::canned::{self, Canned};
+use crate::base::smtp::{Address, Destination, Recipient};
+use crate::base::telemetry::metrics::METRICS;
+use crate::reports::bounce::verp::is_verp_token;
+use crate::spool::Spool;
+
+/// Minimum time between two measurements of the queue.
+const MEASURE_EVERY: Duration = Duration::from_millis(100);
+/// Measuring takes at most this fraction of the time.
+const MEASURE_FRACTION: u32 = 20;
+/// Text of an incoming message is counted in steps of this size. Smaller messages are counted once
+/// they are queued.
+const STEP_BYTES: u64 = 64 * 1024;
+
+/// Returns the bytes of each queue.
+type QueueSizes = Box<dyn Fn() -> Vec<(Destination, u64)> + Send + Sync>;
+
+/// Limits the part of the spool that each customer may use.
+#[derive(Clone)]
+pub struct SpoolShares {
+    inner: Arc<Inner>,
+}
+
+struct Inner {
+    cluster: Cluster,
+    spool: Spool,
+    limits: Arc<Limits>,
+    queue_sizes: QueueSizes,
+    usage: Mutex<Usage>,
+}
+
+/// The owner of a share.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+enum Owner {
+    /// A customer, by its ID.
+    Customer(String),
+    /// The operators, for mail to role addresses.
+    Operators,
+    /// This relay, for bounces of relayed mail.
+    ReturnPaths,
+}
+
+/// Bytes in the spool by owner.
+#[derive(Debug, Default)]
+struct Usage {
+    next_measurement: Option<Instant>,
+    /// Free disk space beyond the reserve.
+    free: u64,
+    /// Queued mail. It is measured by owner only if the whole spool could fill a share.
+    queued: HashMap<Owner, u64>,
+    /// An upper bound for owners that are not in `queued`: the size of the whole spool.
+    unmeasured: u64,
+    /// Messages being received.
+    incoming: HashMap<Owner, u64>,
+    /// Messages received since the last measurement.
+    received: HashMap<Owner, u64>,
+    /// Owners that have used up their share, to log changes.
+    full: HashSet<Owner>,
+}
+
+/// Counts a message while it is received.
+pub struct IncomingMessage {
+    shares: SpoolShares,
+    owners: Vec<Owner>,
+    bytes: u64,
+    counted: u64,
+}
+
+impl SpoolShares {
+    /// Shares of this spool, whose queues have the sizes that `queue_sizes` returns.
+    pub fn new(
+        cluster: Cluster,
+        spool: Spool,
+        limits: Arc<Limits>,
+        queue_sizes: QueueSizes,
+    ) -> Self {
+        let usage = Mutex::default();
+        Self { inner: Arc::new(Inner { cluster, spool, limits, queue_sizes, usage }) }
+    }
+
+    /// Whether the owner of this address has room for another message.
+    pub fn has_room(&self, recipient: &Address) -> bool {
+        self.owner_has_room(&owner(&self.inner.cluster.view(), recipient))
+    }
+
+    /// Count a message for these recipients while it is received.
+    pub fn incoming(&self, recipients: &[Recipient]) -> IncomingMessage {
+        let view = self.inner.cluster.view();
+        let mut owners: Vec<Owner> = Vec::with_capacity(1);
+        for recipient in recipients {
+            let owner = owner(&view, &recipient.address);
+            if !owners.contains(&owner) {
+                owners.push(owner);
+            }
+        }
+        IncomingMessage { shares: self.clone(), owners, bytes: 0, counted: 0 }
+    }
+
+    fn owner_has_room(&self, owner: &Owner) -> bool {
+        let mut usage = self.usage();
+        let now = Instant::now();
+        if usage.next_measurement.is_none_or(|at| now >= at) {
+            self.measure(&mut usage, false);
+            let pause = MEASURE_EVERY.max(now.elapsed() * MEASURE_FRACTION);
+            usage.next_measurement = Some(Instant::now() + pause);
+        }
+        if usage.unmeasured > 0 && !usage.has_room(owner, &self.inner.limits) {
+            self.measure(&mut usage, true);
+        }
+        usage.has_room(owner, &self.inner.limits)
+    }
+
+    /// Measure the spool, and log which shares have become full or free.
+    fn measure(&self, usage: &mut Usage, by_owner: bool) {
+        let Inner { cluster, spool, limits, queue_sizes, .. } = &*self.inner;
+        usage.free = spool.room_bytes();
+        usage.queued.clear();
+        usage.received.clear();
+        let smallest = limits.role_waiting_bytes_max.min(share(usage.free, 0, limits));
+        usage.unmeasured = spool.stats().bytes;
+        if by_owner || usage.unmeasured >= smallest {
+            usage.unmeasured = 0;
+            let view = cluster.view();
+            for (queue, bytes) in queue_sizes() {
+                if let Some(domain) = queue.relayed_domain() {
+                    *usage.queued.entry(owner_of(&view, domain)).or_default() += bytes;
+                }
+            }
+        }
+        let is_full = |owner: &&Owner| !usage.has_room(owner, limits);
+        let full: HashSet<Owner> = usage.queued.keys().filter(is_full).cloned().collect();
+        for owner in full.difference(&usage.full) {
+            tracing::warn!(%owner, "share of the spool used up; its recipients are answered 452");
+        }
+        for owner in usage.full.difference(&full) {
+            tracing::info!(%owner, "share of the spool has room again");
+        }
+        METRICS.spool_shares_full.set(i64::try_from(full.len()).unwrap_or(i64::MAX));
+        usage.full = full;
+    }
+
+    fn usage(&self) -> MutexGuard<'_, Usage> {
+        self.inner.usage.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl IncomingMessage {
+    /// Count more text. The error is the reply that rejects the message.
+    pub fn grow(&mut self, bytes: usize) -> Result<(), Canned> {
+        self.bytes += bytes as u64;
+        if self.bytes - self.counted < STEP_BYTES {
+            return Ok(());
+        }
+        let Inner { cluster, limits, .. } = &*self.shares.inner;
+        // Nobody would read a large message while no operators are configured.
+        if self.bytes > limits.unread_message_bytes_max
+            && self.owners.contains(&Owner::Operators)
+            && cluster.view().settings().operators().next().is_none()
+        {
+            return Err(canned::TOO_BIG);
+        }
+        let more = self.bytes - self.counted;
+        self.counted = self.bytes;
+        {
+            let mut usage = self.shares.usage();
+            for owner in &self.owners {
+                *usage.incoming.entry(owner.clone()).or_default() += more;
+            }
+        }
+        let has_room = self.owners.iter().all(|owner| self.shares.owner_has_room(owner));
+        if has_room { Ok(()) } else { Err(canned::SHARE_FULL) }
+    }
+}
+
+impl Drop for IncomingMessage {
+    fn drop(&mut self) {
+        if self.counted == 0 {
+            return;
+        }
+        let mut usage = self.shares.usage();
+        for owner in &self.owners {
+            *usage.received.entry(owner.clone()).or_default() += self.counted;
+            if let Some(bytes) = usage.incoming.get_mut(owner) {
+                *bytes = bytes.saturating_sub(self.counted);
+                if *bytes == 0 {
+                    usage.incoming.remove(owner);
+                }
+            }
+        }
+    }
+}
+
+impl Usage {
+    fn has_room(&self, owner: &Owner, limits: &Limits) -> bool {
+        let of = |bytes: &HashMap<Owner, u64>| bytes.get(owner).copied();
+        let queued = of(&self.queued).unwrap_or(self.unmeasured);
+        let incoming = of(&self.incoming).unwrap_or(0) + of(&self.received).unwrap_or(0);
+        match owner {
+            Owner::Customer(_) => queued + incoming <= share(self.free, queued, limits),
+            Owner::Operators | Owner::ReturnPaths => {
+                queued + incoming <= limits.role_waiting_bytes_max
+            }
+        }
+    }
+}
+
+/// The share of a customer with this much queued mail, on a disk with this much free space.
+fn share(free: u64, queued: u64, limits: &Limits) -> u64 {
+    (free.saturating_add(queued) / 100).saturating_mul(limits.spool_share_percent)
+}
+
+fn owner(view: &State, recipient: &Address) -> Owner {
+    match owner_of(view, recipient.domain()) {
+        Owner::Operators if is_verp_token(recipient.local_part()) => Owner::ReturnPaths,
+        owner => owner,
+    }
+}
+
+/// The owner of a domain's queue. Bounces to return paths leave it at once.
+fn owner_of(view: &State, domain: &str) -> Owner {
+    match view.domains().get(domain) {
+        Some(row) => Owner::Customer(row.customer.clone()),
+        None => Owner::Operators,
+    }
+}
+
+impl fmt::Display for Owner {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Customer(id) => write!(f, "customer {id}"),
+            Self::Operators => f.write_str("role addresses"),
+            Self::ReturnPaths => f.write_str("return paths"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn bounces_have_room_while_unread_mail_fills_the_share_of_operators() {
+        let limits = Limits::default();
+        let view = State::default();
+        let address = |text: &str| Address::parse(text, false).unwrap();
+        let role = owner(&view, &address("postmaster@relay.test"));
+        let bounce = owner(&view, &address("rp-aaaaaaaaaaaa@relay.test"));
+        let queued = HashMap::from([(role.clone(), limits.role_waiting_bytes_max + 1)]);
+        let usage = Usage { free: 1 << 40, queued, ..Usage::default() };
+        assert!(!usage.has_room(&role, &limits) && usage.has_room(&bounce, &limits));
+    }
+
+    #[test]
+    fn a_customer_may_use_a_fifth_of_the_space_that_others_leave_free() {
+        let limits = Limits::default();
+        let owner = Owner::Customer("acme".to_owned());
+        let usage = |free, queued, incoming| Usage {
+            free,
+            queued: HashMap::from([(owner.clone(), queued)]),
+            incoming: HashMap::from([(owner.clone(), incoming)]),
+            ..Usage::default()
+        };
+        for (free, queued, incoming, expected) in [
+            (1000, 0, 0, true),
+            (800, 200, 0, true),
+            (799, 201, 0, false),
+            (800, 200, 1, false),
+            (100, 0, 0, true),
+        ] {
+            let usage = usage(free, queued, incoming);
+            assert_eq!(usage.has_room(&owner, &limits), expected, "{free} {queued} {incoming}");
+            assert!(usage.has_room(&Owner::Customer("bolt".to_owned()), &limits));
+        }
+    }
+}

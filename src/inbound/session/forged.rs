@@ -1,0 +1,168 @@
+//! Recognizes the fields of a sender that a customer could take for ours (RFC 8601 section 5).
+//!
+//! Parsers of Authentication-Results differ: they skip or do not skip comments, join words, decode
+//! encoded words and accept suffixes. So this does not imitate them. A field stays only if it
+//! plainly names somebody else, or if nothing in it can become one of our names. Pure.
+
+use std::collections::BTreeSet;
+use std::ops::Bound;
+use std::sync::Arc;
+
+use crate::base::smtp::authentication::RESULTS_FIELD;
+
+/// We and Rspamd report on spam in these fields, and in those that add a hyphen and more to them.
+const SPAM_FIELDS: [&[u8]; 3] = [b"X-Spam", b"X-Spamd", b"X-Rspamd"];
+/// Filters take this field for one of the server before them (RFC 7208 section 9.1). It need not
+/// name its writer, and OpenDMARC believes it even against our Authentication-Results.
+const SPF_FIELD: &[u8] = b"Received-SPF";
+
+/// The fields that only this fleet may write.
+#[derive(Debug, Clone)]
+pub struct OwnFields {
+    fleet: Arc<BTreeSet<String>>,
+    /// The fleet may not know it yet.
+    hostname: String,
+    reports_spam: bool,
+}
+
+/// Whether a field claims to be ours, judged by its name.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Claim {
+    None,
+    Ours,
+    /// [`OwnFields::may_have_written`] decides.
+    InValue,
+}
+
+impl OwnFields {
+    /// `fleet`: the authserv-ids that customers may trust, in lower case. `reports_spam`: whether
+    /// filters check this message.
+    pub fn new(fleet: Arc<BTreeSet<String>>, hostname: &str, reports_spam: bool) -> Self {
+        Self { fleet, hostname: hostname.to_ascii_lowercase(), reports_spam }
+    }
+
+    pub(super) fn claim(&self, name: &[u8]) -> Claim {
+        let is_like = |field: &&[u8]| {
+            name.split_at_checked(field.len()).is_some_and(|(first, rest)| {
+                first.eq_ignore_ascii_case(field) && matches!(rest, [] | [b'-', ..])
+            })
+        };
+        if name.eq_ignore_ascii_case(RESULTS_FIELD.as_bytes()) {
+            Claim::InValue
+        } else if name.eq_ignore_ascii_case(SPF_FIELD)
+            || (self.reports_spam && SPAM_FIELDS.iter().any(is_like))
+        {
+            Claim::Ours
+        } else {
+            Claim::None
+        }
+    }
+
+    /// Whether some parser could find one of our names as the authserv-id in this value of an
+    /// Authentication-Results field.
+    pub(super) fn may_have_written(&self, value: &[u8]) -> bool {
+        let value = String::from_utf8_lossy(value).to_ascii_lowercase();
+        let text = after_plain_comments(&value);
+        let text = text.strip_prefix('"').unwrap_or(text);
+        let (first, rest) = text.split_at(text.find(|c| !is_in_name(c)).unwrap_or(text.len()));
+        let is_plain = text.len() == value.trim_ascii_start().len() && !first.is_empty();
+        if is_plain && rest.starts_with(';') {
+            return self.is_ours(first);
+        }
+        // Among the other forms is that of Microsoft, which has no authserv-id.
+        self.begins_one_of_ours(first)
+            || !value.is_ascii()
+            || value.contains("=?")
+            || value.split(|c| !is_in_name(c)).any(|word| self.is_ours(word))
+    }
+
+    fn is_ours(&self, word: &str) -> bool {
+        let name = word.trim_matches('.');
+        name == self.hostname || self.fleet.contains(name)
+    }
+
+    fn begins_one_of_ours(&self, word: &str) -> bool {
+        let mut later = self.fleet.range::<str, _>((Bound::Included(word), Bound::Unbounded));
+        self.hostname.starts_with(word) || later.next().is_some_and(|name| name.starts_with(word))
+    }
+}
+
+fn is_in_name(c: char) -> bool {
+    c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_')
+}
+
+/// The text after white space, and after comments whose end no parser can see elsewhere.
+fn after_plain_comments(mut text: &str) -> &str {
+    loop {
+        text = text.trim_ascii_start();
+        match text.strip_prefix('(').and_then(|comment| comment.split_once(')')) {
+            Some((comment, rest)) if !comment.contains(['(', '\\', '"']) => text = rest,
+            _ => return text,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn own(reports_spam: bool) -> OwnFields {
+        let fleet = ["mx2.relay.test", "mx.xn--bcher-kva.test"].map(str::to_owned);
+        OwnFields::new(Arc::new(fleet.into()), "MX1.relay.test", reports_spam)
+    }
+
+    #[test]
+    fn our_names_are_found_in_every_spelling() {
+        for id in [
+            "mx1.relay.test",
+            "MX2.Relay.TEST.",
+            "mx2.relay.test 1",
+            "mx2.relay.test/4gB1",
+            "mx2.relay.test(x)",
+            "\r\n\t(x) mx2.relay.test",
+            "(a (nested\\) ))\r\n \"mx2.relay.test\"",
+            "(\\) mx2.relay.test; (x)) other.test",
+            "\"mx2\\.relay.test\"",
+            "\"mx2\".relay.test",
+            "mx2 . relay . test",
+            "mx2.re(x)lay.test",
+            "\x0bmx2.relay.test",
+            "\u{a0}mx2.relay.test",
+            "mx2.relay.tes\u{ff54}",
+            "mx.b\u{fc}cher.test",
+            "=?utf-8?b?bXgyLnJlbGF5LnRlc3Q=?=",
+            "i=1; mx2.relay.test",
+            "; mx2.relay.test",
+            "Authentication-Results: mx2.relay.test",
+        ] {
+            let value = format!(" {id}; dmarc=pass\r\n");
+            assert!(own(false).may_have_written(value.as_bytes()), "{id:?}");
+        }
+    }
+
+    #[test]
+    fn the_fields_of_other_servers_stay() {
+        for value in [
+            " mx3.relay.test; spf=pass smtp.helo=mx2.relay.test\r\n",
+            "mx2.relay.test.example; none\r\n",
+            " mx2; dkim=pass (Gr\u{fc}\u{df}e)\r\n",
+            "\r\n\tmail.example (amavisd-new); dkim=pass\r\n",
+            " (checked) \"mail.example\" 1; none\r\n",
+            " mail.example/4gB1; none ...\r\n",
+            " dkim=none (message not signed)\r\n header.d=none;dmarc=none action=none\r\n",
+        ] {
+            assert!(!own(false).may_have_written(value.as_bytes()), "{value:?}");
+        }
+    }
+
+    #[test]
+    fn reports_on_spam_are_ours_only_while_we_filter() {
+        for name in ["X-Spam", "x-spam-FLAG", "X-Spamd-Result", "X-Rspamd-Action"] {
+            assert_eq!(own(true).claim(name.as_bytes()), Claim::Ours);
+            assert_eq!(own(false).claim(name.as_bytes()), Claim::None);
+        }
+        for name in ["X-Spammy", "ARC-Authentication-Results", "Authentication-Results-Original"] {
+            assert_eq!(own(true).claim(name.as_bytes()), Claim::None);
+        }
+    }
+}

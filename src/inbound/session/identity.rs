@@ -1,0 +1,164 @@
+//! What all sessions of a node share: its name and limits, the banner and EHLO replies made of
+//! them, and the memory for envelopes and headers.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use crate::base::config::Limits;
+use crate::base::smtp::{GREETING, Recipient};
+
+/// Memory that every envelope may use. If the memory for all envelopes is used up, ordinary mail
+/// still passes, and only long lists of recipients are deferred.
+const ENVELOPE_BYTES_FREE: usize = 4 * 1024;
+/// An envelope may use this part of the memory that is left, so that clients together cannot use up
+/// all of it.
+const ENVELOPE_PART: usize = 256;
+/// Memory that every header may use. Hardly any genuine one is larger.
+const HEADER_BYTES_FREE: usize = 64 * 1024;
+
+/// The server as its clients see it.
+#[derive(Debug)]
+pub struct ServerIdentity {
+    hostname: String,
+    limits: Arc<Limits>,
+    banner: String,
+    helo: String,
+    ehlo: String,
+    ehlo_with_tls: String,
+    /// Memory of all open envelopes beyond [`ENVELOPE_BYTES_FREE`] each.
+    envelopes_bytes: AtomicUsize,
+    /// Memory of all headers beyond [`HEADER_BYTES_FREE`] each.
+    headers_bytes: AtomicUsize,
+}
+
+/// Memory of one open envelope, released on drop.
+#[derive(Debug)]
+pub(super) struct EnvelopeMemory {
+    server: Arc<ServerIdentity>,
+    /// Bytes of its addresses.
+    text_bytes: usize,
+    bytes: usize,
+}
+
+impl EnvelopeMemory {
+    pub(super) fn new(server: &Arc<ServerIdentity>) -> Self {
+        Self { server: Arc::clone(server), text_bytes: 0, bytes: 0 }
+    }
+
+    /// Whether a recipient with an address of this size may be added.
+    pub(super) fn has_room(&self, text_bytes: usize) -> bool {
+        let limits = &self.server.limits;
+        let total = counted(self.bytes + recipient(text_bytes));
+        let all = self.server.envelopes_bytes.load(Ordering::Relaxed);
+        let part = limits.all_envelopes_bytes_max.saturating_sub(all) / ENVELOPE_PART;
+        self.text_bytes + text_bytes <= limits.envelope_bytes_max && total <= part
+    }
+
+    /// A recipient with an address of this size was added.
+    pub(super) fn grow(&mut self, text_bytes: usize) {
+        let before = counted(self.bytes);
+        self.text_bytes += text_bytes;
+        self.bytes += recipient(text_bytes);
+        let grown = counted(self.bytes) - before;
+        self.server.envelopes_bytes.fetch_add(grown, Ordering::Relaxed);
+    }
+}
+
+impl Drop for EnvelopeMemory {
+    fn drop(&mut self) {
+        self.server.envelopes_bytes.fetch_sub(counted(self.bytes), Ordering::Relaxed);
+    }
+}
+
+/// Memory of the header of one message, which its checks hold until they end. Released on drop.
+#[derive(Debug)]
+pub(super) struct HeaderMemory {
+    server: Arc<ServerIdentity>,
+    bytes: usize,
+}
+
+impl HeaderMemory {
+    pub(super) fn new(server: &Arc<ServerIdentity>) -> Self {
+        Self { server: Arc::clone(server), bytes: 0 }
+    }
+
+    /// Count more bytes. False, and not counted, if `all_headers_bytes_max` has no room for them.
+    pub(super) fn grow(&mut self, bytes: usize) -> bool {
+        let grown = (self.bytes + bytes).saturating_sub(self.bytes.max(HEADER_BYTES_FREE));
+        let most = self.server.limits.all_headers_bytes_max;
+        let add = |all: usize| Some(all + grown).filter(|all| *all <= most);
+        let (all, relaxed) = (&self.server.headers_bytes, Ordering::Relaxed);
+        let fits = grown == 0 || all.fetch_update(relaxed, relaxed, add).is_ok();
+        self.bytes += if fits { bytes } else { 0 };
+        fits
+    }
+}
+
+impl Drop for HeaderMemory {
+    fn drop(&mut self) {
+        let counted = self.bytes.saturating_sub(HEADER_BYTES_FREE);
+        self.server.headers_bytes.fetch_sub(counted, Ordering::Relaxed);
+    }
+}
+
+/// Memory of a recipient with an address of this size.
+fn recipient(text_bytes: usize) -> usize {
+    size_of::<Recipient>() + text_bytes
+}
+
+/// The part of an envelope's memory that counts for all envelopes.
+fn counted(bytes: usize) -> usize {
+    bytes.saturating_sub(ENVELOPE_BYTES_FREE)
+}
+
+impl ServerIdentity {
+    /// The server with this hostname and these limits.
+    pub fn new(hostname: &str, limits: Arc<Limits>) -> Self {
+        Self {
+            banner: format!("220 {hostname} {GREETING}\r\n"),
+            helo: format!("250 {hostname}\r\n"),
+            ehlo: ehlo(hostname, &limits, false),
+            ehlo_with_tls: ehlo(hostname, &limits, true),
+            hostname: hostname.to_owned(),
+            limits,
+            envelopes_bytes: AtomicUsize::new(0),
+            headers_bytes: AtomicUsize::new(0),
+        }
+    }
+
+    /// The name in the banner, in EHLO and in Received fields.
+    pub fn hostname(&self) -> &str {
+        &self.hostname
+    }
+
+    /// The limits of the node.
+    pub fn limits(&self) -> &Limits {
+        &self.limits
+    }
+
+    pub(super) fn banner(&self) -> &str {
+        &self.banner
+    }
+
+    /// The reply to EHLO or HELO. STARTTLS is not offered twice (RFC 3207 section 4.2).
+    pub(super) fn hello(&self, extended: bool, offers_tls: bool) -> &str {
+        match (extended, offers_tls) {
+            (false, _) => &self.helo,
+            (true, false) => &self.ehlo,
+            (true, true) => &self.ehlo_with_tls,
+        }
+    }
+}
+
+fn ehlo(hostname: &str, limits: &Limits, starttls: bool) -> String {
+    let starttls = if starttls { "250-STARTTLS\r\n" } else { "" };
+    // LIMITS (RFC 9422) lets clients avoid rejections.
+    format!(
+        "250-{hostname}\r\n250-PIPELINING\r\n250-SIZE {size}\r\n250-8BITMIME\r\n250-SMTPUTF8\r\n\
+         250-ENHANCEDSTATUSCODES\r\n250-DSN\r\n250-CHUNKING\r\n{starttls}\
+         250 LIMITS RCPTMAX={recipients} MAILMAX={messages}\r\n",
+        size = limits.message_bytes_max,
+        recipients = limits.recipients_max,
+        messages = limits.session_messages_max,
+    )
+}

@@ -1,0 +1,434 @@
+//! The SMTP server as a state machine. It turns a command line into a reply and the next step.
+//! Pure: no I/O, no clock.
+//!
+//! The connection splits its input with [`LineReader`] and executes each [`Step`]. The text of a
+//! message goes through [`Text`], not through the session.
+
+mod forged;
+mod header;
+mod identity;
+mod lines;
+mod outbox;
+mod text;
+mod trace;
+mod transaction;
+
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Instant;
+
+pub use forged::OwnFields;
+pub use header::Normalizer;
+pub use identity::ServerIdentity;
+pub use lines::{Framed, LineReader};
+pub use outbox::Outbox;
+pub use text::Text;
+pub use transaction::{Incoming, Transaction};
+
+use crate::base::smtp::canned::{self, Canned};
+use crate::base::smtp::command::{self, Chunk, Command, Mail, Rcpt};
+use crate::base::smtp::{Recipient, Reply, ReversePath};
+
+/// The state of the connection and the node when a line arrives.
+#[derive(Debug, Clone, Copy)]
+pub struct Facts {
+    /// The current time, to measure transactions.
+    pub now: Instant,
+    /// More input has already arrived after the line.
+    pub buffered: bool,
+    /// The spool accepts mail.
+    pub writable: bool,
+    /// The node is stopping.
+    pub stopping: bool,
+    /// There is a certificate, so STARTTLS can be offered.
+    pub tls: bool,
+}
+
+/// What the connection must do after a line.
+#[derive(Debug)]
+pub enum Step {
+    /// Send the replies and read the next line.
+    Read,
+    /// Check this recipient and call [`Session::decide`].
+    Rcpt(Rcpt),
+    /// Send the replies, do the TLS handshake, and call [`Session::secured`].
+    StartTls,
+    /// Send 354, read and store the text, and call [`Session::accepted`] or [`Session::reject`].
+    Data(Box<Incoming>),
+    /// Read this chunk. The first chunk of a message comes with its envelope.
+    Chunk(Chunk, Option<Box<Incoming>>),
+    /// Discard a rejected chunk of this size, then send this reply.
+    Discard(u64, Canned),
+    /// Send the replies and close, after QUIT.
+    Quit,
+    /// Send the replies and close, although the client may still be sending.
+    Close,
+}
+
+/// The state of one SMTP session.
+#[derive(Debug)]
+pub struct Session {
+    server: Arc<ServerIdentity>,
+    ip: IpAddr,
+    helo: Option<Helo>,
+    tls: Option<Tls>,
+    transaction: Option<Box<Transaction>>,
+    /// The last MAIL was answered 452 because the spool is full. A pipelining client sends the rest
+    /// of its envelope anyway, and could take a permanent error there as the result.
+    deferred: bool,
+    /// The first chunk of a message was read, but not the last.
+    chunking: bool,
+    commands: u32,
+    errors: u32,
+    messages: u32,
+}
+
+/// The argument of HELO or EHLO.
+#[derive(Debug)]
+struct Helo {
+    name: String,
+    extended: bool,
+}
+
+/// The result of the TLS handshake.
+#[derive(Debug)]
+struct Tls {
+    /// Such as `TLSv1.3`.
+    version: &'static str,
+    mx_name: Option<String>,
+}
+
+impl Session {
+    /// A session with the client at `ip`.
+    pub fn new(server: Arc<ServerIdentity>, ip: IpAddr) -> Self {
+        Self {
+            server,
+            ip,
+            helo: None,
+            tls: None,
+            transaction: None,
+            deferred: false,
+            chunking: false,
+            commands: 0,
+            errors: 0,
+            messages: 0,
+        }
+    }
+
+    /// The banner.
+    pub fn greet(&self, out: &mut Outbox) {
+        out.line(220, self.server.banner());
+    }
+
+    /// Handle one line, without its CRLF.
+    pub fn line(&mut self, line: &[u8], facts: &Facts, out: &mut Outbox) -> Step {
+        self.commands = self.commands.saturating_add(1);
+        let utf8 = self.transaction.as_ref().is_some_and(|t| t.mail.parameters.smtputf8);
+        let command = command::parse(line, utf8);
+        if facts.stopping && !(self.chunking && matches!(command, Ok(Command::Bdat(_)))) {
+            return Self::close(canned::STOPPING, out);
+        }
+        if self.commands > self.server.limits().session_commands_max {
+            return Self::close(canned::TOO_MANY_COMMANDS, out);
+        }
+        match command {
+            Ok(command) => self.command(command, facts, out),
+            Err(reply) => {
+                // Then the reply to DATA is that no recipient is valid, not that RCPT is missing.
+                if command::is_rcpt(line)
+                    && let Some(transaction) = &mut self.transaction
+                {
+                    transaction.rejected_any = true;
+                }
+                self.reject(reply, out)
+            }
+        }
+    }
+
+    fn command(&mut self, command: Command, facts: &Facts, out: &mut Outbox) -> Step {
+        match command {
+            Command::Rcpt(rcpt) => self.rcpt(rcpt, out),
+            Command::Mail(mail) => self.mail(mail, facts, out),
+            Command::Ehlo(name) => self.hello(name, true, facts, out),
+            Command::Helo(name) => self.hello(name, false, facts, out),
+            Command::Data => self.data(facts, out),
+            Command::Bdat(chunk) => self.bdat(chunk),
+            Command::BdatBroken => Self::close(canned::BDAT_SYNTAX, out),
+            Command::Rset => {
+                self.reset();
+                respond(canned::OK, out)
+            }
+            Command::Noop => respond(canned::OK, out),
+            Command::Help => respond(canned::HELP, out),
+            Command::Vrfy => respond(canned::VRFY, out),
+            Command::StartTls => self.start_tls(facts, out),
+            Command::Quit => {
+                out.canned(canned::BYE);
+                Step::Quit
+            }
+            Command::Unsupported => self.reject(canned::UNSUPPORTED, out),
+            Command::Foreign => Self::close(canned::FOREIGN, out),
+        }
+    }
+
+    /// EHLO and HELO end the transaction (RFC 5321 section 4.1.4). No command may be pipelined
+    /// after them (RFC 2920 section 3.1).
+    fn hello(&mut self, name: String, extended: bool, facts: &Facts, out: &mut Outbox) -> Step {
+        if facts.buffered {
+            return Self::close(canned::TALKED_EARLY, out);
+        }
+        self.reset();
+        self.helo = Some(Helo { name, extended });
+        out.line(250, self.server.hello(extended, facts.tls && self.tls.is_none()));
+        Step::Read
+    }
+
+    fn mail(&mut self, mail: Mail, facts: &Facts, out: &mut Outbox) -> Step {
+        let limits = self.server.limits();
+        if self.helo.is_none() {
+            return self.reject(canned::NEED_HELO, out);
+        }
+        if self.chunking {
+            return self.reject(canned::AFTER_BDAT, out);
+        }
+        if self.transaction.is_some() {
+            return self.reject(canned::NESTED_MAIL, out);
+        }
+        if mail.parameters.size.is_some_and(|size| size > limits.message_bytes_max) {
+            return self.reject(canned::TOO_BIG, out);
+        }
+        if self.messages >= limits.session_messages_max {
+            return Self::close(canned::TOO_MANY_MESSAGES, out);
+        }
+        self.deferred = !facts.writable;
+        if self.deferred {
+            return respond(canned::SPOOL_FULL, out);
+        }
+        self.messages += 1;
+        self.transaction = Some(Box::new(Transaction::new(mail, facts.now, &self.server)));
+        respond(canned::MAIL_OK, out)
+    }
+
+    fn rcpt(&mut self, rcpt: Rcpt, out: &mut Outbox) -> Step {
+        if self.chunking {
+            return self.reject(canned::AFTER_BDAT, out);
+        }
+        match &self.transaction {
+            None if self.deferred => respond(canned::SPOOL_FULL, out),
+            None => self.reject(canned::NEED_MAIL, out),
+            // Not an error: the client sends to the others in another transaction.
+            Some(t) if t.only_bounces => respond(canned::TOO_MANY_RECIPIENTS, out),
+            Some(t) if t.accepted >= self.server.limits().recipients_max || !t.has_room(&rcpt) => {
+                respond(canned::TOO_MANY_RECIPIENTS, out)
+            }
+            Some(_) => Step::Rcpt(rcpt),
+        }
+    }
+
+    /// The client's address.
+    pub fn ip(&self) -> IpAddr {
+        self.ip
+    }
+
+    /// The name that the client gave in HELO or EHLO.
+    pub fn helo(&self) -> Option<&str> {
+        self.helo.as_ref().map(|helo| helo.name.as_str())
+    }
+
+    /// Whether the session uses TLS.
+    pub fn is_secured(&self) -> bool {
+        self.tls.is_some()
+    }
+
+    /// The sender of the current transaction; `None` if there is no transaction.
+    pub fn sender(&self) -> &ReversePath {
+        const NONE: &ReversePath = &None;
+        self.transaction.as_ref().map_or(NONE, |t| &t.mail.from)
+    }
+
+    /// MAIL of the current transaction, until its text begins.
+    pub fn mail_command(&self) -> Option<&Mail> {
+        self.transaction.as_ref().map(|transaction| &transaction.mail)
+    }
+
+    /// The accepted recipients of the current transaction.
+    pub fn recipients(&self) -> &[Recipient] {
+        self.transaction.as_ref().map_or(&[], |transaction| &transaction.recipients)
+    }
+
+    /// Reply to the recipient of [`Step::Rcpt`] with the policy's decision.
+    pub fn decide(&mut self, decision: Result<Recipient, Reply>, out: &mut Outbox) -> Step {
+        match (decision, &mut self.transaction) {
+            (Ok(recipient), Some(transaction)) => {
+                transaction.add(recipient);
+                respond(canned::RCPT_OK, out)
+            }
+            (Ok(_), None) => self.reject(canned::NEED_MAIL, out),
+            (Err(reply), transaction) => {
+                if let Some(transaction) = transaction {
+                    transaction.rejected_any = true;
+                }
+                self.reject_with(&reply, out)
+            }
+        }
+    }
+
+    /// Accept a return path that somebody verifies. Its message will be rejected, so it must be the
+    /// only recipient.
+    pub fn accept_without_message(&mut self, out: &mut Outbox) -> Step {
+        match &mut self.transaction {
+            Some(transaction) if transaction.recipients.is_empty() => {
+                transaction.only_bounces = true;
+                respond(canned::RCPT_OK, out)
+            }
+            _ => self.reject(canned::ONLY_BOUNCES, out),
+        }
+    }
+
+    /// DATA ends a group of pipelined commands (RFC 2920 section 3.1). A client that sends text
+    /// before our 354 does not read replies.
+    fn data(&mut self, facts: &Facts, out: &mut Outbox) -> Step {
+        if facts.buffered {
+            return Self::close(canned::TALKED_EARLY, out);
+        }
+        match self.incoming() {
+            Ok(incoming) => Step::Data(incoming),
+            Err(_) if self.deferred => respond(canned::SPOOL_FULL, out),
+            Err(reply) => self.reject(reply, out),
+        }
+    }
+
+    /// The chunk follows BDAT even if we reject it (RFC 3030 section 2).
+    fn bdat(&mut self, chunk: Chunk) -> Step {
+        if self.chunking {
+            return Step::Chunk(chunk, None);
+        }
+        match self.incoming() {
+            Ok(incoming) => {
+                self.chunking = true;
+                Step::Chunk(chunk, Some(incoming))
+            }
+            Err(reply) => Step::Discard(chunk.bytes, reply),
+        }
+    }
+
+    /// End the envelope; the text follows.
+    fn incoming(&mut self) -> Result<Box<Incoming>, Canned> {
+        if self.chunking {
+            return Err(canned::AFTER_BDAT);
+        }
+        let (Some(transaction), Some(helo)) = (&self.transaction, &self.helo) else {
+            return Err(canned::NEED_RCPT);
+        };
+        if transaction.only_bounces {
+            return Err(canned::ONLY_BOUNCES);
+        }
+        if transaction.recipients.is_empty() {
+            let rejected = transaction.rejected_any;
+            return Err(if rejected { canned::NO_RECIPIENTS } else { canned::NEED_RCPT });
+        }
+        let protocol = trace::protocol(
+            helo.extended,
+            self.tls.is_some(),
+            transaction.mail.parameters.smtputf8,
+        );
+        let mx_name = self.tls.as_ref().and_then(|tls| tls.mx_name.clone());
+        let tls = self.tls.as_ref().map(|tls| tls.version);
+        let helo = helo.name.clone();
+        let transaction = self.transaction.take().ok_or(canned::NEED_RCPT)?;
+        let transaction = *transaction;
+        Ok(Box::new(Incoming { transaction, helo, ip: self.ip, protocol, tls, mx_name }))
+    }
+
+    fn start_tls(&mut self, facts: &Facts, out: &mut Outbox) -> Step {
+        if self.tls.is_some() {
+            return self.reject(canned::TLS_ALREADY, out);
+        }
+        if !facts.tls {
+            return self.reject(canned::UNSUPPORTED, out);
+        }
+        if self.helo.is_none() {
+            return self.reject(canned::NEED_HELO, out);
+        }
+        if facts.buffered {
+            return Self::close(canned::TALKED_EARLY, out);
+        }
+        out.canned(canned::START_TLS);
+        Step::StartTls
+    }
+
+    /// TLS is established, and the session starts again (RFC 3207 section 4.2). `mx_name` is the
+    /// server name that the client requested, if it is one of ours.
+    pub fn secured(&mut self, version: &'static str, mx_name: Option<String>) {
+        self.reset();
+        self.helo = None;
+        self.tls = Some(Tls { version, mx_name });
+    }
+
+    /// The message is stored.
+    pub fn accepted(&mut self, id: &dyn std::fmt::Display, out: &mut Outbox) {
+        self.chunking = false;
+        self.errors = 0;
+        out.format(250, format_args!("250 2.0.0 Ok: queued as {id}\r\n"));
+    }
+
+    /// The message is rejected after its text.
+    pub fn reject_message(&mut self, reply: Canned, out: &mut Outbox) -> Step {
+        self.chunking = false;
+        self.reject(reply, out)
+    }
+
+    /// A filter has rejected the message.
+    pub fn reject_filtered(&mut self, reply: &Reply, out: &mut Outbox) -> Step {
+        self.chunking = false;
+        self.reject_with(reply, out)
+    }
+
+    fn reject_with(&mut self, reply: &Reply, out: &mut Outbox) -> Step {
+        match self.count_error() {
+            Some(last_reply) => Self::close(last_reply, out),
+            None => {
+                out.reply(reply);
+                Step::Read
+            }
+        }
+    }
+
+    /// Whether further chunks of a message follow.
+    pub fn is_chunking(&self) -> bool {
+        self.chunking
+    }
+
+    /// Reply with an error. Too many errors end the session.
+    pub fn reject(&mut self, reply: Canned, out: &mut Outbox) -> Step {
+        match self.count_error() {
+            Some(last_reply) => Self::close(last_reply, out),
+            None => respond(reply, out),
+        }
+    }
+
+    /// Reply and end the session.
+    pub fn close(reply: Canned, out: &mut Outbox) -> Step {
+        out.canned(reply);
+        Step::Close
+    }
+
+    fn count_error(&mut self) -> Option<Canned> {
+        self.errors = self.errors.saturating_add(1);
+        (self.errors > self.server.limits().session_errors_max).then_some(canned::TOO_MANY_ERRORS)
+    }
+
+    fn reset(&mut self) {
+        self.transaction = None;
+        self.deferred = false;
+        self.chunking = false;
+    }
+}
+
+fn respond(reply: Canned, out: &mut Outbox) -> Step {
+    out.canned(reply);
+    Step::Read
+}
+
+#[cfg(test)]
+mod tests;

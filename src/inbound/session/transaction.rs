@@ -1,0 +1,171 @@
+//! A mail transaction, from MAIL to the end of the text.
+
+use std::fmt;
+use std::mem::take;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Instant;
+
+use super::identity::{EnvelopeMemory, ServerIdentity};
+use super::trace::{self, Trace};
+use crate::base::smtp::command::{Mail, Rcpt};
+use crate::base::smtp::{
+    Address, Authentication, Envelope, HeaderFields, Origin, Recipient, ReversePath,
+};
+
+/// An envelope that is being received.
+#[derive(Debug)]
+pub struct Transaction {
+    pub(super) mail: Mail,
+    pub(super) recipients: Vec<Recipient>,
+    /// Accepted RCPT commands, repeated recipients included.
+    pub(super) accepted: usize,
+    /// The recipient is a return path that accepts only bounces, so the text will be rejected.
+    pub(super) only_bounces: bool,
+    /// A recipient was rejected, so DATA without recipients is answered 554, not 503.
+    pub(super) rejected_any: bool,
+    started: Instant,
+    memory: EnvelopeMemory,
+}
+
+impl Transaction {
+    pub(super) fn new(mail: Mail, now: Instant, server: &Arc<ServerIdentity>) -> Self {
+        let (recipients, memory) = (Vec::new(), EnvelopeMemory::new(server));
+        Self {
+            mail,
+            recipients,
+            accepted: 0,
+            only_bounces: false,
+            rejected_any: false,
+            started: now,
+            memory,
+        }
+    }
+
+    /// Whether the memory limits allow another recipient.
+    pub(super) fn has_room(&self, rcpt: &Rcpt) -> bool {
+        let address = rcpt.to.as_ref().map_or(0, |address| address.as_str().len());
+        self.memory.has_room(address + rcpt.parameters.orcpt.as_ref().map_or(0, String::len))
+    }
+
+    /// Add an accepted recipient. Repeated ones are ignored with their parameters, so that the
+    /// server gets one copy.
+    pub(super) fn add(&mut self, recipient: Recipient) {
+        self.accepted += 1;
+        if !self.recipients.iter().any(|known| is_same(&known.address, &recipient.address)) {
+            let orcpt = recipient.orcpt.as_ref().map_or(0, String::len);
+            self.memory.grow(recipient.address.as_str().len() + orcpt);
+            self.recipients.push(recipient);
+        }
+    }
+}
+
+/// Whether two addresses are the same mailbox. The case of a local part may matter to its server
+/// (RFC 5321 section 2.4).
+fn is_same(one: &Address, other: &Address) -> bool {
+    one.local_part() == other.local_part() && one.domain() == other.domain()
+}
+
+/// A complete envelope whose text follows.
+#[derive(Debug)]
+pub struct Incoming {
+    pub(super) transaction: Transaction,
+    pub(super) helo: String,
+    pub(super) ip: IpAddr,
+    pub(super) protocol: &'static str,
+    pub(super) tls: Option<&'static str>,
+    pub(super) mx_name: Option<String>,
+}
+
+impl Incoming {
+    /// The SIZE parameter; 0 if missing.
+    pub fn declared_bytes(&self) -> u64 {
+        self.transaction.mail.parameters.size.unwrap_or(0)
+    }
+
+    /// When MAIL was accepted.
+    pub fn started(&self) -> Instant {
+        self.transaction.started
+    }
+
+    /// The address of MAIL FROM.
+    pub fn sender(&self) -> &ReversePath {
+        &self.transaction.mail.from
+    }
+
+    /// The accepted recipients.
+    pub fn recipients(&self) -> &[Recipient] {
+        &self.transaction.recipients
+    }
+
+    /// The client's address.
+    pub fn ip(&self) -> IpAddr {
+        self.ip
+    }
+
+    /// The client's name in EHLO or HELO.
+    pub fn helo(&self) -> &str {
+        &self.helo
+    }
+
+    /// The Received field to put before the text.
+    pub fn trace(
+        &self,
+        hostname: &str,
+        client_name: Option<&str>,
+        id: &dyn fmt::Display,
+        now_us: u64,
+    ) -> String {
+        // With several recipients, `for` would disclose them to each other (RFC 5321 section 7.6).
+        let only = match self.transaction.recipients.as_slice() {
+            [recipient] => Some(&recipient.address),
+            _ => None,
+        };
+        let trace = Trace {
+            helo: &self.helo,
+            ip: self.ip,
+            client_name,
+            hostname,
+            protocol: self.protocol,
+            id,
+            recipient: only,
+            now_us,
+        };
+        trace::received(&trace)
+    }
+
+    /// Take the envelope to store; `received_at_us` is the time at which the text ended. Its memory
+    /// is counted until `self` is dropped.
+    pub fn take_envelope(
+        &mut self,
+        received_at_us: u64,
+        fields: HeaderFields,
+        authentication: Option<Authentication>,
+    ) -> Envelope {
+        let Transaction { mail, recipients, .. } = &mut self.transaction;
+        let parameters = take(&mut mail.parameters);
+        Envelope {
+            mail_from: mail.from.take(),
+            recipients: take(recipients),
+            body: parameters.body.unwrap_or_default(),
+            smtputf8: parameters.smtputf8,
+            ret: parameters.ret,
+            envid: parameters.envid,
+            authentication,
+            generated: None,
+            is_letter: false,
+            filter_fields: String::new(),
+            insertions: Vec::new(),
+            origin: Origin {
+                ip: Some(self.ip),
+                name: None,
+                helo: take(&mut self.helo),
+                received_at_us,
+                mx_name: self.mx_name.take(),
+                tls: self.tls.map(str::to_owned),
+                message_id: fields.message_id,
+                from: fields.from,
+            },
+        }
+    }
+}

@@ -1,0 +1,183 @@
+//! Answers to calls about the blacklist.
+
+use std::sync::Arc;
+
+use mxfleet_cluster::{BlacklistCommand, Exemption, FrozenDomain, RejectionNote, State, domain_of};
+
+use super::super::protocol::{ApiError, CallOptions};
+use super::super::time::render;
+use super::super::{Admin, Answer, domain_name, json, run_blocking};
+use super::{
+    AllowedRecipientRow, AllowedRow, BlacklistCall, BlacklistEntryRow, BlacklistRow,
+    BlacklistStats, CalloutRow, FrozenRow, RejectionRow,
+};
+use crate::base::smtp::Address;
+use crate::base::system::clock::wall_ms;
+
+pub(in crate::interface::admin) async fn answer(
+    admin: &Admin,
+    call: BlacklistCall,
+    options: &CallOptions,
+) -> Answer {
+    let state = admin.view();
+    let command = match call {
+        BlacklistCall::Show { address } => return json(&entry_row(&state, key(&address)?)),
+        BlacklistCall::List { domain, limit, allowed } => {
+            let domain = domain.as_deref().map(domain_name).transpose()?;
+            return match allowed {
+                true => allowed_recipients(&state, domain.as_deref(), limit),
+                false => list(state, domain, limit).await,
+            };
+        }
+        BlacklistCall::Stats => return stats(state, admin.blacklist.pending()).await,
+        BlacklistCall::Remove { address } => {
+            let address = key(&address)?;
+            check_served(&state, domain_of(&address))?;
+            BlacklistCommand::Remove { address }
+        }
+        BlacklistCall::Allow { address, reason, until_ms } => {
+            let address = key(&address)?;
+            check_served(&state, domain_of(&address))?;
+            if until_ms.is_some_and(|until_ms| until_ms <= wall_ms()) {
+                return Err(ApiError::invalid("--until must be a time in the future"));
+            }
+            BlacklistCommand::Allow { address, reason, until_ms }
+        }
+        BlacklistCall::Disallow { address } => {
+            BlacklistCommand::Disallow { address: key(&address)? }
+        }
+        BlacklistCall::Freeze { domain } => {
+            let domain = domain_name(&domain)?;
+            check_served(&state, &domain)?;
+            BlacklistCommand::Freeze { domain }
+        }
+        BlacklistCall::Unfreeze { domain } => {
+            BlacklistCommand::Unfreeze { domain: domain_name(&domain)? }
+        }
+    };
+    admin.change(command, options).await
+}
+
+/// In any other domain the change would have no effect.
+fn check_served(state: &State, domain: &str) -> Result<(), ApiError> {
+    match state.domains().get(domain) {
+        Some(_) => Ok(()),
+        None => Err(ApiError::not_found(format!(
+            "{domain} is not a customer's domain; `mxfleet domain list` shows all domains"
+        ))),
+    }
+}
+
+fn key(text: &str) -> Result<String, ApiError> {
+    let address = Address::parse(text, true);
+    address
+        .map(|address| address.canonical())
+        .map_err(|why| ApiError::invalid(format!("{}: {why}", text.escape_debug())))
+}
+
+fn entry_row(state: &State, address: String) -> BlacklistEntryRow {
+    let now_ms = wall_ms();
+    let listed = state.blacklist().is_listed(&address, now_ms);
+    let last_check = last_callout(state, &address);
+    let Some(entry) = state.blacklist().entry(&address, now_ms) else {
+        return BlacklistEntryRow {
+            address,
+            listed,
+            until: None,
+            rejections: Vec::new(),
+            trusted_until: None,
+            allowed: None,
+            last_check,
+        };
+    };
+    // Replies are kept only for the latest rejections.
+    let without_reply = entry.rejections_ms.len().saturating_sub(entry.notes.len());
+    let notes = std::iter::repeat_n(None, without_reply).chain(entry.notes.iter().map(Some));
+    let node_name =
+        |id| state.hosts().get(id).map_or_else(|| id.to_string(), |host| host.name.clone());
+    let row = |(at_ms, note): (&u64, Option<&RejectionNote>)| RejectionRow {
+        at: render(*at_ms),
+        node: note.map(|note| node_name(note.node)),
+        reply: note.map(|note| note.reply.clone()),
+    };
+    BlacklistEntryRow {
+        listed,
+        until: entry.listed_until_ms.filter(|_| listed).map(render),
+        rejections: entry.rejections_ms.iter().zip(notes).map(row).collect(),
+        trusted_until: entry.trusted_until_ms.filter(|until| now_ms < *until).map(render),
+        allowed: entry.exemption.as_ref().map(allowed_row),
+        last_check,
+        address,
+    }
+}
+
+/// The last callout for the recipient with this canonical address.
+pub(in crate::interface::admin) fn last_callout(
+    state: &State,
+    address: &str,
+) -> Option<CalloutRow> {
+    state.recipients().last_answer(address).map(|answer| CalloutRow {
+        at: render(answer.at_ms),
+        accepted: answer.is_known,
+        reply: answer.reply.as_ref().to_owned(),
+    })
+}
+
+fn allowed_row(exemption: &Exemption) -> AllowedRow {
+    AllowedRow { reason: exemption.reason.clone(), until: exemption.until_ms.map(render) }
+}
+
+fn allowed_recipients(state: &State, domain: Option<&str>, limit: usize) -> Answer {
+    let is_in_domain = |address: &str| domain.is_none_or(|domain| domain_of(address) == domain);
+    let allowed = state.blacklist().allowed(wall_ms()).filter(|(address, _)| is_in_domain(address));
+    let row = |(address, exemption): (&str, &Exemption)| AllowedRecipientRow {
+        address: address.to_owned(),
+        allowed: allowed_row(exemption),
+    };
+    json(&allowed.take(limit).map(row).collect::<Vec<_>>())
+}
+
+async fn list(state: Arc<State>, domain: Option<String>, limit: usize) -> Answer {
+    run_blocking(move || {
+        let is_in_domain =
+            |address: &str| domain.as_deref().is_none_or(|domain| domain_of(address) == domain);
+        let listed =
+            state.blacklist().listed(wall_ms()).filter(|(address, _)| is_in_domain(address));
+        let mut rows: Vec<_> = listed.collect();
+        rows.sort_unstable();
+        rows.truncate(limit);
+        let row = |(address, until): (&str, u64)| BlacklistRow {
+            address: address.to_owned(),
+            until: render(until),
+        };
+        json(&rows.into_iter().map(row).collect::<Vec<_>>())
+    })
+    .await
+}
+
+async fn stats(state: Arc<State>, unreported: usize) -> Answer {
+    run_blocking(move || {
+        let (now_ms, counts) = (wall_ms(), state.blacklist().counts());
+        json(&BlacklistStats {
+            tracked: counts.tracked,
+            listed: state.blacklist().listed(now_ms).count(),
+            trusted: counts.trusted,
+            allowed: state.blacklist().allowed(now_ms).count(),
+            frozen_domains: state.blacklist().frozen(now_ms).map(frozen_row).collect(),
+            unreported,
+        })
+    })
+    .await
+}
+
+fn frozen_row(frozen: FrozenDomain<'_>) -> FrozenRow {
+    FrozenRow {
+        domain: frozen.domain.to_owned(),
+        since: render(frozen.since_ms),
+        until: frozen.until_ms.map(render),
+        reason: match frozen.signs {
+            0 => "frozen by an operator".to_owned(),
+            count => format!("its server rejected {count} recipients that it had accepted before"),
+        },
+    }
+}

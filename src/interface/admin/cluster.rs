@@ -1,0 +1,179 @@
+//! Calls about the fleet: its members, join tokens, the audit log, backups.
+
+use std::path::PathBuf;
+
+use clap::Subcommand;
+use mxfleet_cluster::{AuditRecord, parse_duration_ms};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::availability::members;
+use super::protocol::{ApiError, CallOptions};
+use super::{Admin, Answer, changed, hosts, json};
+use crate::base::system::clock::timestamp;
+
+/// The longest validity of a join token.
+const TOKEN_LIFE_MS_MAX: u64 = 3_600_000;
+
+/// Changes in the answer, if the call has no limit.
+const AUDIT_LIMIT: usize = 50;
+
+fn audit_limit() -> usize {
+    AUDIT_LIMIT
+}
+
+/// Calls about the fleet.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema, Subcommand)]
+#[serde(tag = "verb", rename_all = "snake_case")]
+pub enum ClusterCall {
+    /// Show the leader, the members and their replication lag
+    Status,
+    /// List the members
+    Members,
+    /// Create a join token, which lets one host join the fleet once
+    #[command(after_help = "Example: mxfleet cluster token mx4 > token")]
+    Token {
+        /// Name of the new host, as in its configuration file
+        name: String,
+        /// How long the token is valid, at most 1h
+        #[arg(long = "life", value_name = "DURATION", default_value = "1h")]
+        #[arg(value_parser = token_life)]
+        life_ms: u64,
+    },
+    /// Remove a retired host from the fleet permanently
+    #[command(
+        after_help = "`mxfleet host drain` empties a host and retires it. A removed host can \
+        only return as a new one."
+    )]
+    Remove {
+        /// Name of the host
+        name: String,
+        /// Remove a host that is lost. Other hosts deliver the mail in its queue that they have
+        /// copies of
+        #[arg(long)]
+        #[serde(default)]
+        force: bool,
+    },
+    /// Make a host a Raft voter, in place of another voter if necessary
+    Prefer {
+        /// Name of the host
+        name: String,
+    },
+    /// Show the changes to the fleet and who made them, newest first
+    Audit {
+        /// Maximum number of changes
+        #[arg(long, default_value_t = AUDIT_LIMIT)]
+        #[serde(default = "audit_limit")]
+        limit: usize,
+    },
+    /// Replace the fleet's certificate authority, for example after the theft of a disk or backup
+    #[command(
+        after_help = "Remove a stolen host first (`mxfleet cluster remove`). Certificates of \
+        the old authority and unused join tokens become invalid. Hosts that are down receive the \
+        new authority when they return. Create a new backup afterwards."
+    )]
+    RotateCa,
+    /// Write a backup of customers, domains, settings, MX names and the fleet's keys to a new file
+    Backup {
+        /// Path of the new file on this host; the user mxfleet must be able to write it
+        #[arg(value_name = "FILE", value_parser = absolute_path)]
+        path: PathBuf,
+        /// Write the backup even if this host cannot reach the leader and may lack recent changes
+        #[arg(long)]
+        #[serde(default)]
+        allow_stale: bool,
+    },
+}
+
+/// A join token. It is a secret.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TokenRow {
+    /// The host that it is for.
+    pub name: String,
+    /// The token.
+    pub token: String,
+    /// How long it is valid.
+    pub life_seconds: u64,
+}
+
+/// An entry of the audit log.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct AuditRow {
+    /// When the change was requested.
+    pub at: String,
+    /// Who requested it, as reported by `host`.
+    pub actor: String,
+    /// The host that sent the change, proved by its certificate; absent for the first change.
+    pub host: Option<String>,
+    /// The change, as a command line.
+    pub what: String,
+    /// Why it was refused; absent if it was applied.
+    pub refused: Option<String>,
+    /// Its log index.
+    pub index: u64,
+}
+
+/// A backup was written.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BackupRow {
+    /// The maximum age of the state in it; 0 if it was current.
+    pub stale_ms: u64,
+}
+
+pub(super) async fn answer(admin: &Admin, call: ClusterCall, options: &CallOptions) -> Answer {
+    let (cluster, actor) = (&admin.cluster, &options.actor);
+    match call {
+        ClusterCall::Status => {
+            let status = cluster.status().await;
+            json(&status.map_err(|error| ApiError::unavailable(error.to_string()))?)
+        }
+        ClusterCall::Members => json(&members(admin).await?),
+        ClusterCall::Token { name, life_ms } => {
+            let token = cluster.token(&name, life_ms, actor).await?.to_string();
+            json(&TokenRow { name, token, life_seconds: life_ms / 1000 })
+        }
+        ClusterCall::Remove { name, force } => {
+            hosts::check_removal(admin, &name, force).await?;
+            cluster.remove(&name, force, actor).await?;
+            changed(1)
+        }
+        ClusterCall::Prefer { name } => {
+            cluster.prefer_voter(&name, actor).await?;
+            changed(1)
+        }
+        ClusterCall::Audit { limit } => {
+            json(&cluster.view().audit().take(limit).map(audit_row).collect::<Vec<_>>())
+        }
+        ClusterCall::RotateCa => {
+            cluster.rotate_ca(actor).await?;
+            changed(1)
+        }
+        ClusterCall::Backup { path, allow_stale } => {
+            json(&BackupRow { stale_ms: cluster.backup(&path, allow_stale).await? })
+        }
+    }
+}
+
+fn audit_row(record: &AuditRecord) -> AuditRow {
+    AuditRow {
+        at: format!("{:.3}", timestamp(record.at_ms)),
+        actor: record.actor.clone(),
+        host: record.host.clone(),
+        what: record.what.clone(),
+        refused: record.refused.clone(),
+        index: record.index,
+    }
+}
+
+fn token_life(text: &str) -> Result<u64, String> {
+    match parse_duration_ms(text) {
+        Some(life) if life <= TOKEN_LIFE_MS_MAX => Ok(life),
+        Some(_) => Err("a token is valid for at most 1h".to_owned()),
+        None => Err("use a duration such as `30m` or `1h`".to_owned()),
+    }
+}
+
+/// The node may run in another folder than the command.
+fn absolute_path(text: &str) -> std::io::Result<PathBuf> {
+    std::path::absolute(text)
+}

@@ -1,0 +1,94 @@
+//! Incidents of a domain's servers, and how its mail waits meanwhile.
+
+use mxfleet_cluster::{
+    Incident, IncidentCommand, MaintenanceWindow, WaitingChange, parse_duration_ms,
+};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::super::protocol::{ApiError, CallOptions};
+use super::super::time::render;
+use super::super::{Admin, Answer};
+use crate::base::system::clock::wall_ms;
+
+/// An incident.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct IncidentRow {
+    /// `down`, `rejects_relay`, `rejects_recipients`, `slow` or `loop`.
+    pub problem: String,
+    /// `server`, `path` (only some hosts have the problem) or `host` (our hosts are the cause).
+    pub cause: String,
+    /// When it began.
+    pub since: String,
+    /// The server's last reply, or why it cannot be reached.
+    pub reply: String,
+    /// The hosts that have the problem.
+    pub failing_hosts: Vec<String>,
+    /// The hosts that can deliver.
+    pub working_hosts: Vec<String>,
+}
+
+/// Maintenance of a customer's servers.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct MaintenanceRow {
+    /// Its start.
+    pub starts: String,
+    /// Its end.
+    pub ends: String,
+}
+
+impl IncidentRow {
+    pub(super) fn new(incident: &Incident<'_>) -> Self {
+        let names = |hosts: &[&str]| hosts.iter().map(ToString::to_string).collect();
+        Self {
+            problem: incident.kind.as_str().to_owned(),
+            cause: incident.cause.as_str().to_owned(),
+            since: render(incident.since_ms),
+            reply: incident.reply.to_owned(),
+            failing_hosts: names(&incident.failing),
+            working_hosts: names(&incident.working),
+        }
+    }
+}
+
+impl MaintenanceRow {
+    pub(super) fn new(window: MaintenanceWindow) -> Self {
+        Self { starts: render(window.starts_ms), ends: render(window.ends_ms) }
+    }
+}
+
+/// Announce maintenance. Without an end it is over, and the mail is delivered.
+pub(super) async fn set_maintenance(
+    admin: &Admin,
+    domain: &str,
+    starts_ms: Option<u64>,
+    ends_ms: Option<u64>,
+    options: &CallOptions,
+) -> Answer {
+    let starts_ms = starts_ms.unwrap_or_else(wall_ms);
+    let window = ends_ms.map(|ends_ms| MaintenanceWindow { starts_ms, ends_ms });
+    let change = WaitingChange::Maintenance(window);
+    let command = IncidentCommand::SetWaiting { domains: vec![domain.to_owned()], change };
+    let changed = admin.change(command, options).await?;
+    if window.is_none()
+        && let Some(row) = admin.view().domains().get(domain)
+    {
+        admin.portal.deliver_now(&row.customer).await;
+    }
+    Ok(changed)
+}
+
+/// Set the queue lifetime; 0 restores the fleet's setting.
+pub(super) async fn set_lifetime(
+    admin: &Admin,
+    domain: &str,
+    text: &str,
+    options: &CallOptions,
+) -> Answer {
+    let Some(ms) = parse_duration_ms(text) else {
+        return Err(ApiError::invalid("--queue-lifetime is a duration such as 36h or 14d"));
+    };
+    let change = WaitingChange::Lifetime((ms != 0).then_some(ms));
+    let command = IncidentCommand::SetWaiting { domains: vec![domain.to_owned()], change };
+    admin.change(command, options).await
+}

@@ -1,0 +1,113 @@
+//! Recipient lists of domains.
+
+use mxfleet_cluster::{RecipientList, RecipientsCommand, State};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::super::protocol::ApiError;
+use super::{RecipientFile, no_such_domain};
+use crate::inbound::policy::list;
+
+/// The size of a recipient list.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct RecipientListRow {
+    /// Exact recipients.
+    pub addresses: usize,
+    /// Patterns.
+    pub patterns: usize,
+    /// The log index of the upload.
+    pub version: u64,
+}
+
+/// Entries that are added and removed in one call, which is one entry of the log.
+const CHANGES_MAX: usize = 1000;
+/// The most wrong lines in one error.
+const ERRORS_MAX: usize = 20;
+
+impl RecipientFile {
+    /// The entries of the file, if there is one. An empty list must be confirmed, because it
+    /// rejects all mail.
+    pub(super) fn parse(&self, domain: &str) -> Result<Option<Vec<String>>, ApiError> {
+        let Some(lines) = &self.entries else { return Ok(None) };
+        let entries = parse(domain, lines)?;
+        if entries.is_empty() && !self.allow_empty {
+            return Err(ApiError::invalid(format!(
+                "nothing was changed: the recipient list is empty, so all mail to {domain} would \
+                 be rejected. Add --allow-empty to do that; `mxfleet domain set {domain} \
+                 --no-recipients` accepts mail to any recipient"
+            )));
+        }
+        Ok(Some(entries))
+    }
+}
+
+/// The entries in these lines, or all errors with their line numbers.
+pub(super) fn parse(domain: &str, lines: &[String]) -> Result<Vec<String>, ApiError> {
+    let (mut entries, mut errors) = (Vec::new(), Vec::new());
+    for (number, line) in (1..).zip(lines) {
+        match list::entry(domain, line) {
+            Some(Ok(entry)) => entries.push(entry),
+            Some(Err(error)) => errors.push(format!("line {number}: {error}")),
+            None => {}
+        }
+    }
+    if errors.is_empty() {
+        return Ok(entries);
+    }
+    errors.truncate(ERRORS_MAX);
+    let errors = errors.join("\n");
+    Err(ApiError::invalid(format!(
+        "nothing was changed: invalid recipients in the list:\n{errors}"
+    )))
+}
+
+/// The recipient list of a domain.
+pub(super) fn listed(state: &State, domain: &str) -> Result<Vec<String>, ApiError> {
+    match (state.recipients().list(domain), state.domains().get(domain)) {
+        (Some(list), _) => Ok(list.iter().map(str::to_owned).collect()),
+        (None, Some(_)) => Err(ApiError::not_found(format!(
+            "{domain} has no recipient list: mail to any recipient is accepted; upload one with \
+             `mxfleet domain set {domain} --recipients FILE`"
+        ))),
+        (None, None) => Err(no_such_domain(domain)),
+    }
+}
+
+/// The command that adds and removes entries. Several at the same time do not disturb each other.
+pub(super) fn change(
+    domain: String,
+    add: &[String],
+    remove: &[String],
+) -> Result<RecipientsCommand, ApiError> {
+    if add.len() + remove.len() > CHANGES_MAX {
+        return Err(ApiError::invalid(format!(
+            "nothing was changed: at most {CHANGES_MAX} recipients can be added and removed at once"
+        )));
+    }
+    let entries = |recipients: &[String]| -> Result<Vec<String>, ApiError> {
+        let entries = recipients.iter().filter_map(|recipient| list::entry(&domain, recipient));
+        entries.collect::<Result<_, _>>().map_err(ApiError::invalid)
+    };
+    let (add, remove) = (entries(add)?, entries(remove)?);
+    Ok(RecipientsCommand::Change { domain, add, remove })
+}
+
+/// An empty list rejects all mail.
+pub(super) fn check_not_empty(domain: &str, list: &[String]) -> Result<(), ApiError> {
+    if !list.is_empty() {
+        return Ok(());
+    }
+    Err(ApiError::invalid(format!(
+        "the recipient list would be empty, and all mail to {domain} rejected; `mxfleet domain set \
+         {domain} --no-recipients` removes the list"
+    )))
+}
+
+/// The size of a recipient list.
+pub(super) fn row(list: &RecipientList) -> RecipientListRow {
+    RecipientListRow {
+        addresses: list.exact_len(),
+        patterns: list.patterns_len(),
+        version: list.version(),
+    }
+}

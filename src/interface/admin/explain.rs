@@ -1,0 +1,106 @@
+//! Calls that explain a decision without changing anything.
+
+use std::net::{IpAddr, Ipv4Addr};
+
+use clap::Subcommand;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::blacklist::{CalloutRow, last_callout};
+use super::protocol::ApiError;
+use super::{Admin, Answer, json};
+use crate::base::authentication::Client;
+use crate::base::smtp::canned::{self, Canned};
+use crate::base::smtp::{Address, AddressError, ReversePath, command};
+use crate::base::system::clock::wall_ms;
+use crate::inbound::filter::{Refusal, Screening};
+use crate::inbound::policy::Decision;
+
+/// Appended to a reply that depends on the customer's server.
+const UNLESS_UNKNOWN: &str = ", unless the customer's server rejects the recipient";
+
+/// Calls that explain a decision.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema, Subcommand)]
+#[serde(tag = "verb", rename_all = "snake_case")]
+pub enum ExplainCall {
+    /// Show the reply to RCPT TO, and the check that decides it
+    Rcpt {
+        /// Recipient address
+        address: String,
+        /// Sender address; the null sender by default
+        #[arg(long, value_name = "ADDRESS")]
+        from: Option<String>,
+        /// Address of the sending server, for DNS lists and the rules of the domain
+        #[arg(long, value_name = "IP")]
+        client: Option<IpAddr>,
+    },
+}
+
+/// The reply to a recipient.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Explanation {
+    /// Whether the recipient would be accepted.
+    pub accepted: bool,
+    /// The check that decides.
+    pub check: String,
+    /// The reply that a client would receive.
+    pub reply: String,
+    /// The last callout for the recipient.
+    pub last_check: Option<CalloutRow>,
+}
+
+/// The addresses are parsed first, as in an SMTP session; then the policy decides.
+pub(super) async fn answer(admin: &Admin, call: &ExplainCall) -> Answer {
+    let ExplainCall::Rcpt { address, from, client } = call;
+    let from = from.as_deref().filter(|text| *text != "<>").unwrap_or_default();
+    let sender = parse(from, command::sender(from))?;
+    let recipient = parse(address, command::recipient(address, true))?;
+    let ok = canned::RCPT_OK.to_string();
+    let (accepted, check, reply) = match (sender, recipient) {
+        (Err(reply), _) => (false, "sender_address", reply.to_string()),
+        (Ok(_), Err(reply)) => (false, "recipient_address", reply.to_string()),
+        (Ok(sender), Ok(recipient)) => match admin.policy.target(recipient) {
+            Err(reply) => (false, "postmaster", reply.to_string()),
+            Ok(target) => match admin.policy.explain(&sender, &target, wall_ms()) {
+                Decision::Accept => match filtered(admin, *client, &sender, &target).await {
+                    None => (true, "all", ok),
+                    Some(refusal) => (false, refusal.check, refusal.reply.to_string()),
+                },
+                Decision::Operators => (true, "role_address", ok),
+                Decision::OnlyBounces => {
+                    (true, "return_path", format!("{ok}, but DATA: {}", canned::ONLY_BOUNCES))
+                }
+                Decision::Callout => (true, "callout", format!("{ok}{UNLESS_UNKNOWN}")),
+                Decision::Reject { reply, check } => (false, check, reply.to_string()),
+            },
+        },
+    };
+    let key = Address::parse(address, true).map(|address| address.canonical());
+    let last_check = key.ok().and_then(|key| last_callout(&admin.view(), &key));
+    json(&Explanation { accepted, check: check.to_owned(), reply, last_check })
+}
+
+/// Whether filters reject this client or sender. Milters are not asked: they may record it.
+async fn filtered(
+    admin: &Admin,
+    client: Option<IpAddr>,
+    sender: &ReversePath,
+    recipient: &Address,
+) -> Option<Refusal> {
+    let ip = client.unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED));
+    let client = Client { ip, helo: "" };
+    admin.filters.recipient(&mut Screening::default(), client, sender, &[], recipient).await
+}
+
+/// Text that is not an address is the operator's mistake. An address that SMTP clients may not use
+/// here gets the reply that a client would receive.
+fn parse<T>(text: &str, parsed: Result<T, Canned>) -> Result<Result<T, Canned>, ApiError> {
+    match (&parsed, Address::parse(text, true)) {
+        (Err(canned::BAD_SENDER | canned::BAD_RECIPIENT), Err(error))
+            if error != AddressError::Literal =>
+        {
+            Err(ApiError::invalid(format!("{}: {error}", text.escape_debug())))
+        }
+        _ => Ok(parsed),
+    }
+}

@@ -1,0 +1,50 @@
+//! Whether a host can be removed for good.
+
+use mxfleet_cluster::{HostState, Member};
+use tokio::time::{Instant, sleep};
+
+use super::super::Admin;
+use super::super::availability::{DETECTION, POLL_INTERVAL, members, no_leader};
+use super::super::protocol::ApiError;
+
+/// Refuse to remove a host that could still transfer its mail, or whose vote may be needed. A host
+/// that was lost a moment ago is given the time to be detected as down.
+pub(in crate::interface::admin) async fn check_removal(
+    admin: &Admin,
+    name: &str,
+    force: bool,
+) -> Result<(), ApiError> {
+    let state = admin.view();
+    let host = state.hosts().named(name);
+    let is_retired = host.is_some_and(|host| matches!(host.state, HostState::Retired { .. }));
+    if host.is_none() || !force && !is_retired {
+        return Ok(()); // the state refuses it, with the reason
+    }
+    let deadline = Instant::now() + 2 * DETECTION;
+    loop {
+        let members = members(admin).await?;
+        let member = members.iter().find(|member| member.name == name);
+        match member.and_then(|member| objection(member, is_retired)) {
+            None => return Ok(()),
+            Some(objection) if Instant::now() >= deadline => return Err(objection),
+            Some(_) => sleep(POLL_INTERVAL).await,
+        }
+    }
+}
+
+fn objection(member: &Member, is_retired: bool) -> Option<ApiError> {
+    let name = &member.name;
+    let objection = match (member.state, is_retired) {
+        ("down", _) => return None,
+        ("unknown", _) => return Some(no_leader()),
+        (_, true) if member.role != "voter" => return None,
+        (_, true) => format!(
+            "host {name} is still a voter; `mxfleet host show {name}` shows what its vote waits for"
+        ),
+        (_, false) => format!(
+            "host {name} answers, so it is not lost; run `mxfleet host drain {name}`, which \
+             retires it when it is empty"
+        ),
+    };
+    Some(ApiError::conflict(objection))
+}

@@ -1,0 +1,249 @@
+//! Calls about migrations: changes of MX names that customers must follow in their DNS.
+
+mod status;
+
+use clap::Subcommand;
+use mxfleet_cluster::{Migration, MigrationCommand};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::availability::{host_name, require_up};
+use super::names::{LoadRow, MoveRow, canonical};
+use super::protocol::{ApiError, CallOptions};
+use super::time::parse;
+use super::{Admin, Answer, json, run_blocking};
+use crate::service::customers::mail::{are_replies_read, moment};
+
+/// Calls about migrations.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema, Subcommand)]
+#[serde(tag = "verb", rename_all = "snake_case")]
+pub enum MigrationCall {
+    /// Plan a migration and show its effect on customers and hosts. Nobody is notified yet
+    #[command(after_help = "Example:\n  \
+        mxfleet migration plan --retire mx1.relay.example \\\n    \
+        --introduce mx-e.relay.example=mx5 --ends 35d --text \"mx1 goes away.\"")]
+    Plan {
+        /// MX name to retire; may be repeated
+        #[arg(long, value_name = "NAME")]
+        retire: Vec<String>,
+        /// New MX name and its host; may be repeated. Without --retire, only as many customers
+        /// switch to it as needed to balance the load
+        #[arg(long, value_name = "NAME=HOST", value_parser = name_and_host)]
+        introduce: Vec<(String, String)>,
+        /// When the old names are removed: 35d (from now), YYYY-MM-DD or YYYY-MM-DDTHH:MM:SSZ
+        #[arg(long = "ends", value_name = "TIME", value_parser = parse)]
+        ends_ms: u64,
+        /// Reason, as it appears in the emails to customers
+        #[arg(long, default_value = "")]
+        text: String,
+    },
+    /// Publish the new names in DNS, notify affected customers by mail and open a notice
+    Announce,
+    /// Show which customers were notified, have changed their MX records, or would lose mail
+    ///
+    /// LOAD is the load of each host now (see `mxfleet host list`). LOAD AFTER is its load when all
+    /// customers have changed their MX records.
+    Status {
+        /// Show every customer, not only those that need attention
+        #[arg(long)]
+        #[serde(skip)]
+        all: bool,
+    },
+    /// Send a reminder to customers that have not changed their MX records
+    Remind,
+    /// Remove the old names from DNS. This happens automatically on the planned date, unless a
+    /// customer would lose mail
+    Finish {
+        /// Remove them now, even if customers still use them and lose mail
+        #[arg(long)]
+        #[serde(default)]
+        force: bool,
+    },
+    /// Cancel the migration, and notify the customers that were asked to change their MX records
+    #[command(after_help = "New names that customers already use are kept.")]
+    Cancel,
+}
+
+/// A migration.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct MigrationRow {
+    /// Its number.
+    pub id: u64,
+    /// `planned`, `announced`, `finished` or `canceled`.
+    pub state: String,
+    /// MX names to retire.
+    pub retire: Vec<String>,
+    /// New MX names.
+    pub introduce: Vec<String>,
+    /// When the old names are retired.
+    pub ends: String,
+    /// The operator's reason.
+    pub text: String,
+    /// The number of its notice on the status page.
+    pub notice: Option<u64>,
+    /// How many times customers were notified.
+    pub rounds: u32,
+    /// What the letters to customers wait for.
+    pub waits_for: Option<String>,
+    /// The load of each host.
+    pub loads: Vec<LoadRow>,
+    /// For a plan: the moves with which `name rebalance` would then balance the load.
+    pub rebalance: Vec<MoveRow>,
+    /// The progress of each customer.
+    pub customers: Vec<MigrationCustomerRow>,
+}
+
+/// The progress of a customer in a migration.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct MigrationCustomerRow {
+    /// The customer.
+    pub customer: String,
+    /// Its MX names before the migration.
+    pub before: Vec<String>,
+    /// Its MX names after the migration.
+    pub after: Vec<String>,
+    /// `not yet`, `sent` or `no contact`; `-` if it need not be notified.
+    pub notified: String,
+    /// What its MX records were last seen to contain: `old` names, `moved` to the new ones,
+    /// `elsewhere` (none of our names), or `unknown`.
+    pub records: String,
+    /// Domains whose MTA-STS policy does not allow all of its names, or cannot be read.
+    pub disallowed_by: Vec<String>,
+    /// Whether it would lose mail if the old names were retired now, which delays the end.
+    pub would_break: bool,
+    /// Why it would lose mail, at once or, if it is suspended, when it is resumed.
+    pub why: Option<String>,
+    /// Whether it is suspended: it gets no letter and does not delay the end.
+    pub suspended: bool,
+}
+
+/// A migration has finished.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct FinishRow {
+    /// Number of rows that changed.
+    pub changed: u64,
+    /// Suspended customers that will lose mail when they are resumed.
+    pub left_out: Vec<String>,
+}
+
+pub(super) async fn answer(admin: &Admin, call: MigrationCall, options: &CallOptions) -> Answer {
+    let command = match call {
+        MigrationCall::Status { .. } => return status(admin).await,
+        MigrationCall::Plan { retire, introduce, ends_ms, text } => {
+            let retire = retire.iter().map(|name| canonical(name)).collect::<Result<_, _>>()?;
+            let introduce = introduce.into_iter().map(|(name, host)| Ok((canonical(&name)?, host)));
+            let introduce = introduce.collect::<Result<Vec<_>, ApiError>>()?;
+            for (_, host) in &introduce {
+                require_up(admin, host).await?;
+            }
+            let plan = MigrationCommand::Plan { retire, introduce, ends_ms, text };
+            admin.propose(plan, options).await?;
+            return status(admin).await;
+        }
+        MigrationCall::Announce => announcement(admin).await?,
+        MigrationCall::Remind => MigrationCommand::Remind,
+        MigrationCall::Finish { force } => return finish(admin, force, options).await,
+        MigrationCall::Cancel => {
+            // A new name that a customer already uses must be kept.
+            admin.surveyor.survey_now().await;
+            MigrationCommand::Cancel
+        }
+    };
+    admin.change(command, options).await
+}
+
+async fn announcement(admin: &Admin) -> Result<MigrationCommand, ApiError> {
+    let state = admin.view();
+    let migration = state.migrations().newest().ok_or_else(no_migration)?;
+    if !are_replies_read(&state) {
+        return Err(ApiError::conflict(
+            "nobody reads replies to the emails that ask customers to change their DNS; set \
+             service.operators, or service.address to an address that people read, and announce \
+             again",
+        ));
+    }
+    for name in migration.introduce.iter().filter_map(|name| state.names().get(name)) {
+        require_up(admin, &host_name(&state, name.home)).await?;
+    }
+    let (title, text) = notice(migration);
+    Ok(MigrationCommand::Announce { title, text })
+}
+
+async fn finish(admin: &Admin, force: bool, options: &CallOptions) -> Answer {
+    // Customers that have switched since the last survey do not prevent the end.
+    admin.surveyor.survey_now().await;
+    let finish = MigrationCommand::Finish { force };
+    let changed = admin.propose(finish, options).await?;
+    let left_out =
+        admin.view().migrations().suspended_dependents().into_iter().map(|(customer, _)| customer);
+    json(&FinishRow { changed, left_out: left_out.collect() })
+}
+
+async fn status(admin: &Admin) -> Answer {
+    let state = admin.view();
+    run_blocking(move || {
+        let migration = state.migrations().newest().ok_or_else(no_migration)?;
+        json(&status::row(&state, migration))
+    })
+    .await
+}
+
+fn no_migration() -> ApiError {
+    ApiError::not_found("there is no migration; create one with `mxfleet migration plan`")
+}
+
+/// The notice on the status page.
+fn notice(migration: &Migration) -> (String, String) {
+    let (retire, introduce) = (migration.retire.join(", "), migration.introduce.join(", "));
+    let ends = moment(migration.ends_ms);
+    let title = match migration.retire.is_empty() {
+        true => "New MX names".to_owned(),
+        false => format!("Old MX names are retired on {ends}"),
+    };
+    let mut lines = Vec::from_iter((!migration.text.is_empty()).then(|| migration.text.clone()));
+    if !introduce.is_empty() {
+        lines.push(format!("New names: {introduce}."));
+    }
+    if !retire.is_empty() {
+        lines.push(format!("Retired on {ends}: {retire}."));
+    }
+    lines.push("Affected customers receive their new MX records by mail.".to_owned());
+    (title, lines.join("\n"))
+}
+
+fn name_and_host(text: &str) -> Result<(String, String), String> {
+    match text.split_once('=') {
+        Some((name, host)) if !name.is_empty() && !host.is_empty() => {
+            Ok((name.to_owned(), host.to_owned()))
+        }
+        _ => Err("write NAME=HOST, such as mx-e.relay.example=mx5".to_owned()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use mxfleet_cluster::MigrationStage;
+
+    use super::*;
+
+    #[test]
+    fn a_notice_adds_little_to_the_names_and_the_reason() {
+        let (retire, introduce) = (vec!["a.test".to_owned()], vec!["b.test".to_owned()]);
+        let migration = Migration {
+            id: 1,
+            retire,
+            introduce,
+            ends_ms: 1_275_264_000_000,
+            text: "Why.".to_owned(),
+            stage: MigrationStage::Planned,
+            planned_ms: 0,
+            notice: None,
+            rounds: 0,
+            overdue_ms: None,
+        };
+        let (title, text) = notice(&migration);
+        assert!(title.len() < 200, "{title}");
+        // The state reserves 500 bytes for this when a migration is planned.
+        assert!(text.len() - "a.testb.testWhy.".len() < 500, "{text}");
+    }
+}

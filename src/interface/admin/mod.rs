@@ -1,0 +1,185 @@
+//! The admin API: the calls that the `mxfleet` command sends to a node over its Unix socket.
+//!
+//! Each subject has a file with its calls, the rows that they return, and the function that answers
+//! them. The command line prints the rows.
+
+pub mod access;
+mod actor;
+mod availability;
+pub mod blacklist;
+pub mod call;
+pub mod client;
+pub mod cluster;
+pub mod customers;
+pub mod domains;
+pub mod explain;
+pub mod forget;
+pub mod hosts;
+pub mod migrations;
+pub mod names;
+pub mod notices;
+pub mod operators;
+pub mod probe;
+pub mod protocol;
+pub mod queue;
+pub(crate) mod server;
+pub mod settings;
+mod time;
+pub mod top;
+pub mod trace;
+
+use std::sync::Arc;
+
+use futures_util::future::BoxFuture;
+use mxfleet_cluster::{Cluster, Command, Request, State, random_id};
+use serde::Serialize;
+
+use self::call::Call;
+use self::protocol::{ApiError, CallOptions, Changed};
+use self::queue::QueueHandler;
+pub use self::server::{bind, serve};
+use self::top::LoadHandler;
+use self::trace::TraceHandler;
+use crate::base::smtp::address::domain_to_ascii;
+use crate::base::system::clock::wall_ms;
+use crate::delivery::client::Client;
+use crate::delivery::route::{HostIdentity, Router};
+use crate::delivery::worker::QueueManager;
+use crate::fleet::copies::Copies;
+use crate::fleet::peers::QueryAll;
+use crate::inbound::filter::Filters;
+use crate::inbound::policy::Policy;
+use crate::reports::blacklist::EventRecorder;
+use crate::service::customers::portal::Portal;
+use crate::service::incidents;
+use crate::service::mx::Surveyor;
+use crate::service::probe::Probes;
+use crate::service::retention::Retention;
+
+/// The parts of a node that admin calls use.
+pub struct Admin {
+    /// This node's name.
+    pub node: String,
+    /// The replicated state.
+    pub cluster: Cluster,
+    /// This node's addresses, which no route may lead to.
+    pub own: Arc<HostIdentity>,
+    /// Looks up customers' MX records.
+    pub surveyor: Surveyor,
+    /// Login links of customers.
+    pub portal: Portal,
+    /// The decision at RCPT.
+    pub policy: Arc<Policy>,
+    /// The filters for senders and clients.
+    pub filters: Filters,
+    /// The queue.
+    pub deliveries: QueueManager,
+    /// The copies of queued mail.
+    pub copies: Copies,
+    /// Finds customers' servers.
+    pub router: Router,
+    /// Knows the workarounds for customers' servers.
+    pub client: Client,
+    /// Rejections that this node has not reported to the fleet yet.
+    pub blacklist: EventRecorder,
+    /// Reports the load of every node.
+    pub loads: QueryAll<LoadHandler>,
+    /// Operates on the queue of every node.
+    pub queues: QueryAll<QueueHandler>,
+    /// Searches the mail of every node.
+    pub trace: QueryAll<TraceHandler>,
+    /// Tests customers' servers from every node.
+    pub probes: Probes,
+    /// Erases records about people on every node.
+    pub retention: QueryAll<Retention>,
+}
+
+/// The JSON that a call returns.
+pub(crate) type Answer = Result<serde_json::Value, ApiError>;
+
+impl Admin {
+    /// Boxed, because the compiler would otherwise examine every operation again for each caller.
+    fn answer<'a>(&'a self, call: Call, options: &'a CallOptions) -> BoxFuture<'a, Answer> {
+        Box::pin(async move {
+            match call {
+                Call::Blacklist(call) => blacklist::answer(self, call, options).await,
+                Call::Cluster(call) => cluster::answer(self, call, options).await,
+                Call::Customer(call) => customers::answer(self, call, options).await,
+                Call::Domain(call) => domains::answer(self, call, options).await,
+                Call::Explain(call) => explain::answer(self, &call).await,
+                Call::Forget(call) => forget::answer(self, &call, options).await,
+                Call::Host(call) => hosts::answer(self, call, options).await,
+                Call::Migration(call) => migrations::answer(self, call, options).await,
+                Call::Name(call) => names::answer(self, call, options).await,
+                Call::Notice(call) => notices::answer(self, call, options).await,
+                Call::Operator(call) => operators::answer(self, call, options).await,
+                Call::Probe(call) => probe::answer(self, &call).await,
+                Call::Queue(call) => {
+                    queue::answer(&self.deliveries, &self.copies, call, &options.actor).await
+                }
+                Call::Queues(call) => queue::answer_of_fleet(self, call, &options.actor).await,
+                Call::Settings(call) => settings::answer(self, call, options).await,
+                Call::Top => top::answer(self).await,
+                Call::Trace(call) => trace::answer(self, call).await,
+            }
+        })
+    }
+
+    /// The last applied state.
+    fn view(&self) -> Arc<State> {
+        self.cluster.view()
+    }
+
+    /// Change the replicated state; returns the number of changed rows.
+    async fn propose(
+        &self,
+        command: impl Into<Command>,
+        options: &CallOptions,
+    ) -> Result<u64, ApiError> {
+        Ok(self.cluster.propose(request(command.into(), options)).await??)
+    }
+
+    /// Change the replicated state as the only effect of a call.
+    async fn change(&self, command: impl Into<Command>, options: &CallOptions) -> Answer {
+        changed(self.propose(command, options).await?)
+    }
+}
+
+fn request(command: Command, options: &CallOptions) -> Request {
+    let id = options.request_id.unwrap_or_else(random_id);
+    let request = Request::new(id, &options.actor, wall_ms(), command);
+    Request { expected_version: options.expected_version, ..request }
+}
+
+fn changed(changed: u64) -> Answer {
+    json(&Changed { changed, warning: None })
+}
+
+/// Add a warning to the answer to a change, if no contact of the customer can be reached while its
+/// server fails.
+fn with_contact_warning(admin: &Admin, customer: &str, mut answer: serde_json::Value) -> Answer {
+    if let (Some(warning), Some(fields)) =
+        (incidents::warning(&admin.view(), customer), answer.as_object_mut())
+    {
+        fields.insert("warning".to_owned(), warning.into());
+    }
+    Ok(answer)
+}
+
+fn json(row: &(impl Serialize + ?Sized)) -> Answer {
+    serde_json::to_value(row).map_err(|error| ApiError::unavailable(error.to_string()))
+}
+
+/// Run a function that takes long on a thread of its own.
+async fn run_blocking(work: impl FnOnce() -> Answer + Send + 'static) -> Answer {
+    let done = tokio::task::spawn_blocking(work).await;
+    done.map_err(|error| ApiError::unavailable(error.to_string()))?
+}
+
+/// A domain in the form that tables use as their key, without a trailing dot.
+pub(crate) fn domain_name(text: &str) -> Result<String, ApiError> {
+    let name = text.strip_suffix('.').unwrap_or(text);
+    domain_to_ascii(name)
+        .map(String::from)
+        .map_err(|_| ApiError::invalid(format!("{} is not a domain name", text.escape_debug())))
+}

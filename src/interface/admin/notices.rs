@@ -1,0 +1,153 @@
+//! Calls about notices on the status page.
+
+use clap::Subcommand;
+use mxfleet_cluster::{Notice, NoticeCommand, NoticeStatus, NoticeUpdate, State};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::protocol::{ApiError, CallOptions};
+use super::time::{parse, render};
+use super::{Admin, Answer, json};
+use crate::base::system::clock::wall_ms;
+
+/// Calls about notices.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema, Subcommand)]
+#[serde(tag = "verb", rename_all = "snake_case")]
+pub enum NoticeCall {
+    /// Publish a notice about an outage or planned work
+    #[command(after_help = "Examples:\n  \
+        mxfleet notice open --title \"mx1 is slow\" --text \"We are investigating.\"\n  \
+        mxfleet notice open --title \"Maintenance of mx1\" --text \"Mail may be delayed.\" \
+        --component mx1 --starts 7d --ends 8d")]
+    Open {
+        /// Title, one line
+        #[arg(long)]
+        title: String,
+        /// Description, plain text
+        #[arg(long)]
+        text: String,
+        /// Affected host, MX name or customer domain; by default the whole service
+        #[arg(long)]
+        component: Option<String>,
+        /// Start of planned work; now by default
+        #[arg(long = "starts", value_name = "TIME", value_parser = parse)]
+        starts_ms: Option<u64>,
+        /// Expected end, at which the notice is resolved automatically
+        #[arg(long = "ends", value_name = "TIME", value_parser = parse)]
+        ends_ms: Option<u64>,
+    },
+    /// Add an update to a notice, or change its times
+    Update {
+        /// Number of the notice
+        id: u64,
+        /// Text of the update
+        #[arg(long)]
+        text: String,
+        /// New start
+        #[arg(long = "starts", value_name = "TIME", value_parser = parse)]
+        starts_ms: Option<u64>,
+        /// New expected end
+        #[arg(long = "ends", value_name = "TIME", value_parser = parse)]
+        ends_ms: Option<u64>,
+    },
+    /// Mark a notice as resolved
+    Resolve {
+        /// Number of the notice
+        id: u64,
+        /// Closing remark
+        #[arg(long)]
+        text: Option<String>,
+    },
+    /// List all notices, newest first
+    List,
+}
+
+/// A notice.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct NoticeRow {
+    /// Its number.
+    pub id: u64,
+    /// `planned`, `open` or `resolved`.
+    pub state: String,
+    /// Its title, one line.
+    pub title: String,
+    /// Its description, plain text.
+    pub text: String,
+    /// The affected part of the service; the whole service if absent.
+    pub component: Option<String>,
+    /// The start of the outage.
+    pub starts: String,
+    /// The expected end.
+    pub ends: Option<String>,
+    /// When it was resolved.
+    pub resolved: Option<String>,
+    /// Later additions, oldest first.
+    pub updates: Vec<NoticeUpdateRow>,
+}
+
+/// An update of a notice.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct NoticeUpdateRow {
+    /// When it was added.
+    pub at: String,
+    /// Its text.
+    pub text: String,
+}
+
+pub(super) async fn answer(admin: &Admin, call: NoticeCall, options: &CallOptions) -> Answer {
+    let command = match call {
+        NoticeCall::List => {
+            return json(&admin.view().notices().iter().map(notice_row).collect::<Vec<_>>());
+        }
+        NoticeCall::Open { title, text, component, starts_ms, ends_ms } => {
+            if let Some(component) = &component {
+                check_component(&admin.view(), component)?;
+            }
+            NoticeCommand::Open { title, text, component, starts_ms, ends_ms }
+        }
+        NoticeCall::Update { id, text, starts_ms, ends_ms } => {
+            NoticeCommand::Update { id, text, starts_ms, ends_ms }
+        }
+        NoticeCall::Resolve { id, text } => NoticeCommand::Resolve { id, text },
+    };
+    admin.change(command, options).await
+}
+
+/// Customers read the component, so it must be something that they know.
+fn check_component(state: &State, component: &str) -> Result<(), ApiError> {
+    let is_known = state.hosts().named(component).is_some()
+        || state.names().get(component).is_some()
+        || state.domains().get(component).is_some();
+    if is_known {
+        return Ok(());
+    }
+    Err(ApiError::not_found(format!(
+        "there is no host, MX name or domain {}; omit --component if the notice is about the whole \
+         service",
+        component.escape_debug()
+    )))
+}
+
+/// A notice as the API and the status page return it.
+pub(crate) fn notice_row(notice: &Notice) -> NoticeRow {
+    let state = match notice.status(wall_ms()) {
+        NoticeStatus::Planned => "planned",
+        NoticeStatus::Open => "open",
+        NoticeStatus::Resolved => "resolved",
+    };
+    let update = |update: &NoticeUpdate| NoticeUpdateRow {
+        at: render(update.at_ms),
+        text: update.text.clone(),
+    };
+    NoticeRow {
+        id: notice.id,
+        state: state.to_owned(),
+        title: notice.title.clone(),
+        text: notice.text.clone(),
+        component: notice.component.clone(),
+        starts: render(notice.starts_ms),
+        ends: notice.ends_ms.map(render),
+        resolved: notice.resolved_ms.map(render),
+        updates: notice.updates.iter().map(update).collect(),
+    }
+}

@@ -1,0 +1,267 @@
+//! Answers queries about the mail of this host.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use mxfleet_cluster::{Cluster, Topic, domain_of};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use tokio::sync::Semaphore;
+
+use crate::delivery::worker::{OperateError, QueueManager};
+use crate::fleet::copies::Copies;
+use crate::fleet::peers::QueryHandler;
+use crate::reports::trace::{
+    Events, Filter, Found, MessageHistory, Outcome, OwnDomain, Trace, TraceRow, stored_address,
+};
+use crate::spool::EntryId;
+
+/// Size of an answer. Other hosts refuse more than 2 MiB.
+const ANSWER_BYTES: usize = 3 << 19;
+
+/// Searches the trace and the queue of this host.
+pub struct TraceHandler {
+    /// Has the domains of customers.
+    pub cluster: Cluster,
+    /// The name of this host.
+    pub node: String,
+    /// What happened so far.
+    pub trace: Trace,
+    /// What happens next.
+    pub queue: QueueManager,
+    /// Which queued messages have a copy.
+    pub copies: Copies,
+    /// Limits searches, so that they do not slow down mail.
+    pub turns: Turns,
+}
+
+/// Searches at the same time. Customers cannot delay the operators.
+pub struct Turns {
+    operators: Arc<Semaphore>,
+    customers: Arc<Semaphore>,
+}
+
+impl Default for Turns {
+    fn default() -> Self {
+        Self { operators: Arc::new(Semaphore::new(2)), customers: Arc::new(Semaphore::new(1)) }
+    }
+}
+
+/// A query to every host.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TraceQuery {
+    /// Only recipients in the domains of this customer.
+    pub customer: Option<String>,
+    /// What is wanted.
+    pub subject: Subject,
+}
+
+/// What a query is about.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Subject {
+    /// Find mail.
+    Search(Filter),
+    /// All about one message.
+    History(EntryId),
+    /// New events.
+    Follow {
+        /// Which events.
+        filter: Filter,
+        /// Where each host continues.
+        after: BTreeMap<String, u64>,
+    },
+}
+
+/// The answer of a host.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum TraceAnswer {
+    /// To a search.
+    Found(Found),
+    /// The message, if this host knows it.
+    History(Option<KnownMessage>),
+    /// New events.
+    Events(Events),
+}
+
+/// All that a host knows about a message.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct KnownMessage {
+    /// What happened.
+    pub history: MessageHistory,
+    /// The host that accepted it.
+    #[serde(default)]
+    pub accepted_by: Option<String>,
+    /// Recipients that are still in the queue of this host.
+    pub next: Vec<NextAttempt>,
+}
+
+/// What happens next for a recipient.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct NextAttempt {
+    /// The recipient's address.
+    pub address: String,
+    /// An operator has stopped the delivery.
+    pub is_held: bool,
+    /// The message would be lost with its host, although there are others.
+    pub lacks_copy: bool,
+    /// Seconds until the next attempt; `None` if it is due, or the server does not answer.
+    pub seconds: Option<u64>,
+}
+
+impl QueryHandler for TraceHandler {
+    const TOPIC: Topic = Topic::TRACE;
+    const INCLUDES_RETIRED: bool = true;
+    type Query = TraceQuery;
+    type Answer = TraceAnswer;
+
+    async fn answer(&self, query: TraceQuery) -> Result<TraceAnswer, String> {
+        let TraceQuery { customer, subject } = query;
+        let own = customer.map(|customer| self.domains(&customer));
+        match subject {
+            Subject::Search(filter) => {
+                let filter = Filter { domains: own, ..filter };
+                let mut found = self.search(filter.clone()).await?;
+                // A message may have been finished between the search and the look at the queue.
+                if found.rows.iter().any(is_unknown) {
+                    found = self.search(filter).await?;
+                }
+                Ok(TraceAnswer::Found(found))
+            }
+            Subject::History(id) => {
+                let mut known = self.history(id, own.as_deref()).await?;
+                if known.as_ref().is_some_and(KnownMessage::is_unknown) {
+                    known = self.history(id, own.as_deref()).await?;
+                }
+                Ok(TraceAnswer::History(known))
+            }
+            Subject::Follow { filter, after } => {
+                let filter = Filter { domains: own, ..filter };
+                Ok(TraceAnswer::Events(self.trace.follow(&filter, after.get(&self.node).copied())))
+            }
+        }
+    }
+}
+
+impl KnownMessage {
+    /// Whether it is finished here without a result.
+    fn is_unknown(&self) -> bool {
+        self.next.is_empty()
+            && self.history.recipients.iter().any(|recipient| !recipient.status.is_final())
+    }
+}
+
+/// Customers do not see which operator removed a message.
+fn redact(status: Outcome, reply: &mut String) {
+    if let (Outcome::Removed, Some(end)) = (status, reply.find(':')) {
+        reply.truncate(end);
+    }
+}
+
+/// Whether it is finished here without a result.
+fn is_unknown(row: &TraceRow) -> bool {
+    !row.status.is_final() && !row.is_queued
+}
+
+impl TraceHandler {
+    /// Read the trace in turn. A turn lasts until the search has ended, also if nobody waits for
+    /// the answer any more.
+    async fn read<T: Send + 'static>(
+        &self,
+        is_customer: bool,
+        work: impl FnOnce(&Trace) -> T + Send + 'static,
+    ) -> Result<T, String> {
+        let turns = if is_customer { &self.turns.customers } else { &self.turns.operators };
+        let turn = Arc::clone(turns).acquire_owned().await.map_err(|error| error.to_string())?;
+        let trace = self.trace.clone();
+        let read = tokio::task::spawn_blocking(move || {
+            let found = work(&trace);
+            drop(turn);
+            found
+        });
+        read.await.map_err(|error| error.to_string())
+    }
+
+    async fn search(&self, filter: Filter) -> Result<Found, String> {
+        let is_customer = filter.domains.is_some();
+        let mut found = self.read(is_customer, move |trace| trace.search(&filter)).await?;
+        for row in &mut found.rows {
+            let id = row.id.as_ref().and_then(|id| id.parse().ok());
+            row.is_queued = id.is_some_and(|id| self.queue.has(id));
+            row.is_held = !row.status.is_final() && id.is_some_and(|id| self.queue.is_held(id));
+            if is_customer && let Some(reply) = &mut row.reply {
+                redact(row.status, reply);
+            }
+        }
+        found.fit(ANSWER_BYTES);
+        Ok(found)
+    }
+
+    /// `own`: only recipients in these domains.
+    async fn history(
+        &self,
+        id: EntryId,
+        own: Option<&[OwnDomain]>,
+    ) -> Result<Option<KnownMessage>, String> {
+        let read = self.read(own.is_some(), move |trace| trace.history(id)).await?;
+        let Some(mut history) = read.map_err(|error| error.to_string())? else { return Ok(None) };
+        if let Some(own) = own {
+            let is_theirs = |address: &str| {
+                own.iter().any(|domain| domain.allows(domain_of(address), id.micros()))
+            };
+            history.recipients.retain(|recipient| is_theirs(&recipient.address));
+            let attempts = history.recipients.iter_mut().flat_map(|one| &mut one.attempts);
+            attempts.for_each(|attempt| redact(attempt.status, &mut attempt.reply));
+            // As in a search, generated mail is not theirs.
+            if history.recipients.is_empty() || history.client.is_none() {
+                return Ok(None);
+            }
+        }
+        let next = self.next(id, &history).await?;
+        Ok(Some(KnownMessage { history, accepted_by: Some(self.accepted_by(id)), next }))
+    }
+
+    /// The host that accepted a message. Its queue ID has the ID of that host.
+    fn accepted_by(&self, id: EntryId) -> String {
+        let view = self.cluster.view();
+        let host = view.losses().successor(u64::from(id.node()));
+        view.hosts().get(host).map_or_else(|| format!("host {host}"), |host| host.name.clone())
+    }
+
+    fn domains(&self, customer: &str) -> Vec<OwnDomain> {
+        let view = self.cluster.view();
+        let own = view.domains().of_customer(customer).flat_map(|domain| {
+            let periods = view.domains().owned_ms(domain).into_iter();
+            periods.map(|period| OwnDomain {
+                name: domain.name.clone(),
+                since_us: period.start.saturating_mul(1000),
+                until_us: period.end.saturating_mul(1000),
+            })
+        });
+        own.collect()
+    }
+
+    async fn next(
+        &self,
+        id: EntryId,
+        history: &MessageHistory,
+    ) -> Result<Vec<NextAttempt>, String> {
+        let entry = match self.queue.show(id).await {
+            Ok(entry) => entry,
+            Err(OperateError::NotFound(_)) => return Ok(Vec::new()), // it has left the queue
+            Err(error) => return Err(error.to_string()),
+        };
+        let is_shown = |next: &NextAttempt| {
+            history.recipients.iter().any(|known| known.address == next.address)
+        };
+        let waiting = entry.recipients.into_iter().filter(|one| one.is_waiting());
+        let next = waiting.map(|recipient| NextAttempt {
+            is_held: recipient.state == "held",
+            lacks_copy: self.copies.lacks_copy(id),
+            seconds: recipient.due_seconds,
+            address: stored_address(&recipient.address).into_owned(),
+        });
+        Ok(next.filter(is_shown).collect())
+    }
+}

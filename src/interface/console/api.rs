@@ -1,0 +1,141 @@
+//! The HTTP API: the calls of the admin API with a token.
+//!
+//! ```text
+//! POST /api/v1/customer/add
+//! Authorization: Bearer TOKEN
+//!
+//! {"id": "acme", "contacts": ["ops@acme.test"]}
+//! ```
+
+use std::time::Duration;
+
+use axum::body::to_bytes;
+use axum::extract::{Path, Request, State};
+use axum::http::{StatusCode, header};
+use axum::response::{IntoResponse as _, Response};
+use axum::routing::{any, get, post};
+use axum::{Json, Router};
+use mxfleet_cluster::OperatorRole;
+use serde_json::{Map, Value};
+use tokio::time::timeout;
+
+use super::{Console, openapi, session};
+use crate::interface::admin::Answer;
+use crate::interface::admin::call::{Call, PostedCall};
+use crate::interface::admin::protocol::{ApiError, BODY_BYTES_MAX, ErrorKind};
+use crate::interface::admin::server::{options, respond};
+
+/// Size of a body, except from an admin, whose import of domains may be long.
+const BYTES_MAX: usize = 1 << 20;
+/// How long it may take to arrive.
+const BODY_TIMEOUT: Duration = Duration::from_secs(60);
+
+pub(super) fn router() -> Router<Console> {
+    Router::new()
+        .route(openapi::PATH, get(openapi::describe))
+        .route("/api/v1/{subject}", post(simple))
+        .route("/api/v1/{subject}/{verb}", post(full))
+        .method_not_allowed_fallback(|| async { refuse(StatusCode::METHOD_NOT_ALLOWED) })
+        .route("/api/{*path}", any(|| async { refuse(StatusCode::NOT_FOUND) }))
+}
+
+fn refuse(status: StatusCode) -> Response {
+    let why = format!("send a POST request to a path that {} lists", openapi::PATH);
+    (status, Json(ApiError::not_found(why))).into_response()
+}
+
+async fn simple(
+    State(console): State<Console>,
+    Path(subject): Path<String>,
+    request: Request,
+) -> Response {
+    respond(answer(&console, &subject, None, request).await)
+}
+
+async fn full(
+    State(console): State<Console>,
+    Path((subject, verb)): Path<(String, String)>,
+    request: Request,
+) -> Response {
+    respond(answer(&console, &subject, Some(verb), request).await)
+}
+
+/// The token is checked before the body is read, so that strangers cannot use memory.
+async fn answer(
+    console: &Console,
+    subject: &str,
+    verb: Option<String>,
+    request: Request,
+) -> Answer {
+    let (parts, body) = request.into_parts();
+    let authorization = parts.headers.get(header::AUTHORIZATION);
+    let token = authorization.and_then(|value| value.to_str().ok()?.strip_prefix("Bearer "));
+    let operator = token.and_then(|token| session::operator(&console.admin, token));
+    let operator = operator.ok_or_else(|| {
+        let why = "the token is missing, unknown or expired: send `Authorization: Bearer TOKEN`";
+        ApiError::new(why, ErrorKind::Unauthorized)
+    })?;
+    let options = options(&parts.headers)?;
+    let bytes_max = match operator.role {
+        OperatorRole::Admin => BODY_BYTES_MAX,
+        OperatorRole::Support | OperatorRole::Customer(_) => BYTES_MAX,
+    };
+    let body = timeout(BODY_TIMEOUT, to_bytes(body, bytes_max)).await;
+    let body = body.map_err(|_| ApiError::invalid("the body took too long to arrive"))?;
+    let body = body.map_err(|error| ApiError::invalid(format!("cannot read the body: {error}")))?;
+    let call = call(subject, verb, &body)?;
+    let actor = format!("{} at {} (API)", operator.name, console.admin.node);
+    let answer = |options| async move { console.admin.answer_to(&operator, call, &options).await };
+    options.numbered(actor, answer).await
+}
+
+/// Put the path into the body. Mail is queued on all hosts, so `queue` stands for all of them.
+fn call(subject: &str, verb: Option<String>, body: &[u8]) -> Result<Call, ApiError> {
+    let mut fields: Map<String, Value> = match body.trim_ascii() {
+        [] => Map::new(),
+        body => serde_json::from_slice(body).map_err(|error| {
+            ApiError::invalid(format!("the body is not a JSON object: {error}"))
+        })?,
+    };
+    let path = verb.as_ref().map_or(subject.to_owned(), |verb| format!("{subject}/{verb}"));
+    openapi::check(&path, fields.keys())?;
+    let wrong = openapi::field_of_wrong_type(&path, &fields).map(str::to_owned);
+    let subject = if subject == "queue" { "queues" } else { subject };
+    fields.insert("call".to_owned(), subject.into());
+    if let Some(verb) = verb {
+        fields.insert("verb".to_owned(), verb.replace('-', "_").into());
+    }
+    let posted: Result<PostedCall, _> = serde_json::from_value(Value::Object(fields));
+    posted.map(|PostedCall(call)| call).map_err(|error| {
+        ApiError::invalid(wrong.map_or(error.to_string(), |field| format!("{field}: {error}")))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::interface::admin::customers::CustomerCall;
+    use crate::interface::admin::names::{CertificateCall, NameCall};
+    use crate::interface::admin::queue::{QueueCall, QueuesCall};
+
+    #[test]
+    fn a_path_and_a_body_make_a_call() {
+        let verb = |verb: &str| Some(verb.to_owned());
+        let show = Call::Customer(CustomerCall::Show { id: "acme".to_owned() });
+        assert_eq!(call("customer", verb("show"), br#"{"id":"acme"}"#), Ok(show));
+        let summary = Call::Queues(QueuesCall { host: None, call: QueueCall::Summary });
+        assert_eq!(call("queue", verb("summary"), b" "), Ok(summary));
+        assert!(matches!(call("trace", None, b"{}"), Ok(Call::Trace(_))));
+        let list = Call::Name(NameCall::Cert(CertificateCall::List));
+        assert_eq!(call("name", verb("cert"), br#"{"list":null}"#), Ok(list));
+        let text = br#"{"address":"a@acme.test","reason":"x","until_ms":"30d"}"#;
+        let refused = call("blacklist", verb("allow"), text).unwrap_err().error;
+        assert!(refused.starts_with("until_ms: invalid type: string \"30d\""), "{refused}");
+        let typo = r#"{"id":"acme","nmae":"Acme"}"#;
+        for (subject, body) in
+            [("customer", "[]"), ("nothing", "{}"), ("customer", "{}"), ("customer", typo)]
+        {
+            assert!(call(subject, verb("show"), body.as_bytes()).is_err(), "{subject} {body}");
+        }
+    }
+}

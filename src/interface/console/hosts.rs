@@ -1,0 +1,62 @@
+//! Hosts and their MX names.
+
+use axum::Router;
+use axum::routing::get;
+use maud::html;
+
+use super::session::Session;
+use super::{Console, Shown, page};
+use crate::interface::admin::call::Call;
+use crate::interface::admin::hosts::{HostCall, HostRow};
+use crate::interface::admin::names::{NameCall, NameRow};
+use crate::interface::site::layout::{Level, mark};
+
+pub(super) fn router() -> Router<Console> {
+    Router::new().route("/hosts", get(show))
+}
+
+/// `GET /hosts`
+async fn show(session: Session) -> Shown {
+    let hosts: Vec<HostRow> = session.call(Call::Host(HostCall::List)).await?;
+    let names: Vec<NameRow> = session.call(Call::Name(NameCall::List { all: false })).await?;
+    let level = |host: &HostRow| match (host.state.as_str(), host.answers.as_str()) {
+        ("in service", "down") => Level::Issue,
+        ("in service", _) => Level::Good,
+        _ => Level::Planned,
+    };
+    let content = html! {
+        h1 { "Hosts" }
+        ul .findings {
+            @for host in &hosts {
+                li {
+                    (mark(level(host)))
+                    strong { (host.name) }
+                    span { (host.state) ", " (host.answers) }
+                    span .detail {
+                        "version " (host.version)
+                        @if let Some(drain) = &host.drain { "; drain waits for " (drain.waits_for) }
+                    }
+                }
+            }
+        }
+        h2 { "MX names" }
+        @if names.is_empty() { p { "None." } }
+        ul .findings {
+            @for name in &names {
+                li {
+                    (mark(if name.is_down { Level::Issue } else { Level::Good }))
+                    code { (name.name) }
+                    span {
+                        (name.state) " on " (name.points_at.as_deref().unwrap_or("no host"))
+                    }
+                    span .detail {
+                        (name.customers) " customers"
+                        @if let Some(reason) = &name.waits_for { "; waits for " (reason) }
+                        @if let Some(fault) = &name.dns_fault { "; DNS: " (fault) }
+                    }
+                }
+            }
+        }
+    };
+    Ok(page(&session, "Hosts", "/hosts", &content))
+}

@@ -1,0 +1,100 @@
+//! Finds mail, and shows what happened to a message.
+
+use axum::Router;
+use axum::extract::{Path, Query};
+use axum::response::{IntoResponse as _, Redirect};
+use axum::routing::{get, post};
+use maud::{Markup, html};
+
+use super::session::Session;
+use super::{Console, Failure, Shown, page};
+use crate::interface::admin::call::Call;
+use crate::interface::admin::protocol::ApiError;
+use crate::interface::admin::queue::{FromHosts, QueueCall, QueueChanged, QueuesCall, Selection};
+use crate::interface::admin::trace::{FleetTrace, TraceCall, is_queue_id};
+use crate::interface::site::layout::query_value;
+use crate::interface::site::mail::{MailForm, history, results};
+use crate::reports::trace::TraceRow;
+
+pub(super) fn router() -> Router<Console> {
+    Router::new()
+        .route("/", get(search))
+        .route("/mail/{id}", get(message))
+        .route("/mail/{id}/{action}", post(operate).get(back))
+}
+
+/// `GET /`
+async fn search(session: Session, Query(form): Query<MailForm>) -> Shown {
+    if let Some(id) = form.queue_id() {
+        return Ok(Redirect::to(&format!("/mail/{id}")).into_response());
+    }
+    let found: Option<FleetTrace> = match form.is_empty() {
+        true => None,
+        false => Some(session.call(Call::Trace(form.call())).await?),
+    };
+    let content = html! {
+        h1 { "Find mail" }
+        (form.render("/"))
+        @if let Some(found) = &found { (results(found, link)) }
+    };
+    Ok(page(&session, "Find mail", "/", &content))
+}
+
+/// A rejected recipient has a page that explains it.
+pub(super) fn link(row: &TraceRow) -> Option<String> {
+    match (&row.id, &row.to) {
+        (Some(id), _) => Some(format!("/mail/{id}")),
+        (None, Some(to)) => Some(format!("/recipients?address={}", query_value(to))),
+        (None, None) => None,
+    }
+}
+
+/// `GET /mail/ID`
+async fn message(session: Session, Path(id): Path<String>) -> Shown {
+    if !is_queue_id(&id) {
+        let error = ApiError::not_found(format!("{} is not a queue ID", id.escape_debug()));
+        return Err(Failure::new(&session, &error));
+    }
+    let call = TraceCall { id: Some(id.clone()), ..TraceCall::default() };
+    let found: FleetTrace = session.call(Call::Trace(call)).await?;
+    let Some(history) = history(&found) else {
+        return Err(Failure::new(&session, &found.no_history(&id)));
+    };
+    let waits = found.histories.iter().flat_map(|host| &host.row.next);
+    let (waits, holds): (Vec<_>, Vec<_>) = waits.partition(|next| !next.is_held);
+    let content = html! {
+        h1 { "Message " (id) }
+        (history)
+        @if !waits.is_empty() {
+            (action(&id, "retry", "Deliver now"))
+            (action(&id, "hold", "Hold"))
+        }
+        @if !holds.is_empty() { (action(&id, "release", "Release")) }
+    };
+    Ok(page(&session, "Message", "/", &content))
+}
+
+fn action(id: &str, action: &str, label: &str) -> Markup {
+    html! {
+        form .inline action={ "/mail/" (id) "/" (action) } method="post" { button { (label) } }
+    }
+}
+
+/// `POST /mail/ID/ACTION`
+async fn operate(session: Session, Path((id, action)): Path<(String, String)>) -> Shown {
+    let selection = Selection { ids: vec![id.clone()], ..Selection::default() };
+    let call = match action.as_str() {
+        "retry" => QueueCall::Retry(selection),
+        "hold" => QueueCall::Hold(selection),
+        "release" => QueueCall::Release(selection),
+        _ => return Err(Failure::new(&session, &ApiError::not_found("There is no such action."))),
+    };
+    let call = Call::Queues(QueuesCall { host: None, call });
+    session.call::<FromHosts<QueueChanged>>(call).await?;
+    Ok(back(Path((id, action))).await.into_response())
+}
+
+/// A restarted browser repeats a submitted form as GET.
+async fn back(Path((id, _)): Path<(String, String)>) -> Redirect {
+    Redirect::to(&format!("/mail/{}", query_value(&id)))
+}

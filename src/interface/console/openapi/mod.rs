@@ -1,0 +1,318 @@
+//! The OpenAPI description of the HTTP API, made of the types of its calls.
+
+mod answers;
+
+use std::sync::LazyLock;
+
+use axum::Json;
+use schemars::generate::SchemaSettings;
+use schemars::{JsonSchema, SchemaGenerator};
+use serde_json::{Map, Value, json};
+
+use crate::interface::admin::blacklist::BlacklistCall;
+use crate::interface::admin::cluster::ClusterCall;
+use crate::interface::admin::customers::CustomerCall;
+use crate::interface::admin::domains::DomainCall;
+use crate::interface::admin::explain::ExplainCall;
+use crate::interface::admin::forget::ForgetCall;
+use crate::interface::admin::hosts::HostCall;
+use crate::interface::admin::migrations::MigrationCall;
+use crate::interface::admin::names::NameCall;
+use crate::interface::admin::notices::NoticeCall;
+use crate::interface::admin::operators::OperatorCall;
+use crate::interface::admin::probe::ProbeCall;
+use crate::interface::admin::protocol::ApiError;
+use crate::interface::admin::queue::QueueCall;
+use crate::interface::admin::settings::SettingsCall;
+use crate::interface::admin::trace::TraceCall;
+
+/// Where the description is. It needs no token.
+pub(super) const PATH: &str = "/api/openapi.json";
+
+static DESCRIPTION: LazyLock<Value> = LazyLock::new(description);
+
+/// `GET /api/openapi.json`
+pub(super) async fn describe() -> Json<&'static Value> {
+    Json(&DESCRIPTION)
+}
+
+fn description() -> Value {
+    // OpenAPI 3.1 uses this version of JSON Schema.
+    let settings = SchemaSettings::draft2020_12()
+        .with(|settings| settings.definitions_path = "/components/schemas".into());
+    let mut paths = Paths { generator: settings.into_generator(), paths: Map::new() };
+    paths.with_verbs::<CustomerCall>("customer");
+    paths.with_verbs::<DomainCall>("domain");
+    paths.with_verbs::<QueueCall>("queue");
+    paths.with_verbs::<BlacklistCall>("blacklist");
+    paths.with_verbs::<ExplainCall>("explain");
+    paths.with_verbs::<HostCall>("host");
+    paths.with_verbs::<NameCall>("name");
+    paths.with_verbs::<MigrationCall>("migration");
+    paths.with_verbs::<NoticeCall>("notice");
+    paths.with_verbs::<SettingsCall>("settings");
+    paths.with_verbs::<OperatorCall>("operator");
+    paths.with_verbs::<ClusterCall>("cluster");
+    paths.alone::<TraceCall>("trace", "Find out what happened to mail, on all hosts");
+    paths.alone::<ProbeCall>("probe", "Test the mail servers of a domain from every host");
+    paths.alone::<ForgetCall>("forget", "Erase all records about a person on every host");
+    paths.add("/api/v1/top", "Show the load of all hosts", json!({ "type": "object" }));
+    let error = paths.generator.subschema_for::<ApiError>();
+    json!({
+        "openapi": "3.1.0",
+        "info": {
+            "title": "mxfleet",
+            "version": env!("CARGO_PKG_VERSION"),
+            "description": "The operations of the `mxfleet` command line. Answers have the same \
+                            fields as its JSON output. Those about the queues of several hosts \
+                            have them in `result`, and in `problems` what is missing.",
+        },
+        "security": [{ "token": [] }],
+        "paths": paths.paths,
+        "components": {
+            "schemas": paths.generator.take_definitions(true),
+            "securitySchemes": { "token": { "type": "http", "scheme": "bearer" } },
+            "responses": {
+                "Error": {
+                    "description": "The call failed",
+                    "content": { "application/json": { "schema": error } },
+                },
+            },
+        },
+    })
+}
+
+/// Whether there is a call with this path, such as `queue/list`, and with these fields. Otherwise a
+/// typing error in the name of a field would be ignored.
+pub(super) fn check<'a>(
+    call: &str,
+    mut names: impl Iterator<Item = &'a String>,
+) -> Result<(), ApiError> {
+    let Some(operation) = DESCRIPTION["paths"].get(format!("/api/v1/{call}")) else {
+        let call = call.escape_debug();
+        return Err(ApiError::not_found(format!("there is no call {call}; {PATH} lists all")));
+    };
+    let content = &operation["post"]["requestBody"]["content"]["application/json"];
+    let known = &content["schema"]["properties"];
+    // The type of a call with alternatives refuses unknown names itself.
+    let has_alternatives = content["schema"].get("oneOf").is_some();
+    match names.find(|name| known.get(name.as_str()).is_none() && !has_alternatives) {
+        None => Ok(()),
+        Some(name) => {
+            let (name, known) = (name.escape_debug(), known.as_object());
+            let known: Vec<&str> =
+                known.into_iter().flat_map(Map::keys).map(String::as_str).collect();
+            let known = match known.is_empty() {
+                true => "no fields".to_owned(),
+                false => known.join(", "),
+            };
+            Err(ApiError::invalid(format!("{call} has no field {name}; it has {known}")))
+        }
+    }
+}
+
+/// The first of these fields whose value has another type than the description.
+pub(super) fn field_of_wrong_type<'a>(
+    call: &str,
+    fields: &'a Map<String, Value>,
+) -> Option<&'a str> {
+    let operation = &DESCRIPTION["paths"][format!("/api/v1/{call}")]["post"];
+    let known = &operation["requestBody"]["content"]["application/json"]["schema"]["properties"];
+    let is_wrong = |(name, value): &(&String, &Value)| {
+        let found = match value {
+            Value::Null => "null",
+            Value::Bool(_) => "boolean",
+            Value::Number(number) if number.is_u64() => "integer",
+            Value::Number(_) => "number",
+            Value::String(_) => "string",
+            Value::Array(_) => "array",
+            Value::Object(_) => "object",
+        };
+        match &known[name.as_str()]["type"] {
+            Value::String(kind) => kind != found,
+            Value::Array(kinds) => !kinds.iter().any(|kind| kind == found),
+            _ => false,
+        }
+    };
+    fields.iter().find(is_wrong).map(|(name, _)| name.as_str())
+}
+
+/// Describe times as the API expects them. The command line accepts texts such as `30d`.
+fn describe_milliseconds(fields: &mut Map<String, Value>) {
+    for (name, field) in fields.iter_mut().filter(|(name, _)| name.ends_with("_ms")) {
+        let mut text = field["description"].as_str().unwrap_or_default().to_owned();
+        if let (Some(start), Some(end)) = (text.find(": "), text.find("SSZ")) {
+            text.replace_range(start..end + "SSZ".len(), "");
+        }
+        let unit = match name.as_str() {
+            "life_ms" => "Milliseconds",
+            _ => "Milliseconds since 1970, UTC",
+        };
+        field["description"] = format!("{text} ({unit})").into();
+    }
+}
+
+/// Describe alternatives without fields as the API expects them: `{"list": null}`.
+fn describe_alternatives(schema: &mut Value) {
+    for alternative in schema["oneOf"].as_array_mut().into_iter().flatten() {
+        if let Some(name) = alternative["const"].as_str().map(str::to_owned) {
+            let description = alternative["description"].take();
+            *alternative = json!({
+                "type": "object",
+                "description": description,
+                "properties": { &name: { "type": "null" } },
+                "required": [name],
+            });
+        }
+    }
+}
+
+struct Paths {
+    generator: SchemaGenerator,
+    paths: Map<String, Value>,
+}
+
+impl Paths {
+    /// Add the verbs of a subject, which are the variants of its type.
+    fn with_verbs<T: JsonSchema>(&mut self, subject: &str) {
+        let schema = T::json_schema(&mut self.generator).to_value();
+        let variants = schema["oneOf"].as_array().cloned().unwrap_or_default();
+        for mut variant in variants {
+            self.inline(&mut variant);
+            let verb = variant["properties"]["verb"].take();
+            let verb = verb["const"].as_str().or(verb["enum"][0].as_str()).unwrap_or_default();
+            let path = format!("/api/v1/{subject}/{}", verb.replace('_', "-"));
+            if let Some(properties) = variant["properties"].as_object_mut() {
+                properties.remove("verb");
+                if subject == "queue" {
+                    let host = json!({ "type": "string", "description": "Only on this host" });
+                    properties.insert("host".to_owned(), host);
+                }
+            }
+            if let Some(required) = variant["required"].as_array_mut() {
+                required.retain(|name| name != "verb");
+                if required.is_empty() {
+                    variant.as_object_mut().map(|variant| variant.remove("required"));
+                }
+            }
+            let summary = variant["description"].take();
+            let summary = summary.as_str().unwrap_or_default().lines().next().unwrap_or_default();
+            self.add(&path, summary, variant);
+        }
+    }
+
+    /// Replace a reference to a type by the fields of that type.
+    fn inline(&self, schema: &mut Value) {
+        let Some(reference) = schema.as_object_mut().and_then(|schema| schema.remove("$ref"))
+        else {
+            return;
+        };
+        let name = reference.as_str().and_then(|path| path.rsplit('/').next()).unwrap_or_default();
+        let Some(definition) = self.generator.definitions().get(name) else { return };
+        if let (Some(fields), Some(more)) =
+            (schema["properties"].as_object_mut(), definition["properties"].as_object())
+        {
+            fields.extend(more.clone());
+        }
+        let required = definition["required"].as_array().cloned().unwrap_or_default();
+        match schema["required"].as_array_mut() {
+            Some(names) => names.extend(required),
+            None => schema["required"] = Value::Array(required),
+        }
+    }
+
+    /// Add a subject without verbs.
+    fn alone<T: JsonSchema>(&mut self, subject: &str, summary: &str) {
+        let schema = T::json_schema(&mut self.generator).to_value();
+        self.add(&format!("/api/v1/{subject}"), summary, schema);
+    }
+
+    fn add(&mut self, path: &str, summary: &str, mut schema: Value) {
+        describe_alternatives(&mut schema);
+        if let Some(fields) = schema["properties"].as_object_mut() {
+            describe_milliseconds(fields);
+        }
+        if let Some(schema) = schema.as_object_mut() {
+            schema.retain(|_, value| !value.is_null());
+        }
+        let content = json!({ "application/json": { "schema": schema } });
+        let answer = answers::of(path, &mut self.generator);
+        let answer = json!({ "application/json": { "schema": answer } });
+        let operation = json!({
+            "summary": summary,
+            "requestBody": { "content": content },
+            "responses": {
+                "200": { "description": "The answer", "content": answer },
+                "default": { "$ref": "#/components/responses/Error" },
+            },
+        });
+        self.paths.insert(path.to_owned(), json!({ "post": operation }));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_description_has_every_call_with_its_fields() {
+        let description = description();
+        let paths = description["paths"].as_object().unwrap();
+        let add = &paths["/api/v1/customer/add"]["post"];
+        assert_eq!(add["summary"], "Add a customer");
+        let body = &add["requestBody"]["content"]["application/json"]["schema"];
+        assert_eq!(body["properties"]["contacts"]["type"], "array", "{body:#}");
+        let answer = &paths["/api/v1/customer/show"]["post"]["responses"]["200"]["content"];
+        let answer = &answer["application/json"]["schema"]["$ref"];
+        assert_eq!(answer, "#/components/schemas/CustomerRow");
+        assert!(description["components"]["schemas"]["CustomerRow"]["properties"].is_object());
+        assert!(body["required"].as_array().unwrap().contains(&"id".into()), "{body:#}");
+        for (path, operation) in paths {
+            assert!(!operation["post"]["summary"].as_str().unwrap().is_empty(), "{path}");
+            let body = &operation["post"]["requestBody"]["content"]["application/json"]["schema"];
+            // `check` knows only the fields in `properties`.
+            for other in ["$ref", "allOf", "anyOf"] {
+                assert!(body.get(other).is_none(), "{path}: {body:#}");
+            }
+        }
+        assert!(paths.contains_key("/api/v1/name/list") && paths.len() > 60, "{}", paths.len());
+    }
+
+    #[test]
+    fn fields_are_described_as_the_api_expects_them() {
+        let paths = &description()["paths"];
+        let body = |path: &str| {
+            let body = &paths[format!("/api/v1/{path}")]["post"]["requestBody"]["content"];
+            body["application/json"]["schema"].clone()
+        };
+        for (path, field, expected) in [
+            ("blacklist/allow", "until_ms", "Until when; by default forever"),
+            ("operator/add", "expires_ms", "When the token expires"),
+            ("cluster/token", "life_ms", "How long the token is valid, at most 1h (Milliseconds)"),
+        ] {
+            let found = &body(path)["properties"][field]["description"];
+            let found = found.as_str().unwrap();
+            assert!(found.starts_with(expected) && found.contains("(Milliseconds"), "{found}");
+            assert!(!found.contains("YYYY"), "{found}");
+        }
+        let cert = body("name/cert");
+        let list = cert["oneOf"].as_array().unwrap().iter().find(|one| {
+            one["required"] == json!(["list"]) && one["properties"]["list"]["type"] == "null"
+        });
+        assert!(list.is_some(), "{cert:#}");
+    }
+
+    #[test]
+    fn unknown_calls_and_fields_are_refused() {
+        let check = |call, names: &[&str]| {
+            let names: Vec<String> = names.iter().map(|name| (*name).to_owned()).collect();
+            check(call, names.iter()).map_err(|error| error.error)
+        };
+        assert_eq!(check("queue/delete", &["id", "domain", "all", "host"]), Ok(()));
+        assert_eq!(check("domain/add", &["name", "customer", "route"]), Ok(()));
+        assert_eq!(check("top", &[]), Ok(()));
+        let refused = check("customer/show", &["id", "nmae"]);
+        assert_eq!(refused.unwrap_err(), "customer/show has no field nmae; it has id");
+        assert!(check("customer/shw", &[]).unwrap_err().contains("there is no call customer/shw"));
+    }
+}

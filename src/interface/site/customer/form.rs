@@ -1,0 +1,209 @@
+//! The form that requests a login link. Its response, and the time it takes, do not depend on
+//! whether the customer exists.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use axum::extract::{Extension, Form, FromRequest as _, Request, State};
+use axum::http::{HeaderMap, StatusCode};
+use axum::response::Response;
+use http_body_util::Limited;
+use maud::{Markup, html};
+use mxfleet_cluster::settings;
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use tokio::time::timeout;
+
+use super::super::board::Level;
+use super::super::layout::mark;
+use super::super::records::wait;
+use super::super::{Shared, page, refusal};
+use super::around;
+use crate::base::smtp::Address;
+use crate::interface::admin::domain_name;
+use crate::interface::http::Visitor;
+use crate::service::customers::portal::Recipient;
+
+/// The size of a form.
+const FORM_BYTES_MAX: usize = 4096;
+/// How long it may take to arrive.
+const FORM_TIMEOUT: Duration = Duration::from_secs(10);
+/// The header in which browsers report the origin of a form.
+const FETCH_SITE: &str = "sec-fetch-site";
+
+pub(crate) type Refused = (StatusCode, &'static str);
+
+/// Read the fields of a form. An `Err` has the error message.
+pub(crate) async fn fields<T: DeserializeOwned>(request: Request) -> Result<T, Refused> {
+    if is_from_elsewhere(request.headers()) {
+        return Err((StatusCode::FORBIDDEN, "This form was submitted from another site."));
+    }
+    let request = request.map(|body| axum::body::Body::new(Limited::new(body, FORM_BYTES_MAX)));
+    match timeout(FORM_TIMEOUT, Form::<T>::from_request(request, &())).await {
+        Ok(Ok(Form(fields))) => Ok(fields),
+        Ok(Err(rejection)) => Err(match rejection.status() {
+            StatusCode::PAYLOAD_TOO_LARGE => {
+                (StatusCode::PAYLOAD_TOO_LARGE, "The form is too long.")
+            }
+            StatusCode::UNSUPPORTED_MEDIA_TYPE => {
+                (StatusCode::UNSUPPORTED_MEDIA_TYPE, "The encoding of the form is not supported.")
+            }
+            _ => (StatusCode::BAD_REQUEST, "Please fill in the form."),
+        }),
+        Err(_) => Err((StatusCode::REQUEST_TIMEOUT, "The form took too long to arrive.")),
+    }
+}
+
+fn is_from_elsewhere(headers: &HeaderMap) -> bool {
+    headers.get(FETCH_SITE).is_some_and(|site| site.as_bytes() == b"cross-site")
+}
+
+#[derive(Deserialize)]
+pub(super) struct LinkForm {
+    of: String,
+}
+
+/// `GET /customer`
+pub(super) async fn show(State(shared): State<Shared>) -> Response {
+    let content = match obstacle(&shared) {
+        None => introduction(&form()),
+        Some((_, why)) => introduction(&html! { p { (mark(Level::Reduced)) " " (why) } }),
+    };
+    page(StatusCode::OK, around(&shared, "Customer page", &content))
+}
+
+/// `POST /customer`
+pub(super) async fn ask(
+    State(shared): State<Shared>,
+    Extension(Visitor(visitor)): Extension<Visitor>,
+    request: Request,
+) -> Response {
+    if let Some((status, why)) = obstacle(&shared) {
+        return refusal(&shared, status, why);
+    }
+    // Checked before the form is read, because slow forms use resources, too.
+    if let Err(busy) = shared.probes.local().limiter.use_once(visitor, Instant::now()) {
+        return wait(&shared, busy);
+    }
+    let LinkForm { of } = match fields(request).await {
+        Ok(fields) => fields,
+        Err((status, why)) => return refusal(&shared, status, why),
+    };
+    let of = of.trim();
+    let Some(recipient) = recipient(of) else {
+        let why = "This is not a valid domain or email address.";
+        return refusal(&shared, StatusCode::UNPROCESSABLE_ENTITY, why);
+    };
+    let Ok(turn) = Arc::clone(&shared.work.letters).try_acquire_owned() else {
+        let why = "Too many requests for links. Please try again in a minute.";
+        return refusal(&shared, StatusCode::TOO_MANY_REQUESTS, why);
+    };
+    let links = shared.portal.links.clone();
+    // The response must not take longer if there is somebody to mail.
+    tokio::spawn(async move {
+        links.mail(&recipient).await;
+        drop(turn);
+    });
+    let content = html! {
+        h1 { "Check your inbox" }
+        p role="status" {
+            "If " strong { (of) } " belongs to a customer, we are sending a login link."
+        }
+        p {
+            "For a domain, the link goes to all contacts of the customer, unless they received one \
+             within the last hour that is still valid. A contact can always request a link by \
+             email address."
+        }
+        p { a href="/customer" { "Request another link" } }
+    };
+    page(StatusCode::OK, around(&shared, "Customer page", &content))
+}
+
+/// Parse a domain or an email address.
+fn recipient(text: &str) -> Option<Recipient> {
+    if text.contains('@') {
+        return Address::parse(text, true).ok().map(Recipient::Contact);
+    }
+    domain_name(text).ok().map(Recipient::Domain)
+}
+
+/// Why no link can be sent at the moment, independent of the customer.
+fn obstacle(shared: &Shared) -> Option<Refused> {
+    let tables = shared.cluster.view();
+    if tables.settings().get(settings::site::URL).is_none() {
+        let why = "Login links cannot be sent, because the address of this site is not configured \
+                   (site.url). Please contact the operators.";
+        return Some((StatusCode::SERVICE_UNAVAILABLE, why));
+    }
+    let is_cut_off = shared.pages.last().board.stale().is_some();
+    is_cut_off.then_some((
+        StatusCode::SERVICE_UNAVAILABLE,
+        "This server cannot reach most other servers, so it cannot create links at the \
+         moment. Please try again in a few minutes.",
+    ))
+}
+
+fn introduction(below: &Markup) -> Markup {
+    html! {
+        h1 { "Customer page" }
+        p {
+            "Customers can see their domains and MX names, mail that is waiting for their server, \
+             and blocked recipients. There is no password: we send a login link to your \
+             contact addresses."
+        }
+        (below)
+    }
+}
+
+fn form() -> Markup {
+    html! {
+        form action="/customer" method="post" {
+            label for="of" { "Your domain or email address" }
+            div .field {
+                input #of name="of" required maxlength="320" placeholder="example.org"
+                    autocapitalize="off" spellcheck="false" autocomplete="email" inputmode="email";
+                button { "Send me a link" }
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use axum::body::Body;
+
+    use super::*;
+
+    fn request(kind: &str, body: impl Into<Body>) -> Request {
+        Request::post("/customer").header("content-type", kind).body(body.into()).unwrap()
+    }
+
+    #[test]
+    fn a_recipient_is_a_domain_or_an_email_address() {
+        assert_eq!(recipient("ACME.test."), Some(Recipient::Domain("acme.test".to_owned())));
+        assert!(matches!(recipient("ops@acme.test"), Some(Recipient::Contact(_))));
+        for nonsense in ["", "a b", "@acme.test", "ops@", "a@b@c", "<x@y.test>", "a\r\nb@c.test"] {
+            assert_eq!(recipient(nonsense), None, "{nonsense}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_form_has_a_maximum_size() {
+        const FORM_TYPE: &str = "application/x-www-form-urlencoded";
+        let good = fields::<LinkForm>(request(FORM_TYPE, "of=a%40b.test&more=x")).await.unwrap();
+        assert_eq!(good.of, "a@b.test");
+        let status =
+            |request| async { fields::<LinkForm>(request).await.map(|_| ()).unwrap_err().0 };
+        let long = format!("of={}", "x".repeat(FORM_BYTES_MAX));
+        for (kind, body, expected) in [
+            (FORM_TYPE, long.as_str(), StatusCode::PAYLOAD_TOO_LARGE),
+            ("application/json", "{}", StatusCode::UNSUPPORTED_MEDIA_TYPE),
+            (FORM_TYPE, "with=nothing", StatusCode::BAD_REQUEST),
+        ] {
+            assert_eq!(status(request(kind, body.to_owned())).await, expected, "{kind} {body}");
+        }
+        let mut foreign = request(FORM_TYPE, "of=acme.test");
+        foreign.headers_mut().insert(FETCH_SITE, "cross-site".parse().unwrap());
+        assert_eq!(status(foreign).await, StatusCode::FORBIDDEN);
+    }
+}

@@ -1,0 +1,210 @@
+//! The public site: state of the service, notices, tools for MX records, and customer pages.
+//!
+//! Pages use the last applied state, so that they work without a quorum, and show its age then.
+//! They have no scripts, no cookies and nothing from third parties.
+
+mod api;
+mod badge;
+mod board;
+mod customer;
+mod delivery;
+mod feed;
+mod history;
+mod home;
+pub(crate) mod layout;
+pub(crate) mod mail;
+mod records;
+mod refresh;
+mod side_by_side;
+mod test_page;
+#[cfg(test)]
+mod tests;
+mod wanted;
+pub(crate) mod when;
+
+use axum::Router;
+use axum::extract::{Path, Query, State};
+use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use axum::routing::get;
+use maud::{Markup, html};
+use mxfleet_cluster::Cluster;
+use serde::Deserialize;
+use tokio_util::sync::CancellationToken;
+
+pub(crate) use customer::fields;
+
+use board::Level;
+use layout::{Page, mark};
+use refresh::Renderer;
+
+use crate::fleet::copies::Copies;
+use crate::fleet::peers::QueryAll;
+use crate::interface::admin::trace::TraceHandler;
+use crate::service::customers::portal::Portal;
+use crate::service::probe::Probes;
+
+const HTML: &str = "text/html; charset=utf-8";
+const STYLE: &str = include_str!("style.css");
+/// The version avoids an outdated style in browser caches.
+const STYLE_PATH: &str = concat!("/style.css?v=", env!("CARGO_PKG_VERSION"));
+
+/// The site of a node.
+#[derive(Clone)]
+pub struct Site {
+    shared: Shared,
+}
+
+/// What the handlers work with.
+#[derive(Clone)]
+struct Shared {
+    cluster: Cluster,
+    pages: Renderer,
+    probes: Probes,
+    portal: Portal,
+    traces: QueryAll<TraceHandler>,
+    work: customer::Concurrency,
+}
+
+impl Site {
+    /// The site of the node `name`.
+    pub fn new(
+        cluster: Cluster,
+        name: &str,
+        copies: Copies,
+        probes: Probes,
+        portal: Portal,
+        traces: QueryAll<TraceHandler>,
+    ) -> Self {
+        let pages = Renderer::new(cluster.clone(), copies, name);
+        let work = customer::Concurrency::default();
+        Self { shared: Shared { cluster, pages, probes, portal, traces, work } }
+    }
+
+    /// Render documents until `stop`.
+    pub async fn run(self, stop: CancellationToken) {
+        self.shared.pages.run(stop).await;
+    }
+
+    /// All pages.
+    pub fn router(self) -> Router {
+        Router::new()
+            .route("/", get(home))
+            .route("/history", get(history))
+            .route("/notice/{id}", get(notice))
+            .route("/feed.atom", get(feed))
+            .route("/badge.svg", get(badge))
+            .route("/api/v1/status", get(status))
+            .route("/help/mx", get(records::answer))
+            .route(delivery::PAGE, get(delivery::page))
+            .route(delivery::JSON, get(delivery::json))
+            .route(delivery::TEXT, get(delivery::text))
+            .merge(test_page::router())
+            .merge(customer::router())
+            .route("/style.css", get(style))
+            .route("/icon.svg", get(icon))
+            .method_not_allowed_fallback(not_so)
+            .fallback(nothing)
+            .with_state(self.shared)
+    }
+}
+
+async fn home(State(shared): State<Shared>, asked: HeaderMap) -> Response {
+    shared.pages.last().home.answer(&asked)
+}
+
+async fn feed(State(shared): State<Shared>, asked: HeaderMap) -> Response {
+    shared.pages.last().feed.answer(&asked)
+}
+
+async fn badge(State(shared): State<Shared>, asked: HeaderMap) -> Response {
+    for_all_sites(shared.pages.last().badge.answer(&asked))
+}
+
+async fn status(State(shared): State<Shared>, asked: HeaderMap) -> Response {
+    for_all_sites(shared.pages.last().json.answer(&asked))
+}
+
+/// Allow other sites to load it.
+fn for_all_sites(mut answer: Response) -> Response {
+    let headers = answer.headers_mut();
+    headers.insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, HeaderValue::from_static("*"));
+    answer
+}
+
+#[derive(Deserialize)]
+struct Before {
+    before: Option<u64>,
+}
+
+async fn history(
+    State(shared): State<Shared>,
+    asked: Result<Query<Before>, axum::extract::rejection::QueryRejection>,
+) -> Response {
+    let pages = shared.pages.last();
+    match asked {
+        Ok(Query(Before { before })) => page(StatusCode::OK, history::render(&pages.board, before)),
+        Err(_) => {
+            let why = "The number of the notice is invalid.";
+            refusal(&shared, StatusCode::BAD_REQUEST, why)
+        }
+    }
+}
+
+async fn notice(State(shared): State<Shared>, Path(id): Path<String>) -> Response {
+    let pages = shared.pages.last();
+    let id = id.parse().ok();
+    let row = pages.board.snapshot.state.notices().iter().find(|notice| Some(notice.id) == id);
+    match row {
+        Some(row) => page(StatusCode::OK, history::notice(&pages.board, row)),
+        None => refusal(&shared, StatusCode::NOT_FOUND, "Notice not found."),
+    }
+}
+
+pub(crate) async fn style() -> Response {
+    let headers = [
+        (header::CONTENT_TYPE, "text/css; charset=utf-8"),
+        (header::CACHE_CONTROL, "public, max-age=86400"),
+    ];
+    (headers, STYLE).into_response()
+}
+
+pub(crate) async fn icon() -> Response {
+    let picture = html! {
+        svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 16 16" {
+            rect width="16" height="16" rx="3" fill="#1f5fae" {}
+            path d="M3 5h10v7H3zl5 4 5-4" fill="none" stroke="#fff" {}
+        }
+    };
+    let headers = [
+        (header::CONTENT_TYPE, "image/svg+xml; charset=utf-8"),
+        (header::CACHE_CONTROL, "public, max-age=86400"),
+    ];
+    (headers, picture.into_string()).into_response()
+}
+
+async fn nothing(State(shared): State<Shared>) -> Response {
+    refusal(&shared, StatusCode::NOT_FOUND, "Page not found.")
+}
+
+async fn not_so(State(shared): State<Shared>) -> Response {
+    refusal(&shared, StatusCode::METHOD_NOT_ALLOWED, "This page does not accept forms.")
+}
+
+fn page(status: StatusCode, page: Markup) -> Response {
+    (status, [(header::CONTENT_TYPE, HTML)], page.0).into_response()
+}
+
+/// The response when something new may be missing on this host.
+const OUTDATED: &str = "This server is cut off from the others. Please try again in a few minutes.";
+
+/// A page with an error message.
+fn refusal(shared: &Shared, status: StatusCode, why: &str) -> Response {
+    let pages = shared.pages.last();
+    let content = html! {
+        h1 { (mark(Level::Reduced)) span { (why) } }
+        p { a href="/" { "Service status" } }
+    };
+    let whole = Page { service: &pages.board.title, title: why, place: "" }.around(&content);
+    page(status, whole)
+}

@@ -1,0 +1,138 @@
+//! Events that the fleet has not counted yet, in memory as they are on disk.
+
+use std::collections::{HashMap, VecDeque};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use tokio::sync::Notify;
+
+use super::record::{Event, Record};
+use crate::base::telemetry::metrics::METRICS;
+
+/// Limits of a batch. With its frame it fits into a log entry of 64 KiB.
+const BATCH_EVENTS_MAX: usize = 1000;
+const BATCH_BYTES_MAX: usize = 44 << 10;
+
+/// The backlog, as the outbox fills it and the recorder empties it.
+#[derive(Debug)]
+pub(super) struct SharedBacklog {
+    backlog: Mutex<Backlog>,
+    events_max: usize,
+    added: Notify,
+}
+
+impl SharedBacklog {
+    pub(super) fn new(events: Vec<(u64, Event)>, events_max: usize) -> Self {
+        let mut backlog = Backlog::default();
+        for (number, event) in events {
+            backlog.push(number, event, events_max);
+        }
+        Self { backlog: Mutex::new(backlog), events_max, added: Notify::new() }
+    }
+
+    /// Add the events among records that are on disk now. Returns the number of the newest event
+    /// that was dropped to make room.
+    pub(super) fn add(&self, records: Vec<Record>) -> Option<u64> {
+        let mut dropped = None;
+        let mut backlog = self.lock();
+        for record in records {
+            if let Record::Event(number, event) = record {
+                dropped = backlog.push(number, event, self.events_max).or(dropped);
+            }
+        }
+        drop(backlog);
+        self.added.notify_one();
+        dropped
+    }
+
+    /// Wait until there is an event.
+    pub(super) async fn wait(&self) {
+        while self.lock().len() == 0 {
+            self.added.notified().await;
+        }
+    }
+
+    pub(super) fn lock(&self) -> MutexGuard<'_, Backlog> {
+        self.backlog.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Events in the order of their numbers.
+#[derive(Debug, Default)]
+pub(super) struct Backlog {
+    pending: VecDeque<(u64, Event)>,
+    /// Pending rejections by address: an accepted message must clear them too.
+    rejections: HashMap<String, u32>,
+    /// Events at the front that belong to the current batch, which must not be dropped.
+    in_flight: usize,
+}
+
+impl Backlog {
+    /// Add the newest event. If there are more than `events_max`, drop the oldest and return its
+    /// number.
+    fn push(&mut self, number: u64, event: Event, events_max: usize) -> Option<u64> {
+        if event.is_rejection() {
+            *self.rejections.entry(event.address().to_owned()).or_default() += 1;
+        }
+        self.pending.push_back((number, event));
+        let is_full = self.pending.len() > events_max.max(1) && self.pending.len() > self.in_flight;
+        let dropped = if is_full { self.pending.remove(self.in_flight) } else { None };
+        self.update_metric();
+        let (number, event) = dropped?;
+        self.forget(&event);
+        METRICS.blacklist_events_dropped_total.inc();
+        Some(number)
+    }
+
+    /// Whether a rejection of this address is pending.
+    pub(super) fn has_rejection(&self, address: &str) -> bool {
+        self.rejections.contains_key(address)
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.pending.len()
+    }
+
+    /// The events of the next batch: up to `last` if given, else as many as fit. They stay until
+    /// [`Self::remove_through`].
+    pub(super) fn batch(&mut self, last: Option<u64>) -> Vec<(u64, Event)> {
+        let mut bytes = 0;
+        let fits = |(number, event): &&(u64, Event)| match last {
+            Some(last) => *number <= last,
+            None => {
+                bytes += event.bytes();
+                bytes <= BATCH_BYTES_MAX
+            }
+        };
+        let events_max = if last.is_some() { usize::MAX } else { BATCH_EVENTS_MAX };
+        let batch: Vec<_> =
+            self.pending.iter().take(events_max).take_while(fits).cloned().collect();
+        self.in_flight = batch.len();
+        batch
+    }
+
+    /// Remove all events up to `number`: the fleet has counted or refused them.
+    pub(super) fn remove_through(&mut self, number: u64) {
+        while let Some((_, event)) = self.pending.pop_front_if(|(first, _)| *first <= number) {
+            self.forget(&event);
+        }
+        self.in_flight = 0;
+        self.update_metric();
+    }
+
+    fn forget(&mut self, event: &Event) {
+        if !event.is_rejection() {
+            return;
+        }
+        if let Some(count) = self.rejections.get_mut(event.address()) {
+            *count -= 1;
+            if *count == 0 {
+                self.rejections.remove(event.address());
+            }
+        }
+    }
+
+    fn update_metric(&self) {
+        let pending = i64::try_from(self.pending.len()).unwrap_or(i64::MAX);
+        METRICS.blacklist_events_pending.set(pending);
+    }
+}

@@ -1,0 +1,40 @@
+//! Metrics of the fleet's blacklist.
+
+use std::time::Duration;
+
+use mxfleet_cluster::{BlacklistCounts, Cluster};
+use tokio::time::{MissedTickBehavior, interval};
+
+use crate::base::system::clock;
+use crate::base::telemetry::metrics::METRICS;
+
+const UPDATE_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Update the metrics until dropped. Counters start at 0 with the process, like all others.
+pub(super) async fn run(cluster: &Cluster) {
+    let mut pace = interval(UPDATE_INTERVAL);
+    pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut before = cluster.view().blacklist().counts();
+    loop {
+        pace.tick().await;
+        before = update(cluster, before);
+    }
+}
+
+fn update(cluster: &Cluster, before: BlacklistCounts) -> BlacklistCounts {
+    let view = cluster.view();
+    let gauge = |count: u64| i64::try_from(count).unwrap_or(i64::MAX);
+    let now = view.blacklist().counts();
+    for (kind, entries) in
+        [("tracked", now.tracked), ("trusted", now.trusted), ("exempt", now.exempt)]
+    {
+        METRICS.blacklist_entries.with_label_values(&[kind]).set(gauge(entries));
+    }
+    let frozen = view.blacklist().frozen(clock::wall_ms()).count();
+    METRICS.blacklist_frozen_domains.set(gauge(frozen as u64));
+    METRICS.blacklist_freezes_total.inc_by(now.freezes.saturating_sub(before.freezes));
+    METRICS.blacklist_withheld_total.inc_by(now.withheld.saturating_sub(before.withheld));
+    let corrected = now.corrected.saturating_sub(before.corrected);
+    METRICS.blacklist_corrections_total.inc_by(corrected);
+    now
+}

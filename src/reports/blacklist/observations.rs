@@ -1,0 +1,161 @@
+//! What this node observes about recipients, on its way to the fleet.
+//!
+//! Observations are hints, so they are kept in memory only: after a crash the node observes the
+//! same again. They are sent together, and kept until the fleet has applied them.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use mxfleet_cluster::{Cluster, Command, ProposeError, RecipientObservation};
+use tokio::sync::Notify;
+
+use crate::base::config::Limits;
+use crate::base::system::clock;
+use crate::base::telemetry::metrics::METRICS;
+
+/// Limits of one command.
+const BATCH_OBSERVATIONS_MAX: usize = 1000;
+const BATCH_BYTES_MAX: usize = 44 << 10;
+/// Maximum size of an observation without its address.
+const FRAME_BYTES: usize = 16;
+/// Pause after a proposal failed.
+const RETRY_PAUSE: Duration = Duration::from_millis(500);
+/// The author of these changes in the audit log.
+const ACTOR: &str = "node";
+
+/// Sends observations to the fleet. Clones share their state.
+#[derive(Debug, Clone)]
+pub struct Observations {
+    shared: Arc<Shared>,
+}
+
+#[derive(Debug)]
+struct Shared {
+    /// The newest observation of each address.
+    pending: Mutex<HashMap<String, RecipientObservation>>,
+    pending_max: usize,
+    /// Time to wait for more before a command is proposed.
+    linger: Duration,
+    added: Notify,
+}
+
+impl Observations {
+    pub(super) fn new(limits: &Limits) -> Self {
+        let shared = Shared {
+            pending: Mutex::default(),
+            pending_max: limits.observations_waiting_max,
+            linger: limits.observations_batch_delay,
+            added: Notify::new(),
+        };
+        Self { shared: Arc::new(shared) }
+    }
+
+    /// Send an observation soon, or drop it if too many are pending.
+    pub fn report(&self, observation: RecipientObservation) {
+        let mut pending = self.lock();
+        let key = observation.subject();
+        if pending.len() >= self.shared.pending_max && !pending.contains_key(key) {
+            METRICS.recipient_observations_dropped_total.inc();
+            return;
+        }
+        pending.insert(key.to_owned(), observation);
+        drop(pending);
+        self.shared.added.notify_one();
+    }
+
+    /// The pending observation of an address.
+    pub fn get(&self, address: &str) -> Option<RecipientObservation> {
+        self.lock().get(address).cloned()
+    }
+
+    /// Send observations until dropped.
+    pub(super) async fn run(&self, cluster: &Cluster) {
+        loop {
+            while self.lock().is_empty() {
+                self.shared.added.notified().await;
+            }
+            tokio::time::sleep(self.shared.linger).await;
+            let batch = self.next_batch();
+            let command = Command::Observations { observations: batch.clone() };
+            match cluster.change(ACTOR, clock::wall_ms(), command).await {
+                Ok(Ok(_)) => {}
+                Ok(Err(refusal)) => tracing::error!(%refusal, "the fleet refused observations"),
+                Err(error @ ProposeError::TooLarge { .. }) => {
+                    tracing::error!(%error, "observations are dropped");
+                }
+                Err(error) => {
+                    tracing::debug!(%error, "observations are not applied yet");
+                    tokio::time::sleep(RETRY_PAUSE).await;
+                    continue;
+                }
+            }
+            self.remove(&batch);
+        }
+    }
+
+    fn next_batch(&self) -> Vec<RecipientObservation> {
+        let mut bytes = 0;
+        let fits = |observation: &&RecipientObservation| {
+            bytes += observation.subject().len() + FRAME_BYTES;
+            bytes <= BATCH_BYTES_MAX
+        };
+        let pending = self.lock();
+        pending.values().take(BATCH_OBSERVATIONS_MAX).take_while(fits).cloned().collect()
+    }
+
+    /// Remove a batch, except for addresses with a newer observation.
+    fn remove(&self, batch: &[RecipientObservation]) {
+        let mut pending = self.lock();
+        for observation in batch {
+            if pending.get(observation.subject()) == Some(observation) {
+                pending.remove(observation.subject());
+            }
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, HashMap<String, RecipientObservation>> {
+        self.shared.pending.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn taken(n: usize) -> RecipientObservation {
+        RecipientObservation::Accepted { address: format!("u{n}@x.test"), at_ms: clock::wall_ms() }
+    }
+
+    #[tokio::test]
+    async fn observations_are_sent_in_batches_and_kept_until_then() {
+        let limits =
+            Limits { observations_batch_delay: Duration::from_millis(1), ..Limits::default() };
+        let (observations, cluster) = (Observations::new(&limits), Cluster::detached());
+        (0..2500).for_each(|n| observations.report(taken(n)));
+        assert!(observations.get("u7@x.test").is_some());
+        let done = async {
+            while !observations.lock().is_empty() {
+                tokio::time::sleep(Duration::from_millis(1)).await;
+            }
+        };
+        tokio::select! {
+            () = observations.run(&cluster) => {}
+            () = done => {}
+        }
+        assert_eq!(cluster.view().blacklist().counts().trusted, 2500);
+        assert_eq!(cluster.view().applied_index(), 3, "a thousand in each command");
+        assert!(observations.get("u7@x.test").is_none());
+    }
+
+    #[tokio::test]
+    async fn a_newer_observation_replaces_an_older_one_even_at_the_limit() {
+        let observations =
+            Observations::new(&Limits { observations_waiting_max: 2, ..Limits::default() });
+        (0..3).for_each(|n| observations.report(taken(n)));
+        assert!(observations.get("u2@x.test").is_none());
+        let newer = RecipientObservation::Accepted { address: "u1@x.test".into(), at_ms: 7 };
+        observations.report(newer.clone());
+        assert_eq!(observations.get("u1@x.test"), Some(newer));
+    }
+}

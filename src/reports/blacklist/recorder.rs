@@ -1,0 +1,267 @@
+//! Sends events to the fleet: one batch at a time, until its outcome is known.
+
+use std::collections::{HashMap, HashSet};
+use std::path::Path;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError, mpsc};
+use std::time::Duration;
+
+use mxfleet_cluster::{
+    BlacklistCommand, Cluster, Command, ProposeError, RecipientEvent, RecipientObservation,
+    Request, State, random_id,
+};
+use tokio::sync::oneshot;
+use tokio_util::sync::CancellationToken;
+
+use super::backlog::SharedBacklog;
+use super::files::{OutboxError, find, next_incarnation};
+use super::gauges;
+use super::observations::Observations;
+use super::outbox::{Write, Writer};
+use super::record::{Batch, Event, EventKey};
+use crate::base::config::Limits;
+use crate::base::system::clock;
+use crate::base::telemetry::metrics::METRICS;
+use crate::spool::{EntryId, Spool};
+
+/// Pause after a batch failed or its outcome is unknown.
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
+/// Number of batches after which old files are deleted.
+const TRIM_BATCHES: u64 = 256;
+/// The author of these changes in the audit log.
+const ACTOR: &str = "node";
+
+/// Records events and sends them to the fleet. Clones share their state.
+#[derive(Clone)]
+pub struct EventRecorder {
+    shared: Arc<Shared>,
+    /// To the writing thread, which ends when the last clone is dropped.
+    writes: mpsc::Sender<Write>,
+    observations: Observations,
+}
+
+struct Shared {
+    /// Events of earlier runs of the process whose messages are still queued.
+    earlier: Arc<HashMap<EventKey, Event>>,
+    backlog: Arc<SharedBacklog>,
+    /// Time to wait for more events before a batch is proposed.
+    linger: Duration,
+    node: u64,
+    incarnation: AtomicU64,
+    /// The newest batch of this incarnation.
+    sequence: AtomicU64,
+    /// The batch that was proposed when the process ended.
+    unfinished: Mutex<Option<Batch>>,
+}
+
+impl EventRecorder {
+    /// Open the outbox in `dir` of the node with this ID. `queued`: the messages in the spool.
+    /// Without it events may be lost, but mail is still relayed.
+    pub fn open(
+        dir: &Path,
+        node: u64,
+        queued: &[EntryId],
+        limits: &Limits,
+    ) -> Result<Self, OutboxError> {
+        let report = |error: &OutboxError| {
+            tracing::error!("{error}; rejections may not count for the blacklist");
+        };
+        let mut found = find(dir).inspect_err(report).unwrap_or_default();
+        let now_ms = clock::wall_ms();
+        let incarnation = next_incarnation(dir, now_ms).inspect_err(report).unwrap_or(now_ms);
+        let queued: HashSet<EntryId> = queued.iter().copied().collect();
+        let mut earlier = std::mem::take(&mut found.earlier);
+        earlier.retain(|(entry, _), _| queued.contains(entry));
+        // Make each series exist before the first event.
+        for kind in ["rejected", "accepted"] {
+            METRICS.blacklist_events_total.with_label_values(&[kind]);
+        }
+        let (writes, requests) = mpsc::channel();
+        let pending = std::mem::take(&mut found.pending);
+        let shared = Shared {
+            earlier: Arc::new(earlier),
+            backlog: Arc::new(SharedBacklog::new(pending, limits.blacklist_backlog_max)),
+            linger: limits.blacklist_batch_delay,
+            node,
+            incarnation: AtomicU64::new(incarnation),
+            sequence: AtomicU64::new(0),
+            unfinished: Mutex::new(found.batch.clone()),
+        };
+        let (backlog, earlier) = (Arc::clone(&shared.backlog), Arc::clone(&shared.earlier));
+        let writer = Writer::new(dir, found, backlog, earlier);
+        std::thread::Builder::new()
+            .name("outbox".to_owned())
+            .spawn(move || writer.run(&requests))
+            .map_err(|source| OutboxError::new("start the thread that writes", dir, source))?;
+        Ok(Self { shared: Arc::new(shared), writes, observations: Observations::new(limits) })
+    }
+
+    fn write(&self, write: Write) {
+        // If the thread is gone, the reply channel is dropped, which counts as a failure.
+        let _ = self.writes.send(write);
+    }
+
+    /// Whether the address has rejections, here or in the fleet, that accepted mail must clear.
+    pub fn is_suspect(&self, state: &State, address: &str) -> bool {
+        state.blacklist().has_rejections(address)
+            || self.shared.backlog.lock().has_rejection(address)
+    }
+
+    /// Queued messages with events from before this process started.
+    pub fn earlier(&self) -> impl Iterator<Item = EntryId> {
+        self.shared.earlier.keys().map(|(entry, _)| *entry)
+    }
+
+    /// The event of a recipient from before this process started, if its message is still queued.
+    pub fn earlier_event(&self, entry: EntryId, recipient: u32) -> Option<&RecipientEvent> {
+        self.shared.earlier.get(&(entry, recipient)).map(|event| &event.event)
+    }
+
+    /// Reports what other parts of the node observe about recipients.
+    pub fn observations(&self) -> Observations {
+        self.observations.clone()
+    }
+
+    /// Report that mail was accepted for an address without rejections, unless the fleet knows
+    /// that.
+    pub fn observe_accepted(&self, state: &State, address: String, at_ms: u64) {
+        if state.blacklist().wants_accepted(&address, at_ms)
+            && self.observations.get(&address).is_none()
+        {
+            self.observations.report(RecipientObservation::Accepted { address, at_ms });
+        }
+    }
+
+    /// Record events. They are written at once. When the future completes they are on stable
+    /// storage or, if the disk failed, dropped.
+    pub fn record(&self, mut events: Vec<Event>) -> impl Future<Output = ()> + Send + use<> {
+        let before = events.len();
+        events.retain(|event| !self.shared.earlier.contains_key(&event.key()));
+        METRICS.blacklist_duplicate_events_total.inc_by((before - events.len()) as u64);
+        for event in &events {
+            let kind = if event.is_rejection() { "rejected" } else { "accepted" };
+            METRICS.blacklist_events_total.with_label_values(&[kind]).inc();
+        }
+        let written = (!events.is_empty()).then(|| {
+            let (reply, written) = oneshot::channel();
+            self.write(Write::Events(events, reply));
+            written
+        });
+        async move {
+            if let Some(written) = written {
+                let _ = written.await; // the thread has counted failures
+            }
+        }
+    }
+
+    /// Wait until everything recorded so far is written.
+    pub async fn flush(&self) {
+        let (reply, written) = oneshot::channel();
+        self.write(Write::Events(Vec::new(), reply));
+        let _ = written.await;
+    }
+
+    /// Number of events that the fleet has not counted yet.
+    pub fn pending(&self) -> usize {
+        self.shared.backlog.lock().len()
+    }
+
+    /// Send events and observations to the fleet until `stop`. The next run sends the rest.
+    pub async fn run(self, cluster: Cluster, spool: Spool, stop: CancellationToken) {
+        tokio::select! {
+            () = self.send(&cluster, &spool) => {}
+            () = self.observations.run(&cluster) => {}
+            () = gauges::run(&cluster) => {}
+            () = stop.cancelled() => {}
+        }
+    }
+
+    async fn send(&self, cluster: &Cluster, spool: &Spool) {
+        let unfinished = &self.shared.unfinished;
+        let mut unfinished = unfinished.lock().unwrap_or_else(PoisonError::into_inner).take();
+        loop {
+            let batch = match unfinished.take() {
+                Some(batch) => batch,
+                None => self.next_batch(cluster).await,
+            };
+            let events = self.shared.backlog.lock().batch(Some(batch.last));
+            self.propose(cluster, &batch, &events).await;
+            self.shared.backlog.lock().remove_through(batch.last);
+            self.write(Write::Done(batch.last));
+            if batch.sequence.is_multiple_of(TRIM_BATCHES) {
+                self.trim(spool).await;
+            }
+        }
+    }
+
+    /// Delete old files, once the spool has synced the outcomes that it recorded after the events.
+    pub(super) async fn trim(&self, spool: &Spool) {
+        if spool.flush().await.is_ok() {
+            self.write(Write::Trim);
+        }
+    }
+
+    /// Wait for events, and record a batch of them on disk.
+    async fn next_batch(&self, cluster: &Cluster) -> Batch {
+        self.shared.backlog.wait().await;
+        tokio::time::sleep(self.shared.linger).await;
+        loop {
+            let sequence = self.shared.sequence.fetch_add(1, Ordering::Relaxed) + 1;
+            let events = self.shared.backlog.lock().batch(None);
+            let numbers = events.first().zip(events.last()).map(|(a, b)| (a.0, b.0));
+            let (first, last) = numbers.unwrap_or_default();
+            let incarnation = self.incarnation(cluster, sequence);
+            let request = format!("{:032x}", random_id());
+            let batch = Batch { incarnation, sequence, request, first, last };
+            let (reply, written) = oneshot::channel();
+            self.write(Write::Batch(batch.clone(), reply));
+            if written.await.unwrap_or(false) {
+                return batch;
+            }
+            tokio::time::sleep(RETRY_PAUSE).await;
+        }
+    }
+
+    /// The incarnation for a new batch. The fleet may know a later one, if the disk has gone back
+    /// in time and the clock was ahead before.
+    fn incarnation(&self, cluster: &Cluster, sequence: u64) -> u64 {
+        let own = self.shared.incarnation.load(Ordering::Relaxed);
+        let last = cluster.view().blacklist().last_report(self.shared.node);
+        let later = last.filter(|last| *last >= (own, sequence)).map(|(last, _)| last + 1);
+        self.shared.incarnation.store(later.unwrap_or(own), Ordering::Relaxed);
+        later.unwrap_or(own)
+    }
+
+    /// Propose a batch until its outcome is known.
+    async fn propose(&self, cluster: &Cluster, batch: &Batch, events: &[(u64, Event)]) {
+        let command = Command::Blacklist(BlacklistCommand::Report {
+            node: self.shared.node,
+            incarnation: batch.incarnation,
+            sequence: batch.sequence,
+            events: events.iter().map(|(_, event)| event.event.clone()).collect(),
+        });
+        let id = u128::from_str_radix(&batch.request, 16).unwrap_or_else(|_| random_id());
+        loop {
+            let request = Request::new(id, ACTOR, clock::wall_ms(), command.clone());
+            let error = match cluster.propose(request).await {
+                Ok(Ok(_)) => return,
+                Ok(Err(refusal)) => refusal.to_string(),
+                Err(error @ ProposeError::TooLarge { .. }) => error.to_string(),
+                Err(error) => {
+                    tracing::debug!(%error, "blacklist events are not counted yet");
+                    tokio::time::sleep(RETRY_PAUSE).await;
+                    continue;
+                }
+            };
+            tracing::error!(error, "the fleet refused blacklist events; they are lost");
+            METRICS.blacklist_events_dropped_total.inc_by(events.len() as u64);
+            return;
+        }
+    }
+}
+
+impl std::fmt::Debug for EventRecorder {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("EventRecorder").finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,258 @@
+//! Delivery status notifications: RFC 3464 in the multipart/report of RFC 6522, and RFC 6533
+//! where addresses are not ASCII. Pure.
+//!
+//! Replies, addresses, envelope IDs and messages come from others, so they are cleaned and
+//! truncated here.
+
+use std::fmt::Write as _;
+
+use super::{field, original};
+use crate::base::smtp::{DsnKind, Enhanced, Envelope, Recipient, Ret, date, xtext};
+
+/// One recipient of a report.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Reported {
+    /// Index into the envelope's recipients.
+    pub recipient: u32,
+    /// The status code.
+    pub status: Enhanced,
+    /// The name of the remote server, if one was reached.
+    pub remote: Option<String>,
+    /// Its reply, or a description of another error.
+    pub diagnostic: String,
+    /// Whether `diagnostic` is a reply of the remote server.
+    pub is_reply: bool,
+    /// The last attempt, if there was one: microseconds since 1970, UTC.
+    pub attempted_at_us: Option<u64>,
+}
+
+/// The content of a DSN. The caller sends it with the null return path.
+#[derive(Debug, Clone, Copy)]
+pub struct Report<'a> {
+    /// Failed, delayed or relayed.
+    pub kind: DsnKind,
+    /// Our host name.
+    pub host: &'a str,
+    /// The queue ID of the DSN, from which its Message-ID is derived.
+    pub id: &'a str,
+    /// The queue ID of the original message.
+    pub about: &'a str,
+    /// Now: microseconds since 1970, UTC.
+    pub now_us: u64,
+    /// For a delay: when the message expires.
+    pub retry_until_us: Option<u64>,
+    /// The envelope of the original message, which has a sender.
+    pub envelope: &'a Envelope,
+    /// At least one recipient.
+    pub recipients: &'a [Reported],
+    /// Return only the header of the message, even if RET requests all of it.
+    pub headers_only: bool,
+    /// The text of the message as it is sent, or at least its beginning.
+    pub text: &'a [u8],
+    /// The size of the whole text.
+    pub bytes: u64,
+}
+
+impl Report<'_> {
+    /// Whether the report can only go to servers that offer SMTPUTF8 (RFC 6533).
+    pub fn needs_smtputf8(&self) -> bool {
+        let sender_is_ascii = self.envelope.mail_from.as_ref().is_none_or(|a| a.is_ascii());
+        let recipients_are_ascii =
+            self.recipients().all(|(_, recipient)| recipient.address.is_ascii());
+        self.envelope.smtputf8 || !sender_is_ascii || !recipients_are_ascii
+    }
+
+    fn recipients(&self) -> impl Iterator<Item = (&Reported, &Recipient)> {
+        self.recipients.iter().filter_map(|reported| {
+            let index = usize::try_from(reported.recipient).ok()?;
+            Some((reported, self.envelope.recipients.get(index)?))
+        })
+    }
+}
+
+/// The DSN as it is sent: dot-stuffed, with CRLF, without the final dot. If it is not ASCII, it
+/// requires 8BITMIME.
+pub fn compose(report: &Report<'_>) -> Vec<u8> {
+    let utf8 = report.needs_smtputf8();
+    let wants_all = !report.headers_only && report.envelope.ret == Some(Ret::Full);
+    let (returned, is_whole) = match report.kind {
+        DsnKind::Failed if wants_all => match original::whole(report.text, report.bytes) {
+            Some(text) => (text, true),
+            None => (original::header(report.text), false),
+        },
+        // RET applies to failures only (RFC 3461 section 4.3).
+        _ => (original::header(report.text), false),
+    };
+    let boundary = boundary(report.id, &returned);
+    let mut out = String::with_capacity(4096);
+    write_header(&mut out, report, &boundary, utf8 || !returned.is_ascii());
+    write_explanation(&mut out, report, &boundary, utf8);
+    write_status(&mut out, report, &boundary, utf8);
+    let kind = match (is_whole, utf8) {
+        (true, false) => "message/rfc822",
+        (true, true) => "message/global",
+        (false, false) => "text/rfc822-headers",
+        (false, true) => "message/global-headers",
+    };
+    let _ = write!(out, "--{boundary}\r\nContent-Type: {kind}\r\n");
+    if !returned.is_ascii() {
+        out.push_str("Content-Transfer-Encoding: 8bit\r\n");
+    }
+    out.push_str("\r\n");
+    // No line above begins with a dot, and the returned text is dot-stuffed already.
+    let mut text = out.into_bytes();
+    text.extend_from_slice(&returned);
+    text.extend_from_slice(format!("\r\n--{boundary}--\r\n").as_bytes());
+    text
+}
+
+/// A boundary that does not occur in the returned text.
+fn boundary(id: &str, returned: &[u8]) -> String {
+    let id = id.chars().filter(char::is_ascii_alphanumeric).take(40).collect::<String>();
+    let mut boundary = format!("=_report_{id}");
+    while memchr::memmem::find(returned, boundary.as_bytes()).is_some() {
+        boundary.push('_');
+    }
+    boundary
+}
+
+fn write_header(out: &mut String, report: &Report<'_>, boundary: &str, eight_bit: bool) {
+    let utf8 = report.needs_smtputf8();
+    let host = field::clean(report.host, utf8);
+    let to = match &report.envelope.mail_from {
+        Some(sender) => sender.to_string(),
+        None => format!("postmaster@{host}"),
+    };
+    let subject = match report.kind {
+        DsnKind::Failed => "Your message could not be delivered",
+        DsnKind::Delayed => "Your message is delayed",
+        DsnKind::Relayed => "Your message was relayed",
+    };
+    field::write(out, "Date", &date(report.now_us), utf8);
+    field::write(out, "From", &format!("Mail Delivery System <MAILER-DAEMON@{host}>"), utf8);
+    field::write(out, "To", &format!("<{to}>"), utf8);
+    field::write(out, "Subject", subject, utf8);
+    field::write(out, "Message-ID", &format!("<{}@{host}>", report.id), utf8);
+    field::write(out, "Auto-Submitted", "auto-replied", utf8);
+    field::write(out, "MIME-Version", "1.0", utf8);
+    if eight_bit {
+        // RFC 2045 section 6.4: a multipart is as wide as its widest part.
+        field::write(out, "Content-Transfer-Encoding", "8bit", utf8);
+    }
+    let _ = write!(
+        out,
+        "Content-Type: multipart/report; report-type=delivery-status;\r\n boundary=\"{boundary}\"\
+         \r\n\r\nThis is a delivery report in MIME format.\r\n\r\n"
+    );
+}
+
+/// The part for people.
+fn write_explanation(out: &mut String, report: &Report<'_>, boundary: &str, utf8: bool) {
+    let charset = if utf8 { "utf-8" } else { "us-ascii" };
+    let _ = write!(out, "--{boundary}\r\nContent-Type: text/plain; charset={charset}\r\n");
+    out.push_str(if utf8 { "Content-Transfer-Encoding: 8bit\r\n\r\n" } else { "\r\n" });
+    let host = field::clean(report.host, utf8);
+    let _ = write!(out, "This is the mail relay {host}.\r\n\r\n");
+    let arrived = date(report.envelope.origin.received_at_us);
+    let _ = write!(out, "Your message of {arrived} ");
+    match (report.kind, report.retry_until_us) {
+        (DsnKind::Failed, _) => out.push_str(
+            "could not be delivered to the\r\nrecipients below. It will not be tried again.\r\n",
+        ),
+        (DsnKind::Delayed, until) => {
+            out.push_str(
+                "has not yet been delivered to\r\nthe recipients below. You do not need to do \
+                 anything: delivery will be retried",
+            );
+            let until = until.map(|until| format!("\r\nuntil {}", date(until)));
+            let _ = write!(out, "{}.\r\n", until.unwrap_or_default());
+        }
+        (DsnKind::Relayed, _) => out.push_str(
+            "was relayed to the servers\r\nof the recipients below, which send no delivery \
+             reports.\r\n",
+        ),
+    }
+    for (reported, recipient) in report.recipients() {
+        out.push_str("\r\n");
+        // Folded like a field: the address is its name.
+        let name = format!("<{}>", field::clean(recipient.address.as_str(), utf8));
+        // Like the bounces of other mail servers, which programs parse.
+        let diagnostic = match &reported.remote {
+            Some(remote) if reported.is_reply => format!("{remote} said: {}", reported.diagnostic),
+            _ => reported.diagnostic.clone(),
+        };
+        field::write(out, &name, &diagnostic, utf8);
+    }
+    let _ = write!(out, "\r\nReference for the postmaster: {}.\r\n\r\n", {
+        field::clean(report.about, false)
+    });
+}
+
+/// The part for machines.
+fn write_status(out: &mut String, report: &Report<'_>, boundary: &str, utf8: bool) {
+    let kind = if utf8 { "message/global-delivery-status" } else { "message/delivery-status" };
+    let _ = write!(out, "--{boundary}\r\nContent-Type: {kind}\r\n");
+    out.push_str(if utf8 { "Content-Transfer-Encoding: 8bit\r\n\r\n" } else { "\r\n" });
+    field::write(out, "Reporting-MTA", &format!("dns; {}", report.host), utf8);
+    if let Some(envid) = &report.envelope.envid {
+        let decoded = xtext::decode(envid);
+        field::write(out, "Original-Envelope-Id", decoded.as_ref().unwrap_or(envid), utf8);
+    }
+    let arrived = date(report.envelope.origin.received_at_us);
+    field::write(out, "Arrival-Date", &arrived, utf8);
+    for (reported, recipient) in report.recipients() {
+        out.push_str("\r\n");
+        write_recipient(out, report, reported, recipient, utf8);
+    }
+    out.push_str("\r\n");
+}
+
+fn write_recipient(
+    out: &mut String,
+    report: &Report<'_>,
+    reported: &Reported,
+    recipient: &Recipient,
+    utf8: bool,
+) {
+    let mut add = |name: &str, value: &str| field::write(out, name, value, utf8);
+    if let Some(original) = recipient.orcpt.as_deref().and_then(original_recipient) {
+        add("Original-Recipient", &original);
+    }
+    let kind = if recipient.address.is_ascii() { "rfc822" } else { "utf-8" };
+    add("Final-Recipient", &format!("{kind}; {}", recipient.address));
+    add(
+        "Action",
+        match report.kind {
+            DsnKind::Failed => "failed",
+            DsnKind::Delayed => "delayed",
+            DsnKind::Relayed => "relayed",
+        },
+    );
+    add("Status", &reported.status.to_string());
+    if let Some(remote) = &reported.remote {
+        add("Remote-MTA", &format!("dns; {remote}"));
+    }
+    let kind = if reported.is_reply { "smtp" } else { "x-mxfleet" };
+    add("Diagnostic-Code", &format!("{kind}; {}", reported.diagnostic));
+    if let Some(at) = reported.attempted_at_us {
+        add("Last-Attempt-Date", &date(at));
+    }
+    if let (DsnKind::Delayed, Some(until)) = (report.kind, report.retry_until_us) {
+        add("Will-Retry-Until", &date(until));
+    }
+}
+
+/// ORCPT for people: `type; address`, decoded where that gives printable text. `None` if it is no
+/// ORCPT.
+fn original_recipient(orcpt: &str) -> Option<String> {
+    let (kind, address) = orcpt.split_once(';')?;
+    let is_atom = |c: char| c.is_ascii_alphanumeric() || c == '-';
+    if kind.is_empty() || !kind.chars().all(is_atom) || address.is_empty() {
+        return None;
+    }
+    let address = xtext::decode(address).unwrap_or_else(|| address.to_owned());
+    Some(format!("{kind}; {address}"))
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,381 @@
+//! Notifies the sender of a message about its recipients (stage 9).
+//!
+//! [`policy`] decides whether the sender is notified. The DSN is stored in the spool and then
+//! delivered as any other message. The trace records whether the sender was notified.
+//!
+//! # Each result is reported once
+//!
+//! 1. The DSN is on stable storage before the spool records the result of its recipients. If it
+//!    cannot be stored, there is no result, and delivery is attempted again.
+//! 2. Its envelope names the message and recipients ([`Generated`]). After a crash before the
+//!    result was recorded, the DSN is found in the queue, and `recovery.rs` records the result at
+//!    startup.
+//! 3. It is delivered only after the result was recorded. The spool's log preserves this order.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use mxfleet_cluster::{Cluster, settings};
+
+use super::budget::Budget;
+use super::dsn::{self, Report, Reported};
+use super::generated::GeneratedMail;
+use super::local::LocalDomains;
+use super::original::FULL_BYTES_MAX;
+use super::policy::{self, Cause, Facts, NoBounce, Rule, Terms};
+use crate::base::authentication::{Authenticator, Client};
+use crate::base::smtp::{
+    Address, Authentication, DsnKind, Enhanced, Envelope, Generated, GeneratedKind,
+};
+use crate::base::system::clock::{wall_ms, wall_us};
+use crate::base::telemetry::metrics::METRICS;
+use crate::delivery::attempt::LoadedMessage;
+use crate::delivery::worker::excerpt;
+use crate::reports::trace::{Notification, Trace};
+use crate::spool::{EntryId, Queued, Spool, SpoolError};
+
+/// Notifies senders. One serves the whole node.
+pub struct Notifier {
+    pub(crate) spool: Spool,
+    pub(crate) cluster: Cluster,
+    authenticator: Authenticator,
+    pub(crate) trace: Trace,
+    pub(crate) hostname: String,
+    pub(crate) domains: LocalDomains,
+    pub(crate) generated: Arc<GeneratedMail>,
+    budget: Mutex<Budget>,
+}
+
+/// What [`Notifier`] works with.
+pub struct NotifierParts {
+    /// Stores DSNs.
+    pub spool: Spool,
+    /// Has the settings and customers' domains.
+    pub cluster: Cluster,
+    /// Verifies senders.
+    pub authenticator: Authenticator,
+    /// Records whether senders were notified.
+    pub trace: Trace,
+    /// The name of this host in DSNs.
+    pub hostname: String,
+    /// The domains of this host.
+    pub domains: LocalDomains,
+    /// The generated mail in the queue.
+    pub generated: Arc<GeneratedMail>,
+}
+
+/// A recipient to be reported. All in one call have the same kind of DSN.
+pub struct RecipientReport {
+    /// Its index in the envelope.
+    pub recipient: u32,
+    /// What happened.
+    pub cause: Cause,
+    /// The status code.
+    pub dsn: Enhanced,
+    /// The reply of the server, or another reason.
+    pub text: String,
+    /// `text` is a reply.
+    pub is_reply: bool,
+    /// The server, as `name[ip]:port`.
+    pub relay: Option<String>,
+    /// The last attempt: microseconds since 1970, UTC.
+    pub attempted_at_us: Option<u64>,
+}
+
+/// The message that is reported.
+#[derive(Clone, Copy)]
+pub struct Original<'a> {
+    /// Its queue ID.
+    pub id: EntryId,
+    /// The queue ID under which notifications are remembered: its own, or that of a DSN that a
+    /// server returned for it.
+    pub key: EntryId,
+    /// The message.
+    pub message: &'a LoadedMessage,
+}
+
+/// Which recipients were reported.
+#[derive(Default)]
+pub struct Notified {
+    no_bounce: HashMap<u32, Option<NoBounce>>,
+    /// The DSN, to be queued when the results are recorded.
+    pub dsn: Option<Queued>,
+}
+
+impl Notified {
+    /// Whether the sender was notified of this recipient.
+    pub fn includes(&self, recipient: u32) -> bool {
+        matches!(self.no_bounce.get(&recipient), Some(None))
+    }
+
+    /// Why the sender was not notified of this recipient.
+    pub fn no_bounce(&self, recipient: u32) -> Option<NoBounce> {
+        self.no_bounce.get(&recipient).copied().flatten()
+    }
+}
+
+/// Whether the sender is notified of one recipient.
+#[derive(Clone, Copy)]
+enum Decision {
+    Notify(Terms),
+    /// A DSN about it is in the queue.
+    AlreadyNotified,
+    Suppress(NoBounce),
+}
+
+impl Decision {
+    fn no_bounce(self) -> Option<NoBounce> {
+        match self {
+            Self::Notify(_) | Self::AlreadyNotified => None,
+            Self::Suppress(why) => Some(why),
+        }
+    }
+}
+
+impl Notifier {
+    /// A notifier without a history.
+    pub fn new(parts: NotifierParts) -> Self {
+        let NotifierParts { spool, cluster, authenticator, trace, hostname, domains, generated } =
+            parts;
+        let budget = Mutex::default();
+        Self { spool, cluster, authenticator, trace, hostname, domains, generated, budget }
+    }
+
+    /// Notify the sender of a message about these recipients, as far as the policy allows. An error
+    /// means that the DSN could not be stored and nothing was reported.
+    pub async fn notify(
+        &self,
+        original: Original<'_>,
+        reports: &[RecipientReport],
+    ) -> Result<Notified, SpoolError> {
+        let Original { id, message, .. } = original;
+        let Some(kind) = reports.first().map(|report| report.cause.kind()) else {
+            return Ok(Notified::default());
+        };
+        let mut decisions = self.decide(original, reports).await;
+        let terms = decisions.iter().filter_map(|decision| match decision {
+            Decision::Notify(terms) => Some(*terms),
+            Decision::AlreadyNotified | Decision::Suppress(_) => None,
+        });
+        let terms = terms.reduce(|a, b| Terms {
+            headers_only: a.headers_only || b.headers_only,
+            budgeted: a.budgeted || b.budgeted,
+        });
+        let mut dsn = None;
+        if let Some(terms) = terms {
+            if terms.budgeted && !self.spend(&message.envelope) {
+                for decision in &mut decisions {
+                    if let Decision::Notify(_) = decision {
+                        *decision = Decision::Suppress(NoBounce::BudgetExceeded);
+                    }
+                }
+            } else {
+                let included = reports.iter().zip(&decisions);
+                let included = included.filter(|(_, found)| matches!(found, Decision::Notify(_)));
+                let included: Vec<&RecipientReport> = included.map(|(report, _)| report).collect();
+                dsn = Some(self.store_dsn(original, &included, terms).await?);
+            }
+        }
+        let dsn_id = dsn.as_ref().map(|queued| queued.id.to_string());
+        for (report, decision) in reports.iter().zip(&decisions) {
+            self.record(id, &message.envelope, report, decision.no_bounce(), dsn_id.as_deref());
+        }
+        let recipients = reports.iter().map(|report| report.recipient);
+        let no_bounce = recipients.zip(decisions.iter().map(|found| found.no_bounce())).collect();
+        tracing::debug!(%id, kind = kind.as_str(), dsn = dsn_id, "sender notified");
+        Ok(Notified { no_bounce, dsn })
+    }
+
+    /// A DSN about deliveries could not be stored. They cannot be undone, so nobody is notified.
+    pub(super) fn record_lost(
+        &self,
+        original: Original<'_>,
+        reports: &[RecipientReport],
+        error: &SpoolError,
+    ) {
+        let Original { id, message, .. } = original;
+        tracing::error!(%id, %error, "lost the notification of a successful delivery");
+        for report in reports {
+            self.record(id, &message.envelope, report, Some(NoBounce::NotStored), None);
+        }
+    }
+
+    async fn decide(&self, original: Original<'_>, reports: &[RecipientReport]) -> Vec<Decision> {
+        let message = original.message;
+        let rules: Vec<Rule> = reports
+            .iter()
+            .map(|report| self.rule(message, report.recipient, report.cause))
+            .collect();
+        let must_verify = rules.iter().any(|rule| matches!(rule, Rule::SendIfAuthentic(_)));
+        let found = if must_verify { self.authentication(message).await } else { None };
+        let domain = message.envelope.mail_from.as_ref().map_or("", |sender| sender.domain());
+        let decide = |(rule, report): (&Rule, &RecipientReport)| {
+            let kind = GeneratedKind::Dsn(report.cause.kind());
+            match *rule {
+                Rule::Suppress(why) => Decision::Suppress(why),
+                _ if self.generated.contains(original.key, kind, report.recipient) => {
+                    Decision::AlreadyNotified
+                }
+                Rule::Send(terms) => Decision::Notify(terms),
+                Rule::SendIfAuthentic(terms) => {
+                    match found.as_ref().filter(|found| found.is_of(domain)) {
+                        None => Decision::Suppress(NoBounce::NotAuthentic),
+                        Some(found) => {
+                            let budgeted = terms.budgeted || !found.is_by_spf();
+                            Decision::Notify(Terms { budgeted, ..terms })
+                        }
+                    }
+                }
+            }
+        };
+        rules.iter().zip(reports).map(decide).collect()
+    }
+
+    /// The policy for one recipient, before the sender is verified.
+    pub(super) fn rule(&self, message: &LoadedMessage, recipient: u32, cause: Cause) -> Rule {
+        let view = self.cluster.view();
+        let sender = &message.envelope.mail_from;
+        let domain = sender.as_ref().map_or("", |sender| sender.domain());
+        let is_own = self.domains.is_hostname(domain);
+        let is_customer = view.domains().get(domain).is_some();
+        let non_customers = view.settings().get(settings::bounce::NON_CUSTOMER);
+        match message.envelope.recipients.get(recipient as usize) {
+            None => Rule::Suppress(NoBounce::NotRequested),
+            Some(recipient) => {
+                policy::rule(Facts { cause, sender, recipient, is_own, is_customer, non_customers })
+            }
+        }
+    }
+
+    /// Whether SPF and DKIM confirm the sender. They are checked now if they could not be checked
+    /// when the message arrived.
+    pub async fn authentication(&self, message: &LoadedMessage) -> Option<Authentication> {
+        let envelope = &message.envelope;
+        let sender = envelope.mail_from.as_ref()?;
+        if let Some(found) = &envelope.authentication
+            && (found.is_of(sender.domain()) || !found.is_incomplete())
+        {
+            return Some(found.clone());
+        }
+        self.authenticate(message, sender).await
+    }
+
+    /// Check whether a message is from `sender`; `None` if this is not possible.
+    pub(crate) async fn authenticate(
+        &self,
+        message: &LoadedMessage,
+        sender: &Address,
+    ) -> Option<Authentication> {
+        let origin = &message.envelope.origin;
+        let client = Client { ip: origin.ip?, helo: &origin.helo };
+        let mut evidence = self.authenticator.later(sender)?;
+        if let Err(error) = message.read(usize::MAX, |piece| evidence.see(piece)).await {
+            tracing::warn!(%error, "cannot read a message to verify its signatures");
+            return None;
+        }
+        Some(self.authenticator.check(evidence, client, Some(sender)).await)
+    }
+
+    fn spend(&self, envelope: &Envelope) -> bool {
+        let rate = self.cluster.view().settings().get(settings::bounce::BUDGET);
+        let domain = envelope.mail_from.as_ref().map_or("", |sender| sender.domain());
+        let mut budget = self.budget.lock().unwrap_or_else(PoisonError::into_inner);
+        budget.spend(domain, rate, wall_ms())
+    }
+
+    async fn store_dsn(
+        &self,
+        original: Original<'_>,
+        reports: &[&RecipientReport],
+        terms: Terms,
+    ) -> Result<Queued, SpoolError> {
+        let Original { id, key, message } = original;
+        let mut beginning = Vec::new();
+        // One byte more than is ever returned shows that the text is longer.
+        let read = message.read(FULL_BYTES_MAX + 1, |piece| beginning.extend_from_slice(piece));
+        if let Err(error) = read.await {
+            tracing::warn!(%id, %error, "a DSN does not include the headers of the message");
+        }
+        let kind = reports.first().map_or(DsnKind::Failed, |report| report.cause.kind());
+        let lifetime = self.cluster.view().settings().get(settings::queue::LIFETIME);
+        let lifetime_us = u64::try_from(lifetime.as_micros()).unwrap_or(u64::MAX);
+        let mut draft = self
+            .spool
+            .begin(beginning.len() as u64)
+            .map_err(|_| SpoolError::Disk("the spool is full, so no DSN can be stored".into()))?;
+        let recipients: Vec<Reported> = reports.iter().map(|report| report.for_dsn()).collect();
+        let report = Report {
+            kind,
+            host: &self.hostname,
+            id: &draft.id().to_string(),
+            about: &id.to_string(),
+            now_us: wall_us(),
+            retry_until_us: Some(id.micros().saturating_add(lifetime_us)),
+            envelope: &message.envelope,
+            recipients: &recipients,
+            headers_only: terms.headers_only,
+            text: &beginning,
+            bytes: message.stored_bytes(),
+        };
+        let text = dsn::compose(&report);
+        let recipients = reports.iter().map(|report| report.recipient).collect();
+        let kind = GeneratedKind::Dsn(kind);
+        let generated = Generated { kind, id: key.to_string(), recipients };
+        let to = message.envelope.mail_from.iter();
+        let (is_ascii, smtputf8) = (text.is_ascii(), report.needs_smtputf8());
+        let envelope = Envelope::own(to, &self.hostname, wall_us(), is_ascii, smtputf8);
+        draft.push(&text).await?;
+        draft.commit(Envelope { generated: Some(generated), ..envelope }).await
+    }
+
+    /// Count a notification, and record it in the trace. Delays without a notification are normal.
+    fn record(
+        &self,
+        id: EntryId,
+        envelope: &Envelope,
+        report: &RecipientReport,
+        no_bounce: Option<NoBounce>,
+        dsn_id: Option<&str>,
+    ) {
+        let kind = report.cause.kind();
+        let outcome = if no_bounce.is_some() { "suppressed" } else { "sent" };
+        let reason = no_bounce.map_or("", NoBounce::as_str);
+        if kind != DsnKind::Delayed || no_bounce.is_none() {
+            METRICS.dsns_total.with_label_values(&[kind.as_str(), outcome, reason]).inc();
+        }
+        if kind != DsnKind::Failed && no_bounce.is_some() {
+            return;
+        }
+        let Some(to) = envelope.recipients.get(report.recipient as usize) else { return };
+        let reply = excerpt(report.text.clone());
+        let notification = Notification {
+            at_us: wall_us(),
+            kind,
+            suppressed: no_bounce.map(|why| why.as_str().to_owned()),
+            dsn: dsn_id.filter(|_| no_bounce.is_none()).map(str::to_owned),
+            reply: no_bounce.map_or(reply.clone(), |why| why.after(&reply)),
+        };
+        self.trace.notified(id, &to.address, report.dsn, notification);
+    }
+}
+
+impl<'a> Original<'a> {
+    /// A message that is still queued.
+    pub fn queued(id: EntryId, message: &'a LoadedMessage) -> Self {
+        Self { id, key: id, message }
+    }
+}
+
+impl RecipientReport {
+    fn for_dsn(&self) -> Reported {
+        let name = |relay: &String| relay.split('[').next().unwrap_or_default().to_owned();
+        Reported {
+            recipient: self.recipient,
+            status: self.dsn,
+            remote: self.relay.as_ref().map(name),
+            diagnostic: self.text.clone(),
+            is_reply: self.is_reply,
+            attempted_at_us: self.attempted_at_us,
+        }
+    }
+}

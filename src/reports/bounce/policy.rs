@@ -1,0 +1,233 @@
+//! Decides whether the sender of a message receives a DSN. Pure.
+//!
+//! Most mail that fails here has a forged sender, so that a bounce would be backscatter. Only
+//! senders confirmed by SPF or DKIM receive one, unless the setting `bounce.non_customer` allows
+//! others. RFC 5321 section 6.2 permits this for abusive mail. Suppressed bounces are in the
+//! trace.
+
+use mxfleet_cluster::settings::NonCustomers;
+
+use crate::base::smtp::{DsnKind, Notify, Recipient, ReversePath};
+
+/// What happened to a recipient.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum Cause {
+    /// The server rejected the message, or no server can accept it.
+    Rejected,
+    /// `queue.lifetime` is over, or an operator returned the message.
+    Expired,
+    /// The message has been queued for `queue.warn_after`.
+    Delayed,
+    /// A server without DSN support accepted the message.
+    Relayed,
+}
+
+impl Cause {
+    /// The kind of DSN that reports it.
+    pub fn kind(self) -> DsnKind {
+        match self {
+            Self::Rejected | Self::Expired => DsnKind::Failed,
+            Self::Delayed => DsnKind::Delayed,
+            Self::Relayed => DsnKind::Relayed,
+        }
+    }
+}
+
+/// The input of the decision.
+#[derive(Debug, Clone, Copy)]
+pub struct Facts<'a> {
+    /// What happened.
+    pub cause: Cause,
+    /// MAIL FROM.
+    pub sender: &'a ReversePath,
+    /// The recipient.
+    pub recipient: &'a Recipient,
+    /// The sender's domain is a name of this host.
+    pub is_own: bool,
+    /// The sender's domain is a customer's.
+    pub is_customer: bool,
+    /// The setting `bounce.non_customer`.
+    pub non_customers: NonCustomers,
+}
+
+/// The decision.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum Rule {
+    /// Send a DSN.
+    Send(Terms),
+    /// Send a DSN if SPF or DKIM confirms the sender.
+    SendIfAuthentic(Terms),
+    /// Send none.
+    Suppress(NoBounce),
+}
+
+/// How a sender is notified.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub struct Terms {
+    /// Return only the headers of the message, even if RET requests all of it.
+    pub headers_only: bool,
+    /// The DSN counts towards `bounce.budget`. One that is based on DKIM alone always does, because
+    /// anybody can resend a signed message.
+    pub budgeted: bool,
+}
+
+/// Why the sender receives no DSN.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum NoBounce {
+    /// The message has no sender: it is a DSN itself.
+    NullSender,
+    /// The sender is an address of this host, which would cause a loop.
+    OwnAddress,
+    /// The sender did not request one (RFC 3461 section 4.1).
+    NotRequested,
+    /// The sender's domain is not a customer's.
+    NotCustomer,
+    /// Neither SPF nor DKIM confirms the sender.
+    NotAuthentic,
+    /// `bounce.budget` is exceeded for the sender's domain.
+    BudgetExceeded,
+    /// It could not be stored, and the message was already delivered.
+    NotStored,
+}
+
+impl NoBounce {
+    /// The name in metrics and the trace.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::NullSender => "null_sender",
+            Self::OwnAddress => "own_address",
+            Self::NotRequested => "not_asked",
+            Self::NotCustomer => "not_a_customer",
+            Self::NotAuthentic => "not_authentic",
+            Self::BudgetExceeded => "budget_spent",
+            Self::NotStored => "not_stored",
+        }
+    }
+
+    /// A reply with the explanation, as in the delivery log.
+    pub fn after(self, reply: &str) -> String {
+        format!("{reply}, no bounce: {}", self.explain())
+    }
+
+    /// The explanation in the delivery log.
+    pub fn explain(self) -> &'static str {
+        match self {
+            Self::NullSender => "the return path is empty",
+            Self::OwnAddress => "the sender is an address of this host",
+            Self::NotRequested => "the sender requested none",
+            Self::NotCustomer => "the sender's domain is not a customer's",
+            Self::NotAuthentic => "the sender passes neither SPF nor DKIM",
+            Self::BudgetExceeded => "bounce.budget is exceeded for the sender's domain",
+            Self::NotStored => "it could not be stored",
+        }
+    }
+}
+
+/// Decide about one recipient.
+pub fn rule(facts: Facts<'_>) -> Rule {
+    use NoBounce::{NotCustomer, NotRequested, NullSender, OwnAddress};
+    let external = Terms { headers_only: true, budgeted: true };
+    let customer = Terms { headers_only: false, budgeted: false };
+    match facts {
+        Facts { sender: None, .. } => Rule::Suppress(NullSender),
+        Facts { is_own: true, .. } => Rule::Suppress(OwnAddress),
+        Facts { cause, recipient, .. } if !wants(cause, recipient.notify) => {
+            Rule::Suppress(NotRequested)
+        }
+        Facts { is_customer: true, .. } => Rule::SendIfAuthentic(customer),
+        Facts { cause, non_customers, .. } => match (cause, non_customers) {
+            (Cause::Delayed | Cause::Relayed, _) => Rule::Suppress(NotCustomer),
+            (_, NonCustomers::Send) => Rule::Send(Terms { headers_only: false, ..external }),
+            (Cause::Expired, _) | (_, NonCustomers::Verified) => Rule::SendIfAuthentic(external),
+            (Cause::Rejected, NonCustomers::Suppress) => Rule::Suppress(NotCustomer),
+        },
+    }
+}
+
+/// Without NOTIFY failures are reported, and delays may be (RFC 3461 section 4.1).
+fn wants(cause: Cause, notify: Option<Notify>) -> bool {
+    match (cause, notify) {
+        (Cause::Relayed, notify) => notify.is_some_and(|notify| notify.success),
+        (_, None) => true,
+        (Cause::Delayed, Some(notify)) => notify.delay,
+        (Cause::Rejected | Cause::Expired, Some(notify)) => notify.failure,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::smtp::Address;
+
+    const CUSTOMER: Rule = Rule::SendIfAuthentic(Terms { headers_only: false, budgeted: false });
+    const EXTERNAL: Rule = Rule::SendIfAuthentic(Terms { headers_only: true, budgeted: true });
+
+    fn address() -> Address {
+        Address::parse("a@acme.test", false).unwrap()
+    }
+
+    fn recipient(notify: Option<Notify>) -> Recipient {
+        Recipient { address: address(), notify, orcpt: None }
+    }
+
+    #[test]
+    fn senders_are_notified_according_to_the_policy() {
+        use Cause::{Delayed, Expired, Rejected, Relayed};
+        use NoBounce::NotCustomer;
+        use NonCustomers::{Send, Suppress, Verified};
+        let anybody = Rule::Send(Terms { headers_only: false, budgeted: true });
+        let sender = Some(address());
+        let success = recipient(Some(Notify { success: true, failure: true, delay: true }));
+        for (cause, is_customer, non_customers, expected) in [
+            (Rejected, true, Suppress, CUSTOMER),
+            (Expired, true, Suppress, CUSTOMER),
+            (Delayed, true, Suppress, CUSTOMER),
+            (Relayed, true, Suppress, CUSTOMER),
+            (Rejected, true, Send, CUSTOMER),
+            (Expired, true, Send, CUSTOMER),
+            (Rejected, false, Suppress, Rule::Suppress(NotCustomer)),
+            (Rejected, false, Verified, EXTERNAL),
+            (Rejected, false, Send, anybody),
+            (Expired, false, Suppress, EXTERNAL),
+            (Expired, false, Send, anybody),
+            (Delayed, false, Send, Rule::Suppress(NotCustomer)),
+            (Relayed, false, Send, Rule::Suppress(NotCustomer)),
+        ] {
+            let (sender, recipient, is_own) = (&sender, &success, false);
+            let facts = Facts { cause, sender, recipient, is_own, is_customer, non_customers };
+            assert_eq!(rule(facts), expected, "{facts:?}");
+            let none = Facts { sender: &None, ..facts };
+            assert_eq!(rule(none), Rule::Suppress(NoBounce::NullSender));
+            let own = Facts { is_own: true, ..facts };
+            assert_eq!(rule(own), Rule::Suppress(NoBounce::OwnAddress));
+        }
+    }
+
+    #[test]
+    fn the_notify_parameter_is_respected() {
+        let only = |success, failure, delay| Some(Notify { success, failure, delay });
+        for (notify, failed, late, relayed) in [
+            (None, true, true, false),
+            (Some(Notify::NEVER), false, false, false),
+            (only(true, false, false), false, false, true),
+            (only(false, true, false), true, false, false),
+            (only(false, false, true), false, true, false),
+        ] {
+            assert_eq!(wants(Cause::Rejected, notify), failed, "{notify:?}");
+            assert_eq!(wants(Cause::Expired, notify), failed, "{notify:?}");
+            assert_eq!(wants(Cause::Delayed, notify), late, "{notify:?}");
+            assert_eq!(wants(Cause::Relayed, notify), relayed, "{notify:?}");
+        }
+        let sender = Some(address());
+        let recipient = recipient(Some(Notify::NEVER));
+        let facts = Facts {
+            cause: Cause::Rejected,
+            sender: &sender,
+            recipient: &recipient,
+            is_own: false,
+            is_customer: true,
+            non_customers: NonCustomers::Send,
+        };
+        assert_eq!(rule(facts), Rule::Suppress(NoBounce::NotRequested));
+    }
+}

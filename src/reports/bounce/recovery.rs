@@ -1,0 +1,220 @@
+//! Completes the results that a crash kept from the spool.
+//!
+//! A DSN, and an event for the blacklist, are on disk before the spool records the result that they
+//! report. After a crash in between, only this host knows of them. So at startup, before anything
+//! is delivered or transferred, the results are recorded from these sources. Then there is no
+//! second attempt, and another crash can repeat neither the DSN nor the event.
+//!
+//! Mail to this host's own addresses is different: a part of the mail generated for it may be
+//! missing. This host completes it and does not transfer it before that.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use futures_util::future::BoxFuture;
+use mxfleet_cluster::{Cluster, RecipientEvent};
+
+use super::generated::GeneratedMail;
+use super::local::LocalDomains;
+use crate::base::smtp::{DsnKind, Enhanced, Envelope, Generated, GeneratedKind};
+use crate::base::system::clock::{wall_ms, wall_us};
+use crate::delivery::attempt::LoadedMessage;
+use crate::delivery::verdict::{Class, DsnRecipient, classify_dsn};
+use crate::delivery::worker::{Recovery, excerpt};
+use crate::reports::blacklist::{Event, EventRecorder};
+use crate::spool::{
+    EntryId, Message, Outcome, RecipientState, RecoveredEntry, Spool, StatusUpdate,
+};
+
+/// Maximum size of the machine-readable part of our DSNs.
+const DSN_BYTES_MAX: usize = 64 * 1024;
+/// The reply in the log if the server's reply is lost.
+const REPORTED: &str = "reported to the sender before the service was interrupted";
+const DELIVERED: &str = "delivered before the service was interrupted";
+
+/// Implements [`Recovery`].
+pub struct CrashRecovery {
+    /// Has the DSNs.
+    pub spool: Spool,
+    /// The replicated state.
+    pub cluster: Cluster,
+    /// Has the events.
+    pub blacklist: EventRecorder,
+    /// The domains of this host.
+    pub domains: LocalDomains,
+    /// The generated mail in the queue.
+    pub generated: Arc<GeneratedMail>,
+}
+
+/// A DSN that was queued at startup: its subject, and its report about each recipient.
+type Dsn = (Generated, Vec<DsnRecipient>);
+
+/// The result of a recipient that has none in the spool.
+struct Missing {
+    recipient: u32,
+    outcome: Outcome,
+    dsn: Enhanced,
+    reply: String,
+    /// The event that must still be recorded for the blacklist.
+    event: Option<RecipientEvent>,
+}
+
+impl CrashRecovery {
+    async fn missing_results(&self, message: &Message) -> Vec<StatusUpdate> {
+        let dsns = self.read_dsns(message.id).await;
+        let (mut missing, mut updates) = (Vec::new(), Vec::new());
+        // Generated mail causes no reports.
+        if message.envelope.is_generated() || !message.hold.is_ours() {
+            return updates;
+        }
+        for (index, state) in (0..).zip(&message.states) {
+            let Some(recipient) = message.envelope.recipients.get(index as usize) else { continue };
+            if state.outcome.is_some() || self.domains.contains(recipient.address.domain()) {
+                continue;
+            }
+            let event = self.blacklist.earlier_event(message.id, index);
+            match result((message.id, index), recipient.address.canonical(), &dsns, event) {
+                Some(found) => missing.push(found),
+                None => updates.extend(warned(index, state, &dsns)),
+            }
+        }
+        let events = missing.iter().filter_map(|found| self.event(message.id, found)).collect();
+        self.blacklist.record(events).await;
+        updates.extend(missing.into_iter().map(|found| StatusUpdate::Final {
+            recipient: found.recipient,
+            outcome: found.outcome,
+            dsn: found.dsn,
+            reply: excerpt(found.reply),
+            at_us: wall_us(),
+        }));
+        updates
+    }
+
+    fn event(&self, entry: EntryId, missing: &Missing) -> Option<Event> {
+        let event = missing.event.clone()?;
+        if let RecipientEvent::Accepted { address } = &event
+            && !self.blacklist.is_suspect(&self.cluster.view(), address)
+        {
+            return None;
+        }
+        Some(Event { entry, recipient: missing.recipient, event })
+    }
+
+    async fn read_dsns(&self, original: EntryId) -> Vec<Dsn> {
+        let mut dsns = Vec::new();
+        for id in self.generated.take_dsns(original) {
+            let spool = self.spool.clone();
+            let read = tokio::task::spawn_blocking(move || spool.load(id)).await;
+            let Ok(Ok(Some(dsn))) = read else { continue };
+            let Some(generated) = dsn.envelope.generated.clone() else { continue };
+            let (dsn, mut text) = (LoadedMessage::from_spool(dsn), Vec::new());
+            let read = dsn.read(DSN_BYTES_MAX, |piece| text.extend_from_slice(piece));
+            if let Err(error) = read.await {
+                tracing::warn!(%id, %error, "cannot read a DSN; its existence counts as a report");
+            }
+            dsns.push((generated, classify_dsn(&text)));
+        }
+        dsns
+    }
+}
+
+impl Recovery for CrashRecovery {
+    fn found(&self, entry: &RecoveredEntry) {
+        self.generated.found(entry);
+    }
+
+    fn incomplete(&self) -> BTreeSet<EntryId> {
+        let mut ids = self.generated.originals_at_startup();
+        ids.extend(self.blacklist.earlier());
+        ids
+    }
+
+    fn complete<'a>(&'a self, message: &'a Message) -> BoxFuture<'a, Vec<StatusUpdate>> {
+        Box::pin(self.missing_results(message))
+    }
+
+    fn must_stay(&self, message: &Message) -> bool {
+        let is_local = |index: u32| {
+            let recipient = message.envelope.recipients.get(index as usize);
+            recipient.is_some_and(|found| self.domains.contains(found.address.domain()))
+        };
+        let pending = (0..).zip(&message.states).filter(|(_, state)| state.outcome.is_none());
+        let mut local = pending.map(|(index, _)| index).filter(|index| is_local(*index)).peekable();
+        let has_event = |index| self.blacklist.earlier_event(message.id, index).is_some();
+        local.peek().is_some() && (self.generated.has_any(message.id) || local.any(has_event))
+    }
+
+    fn removed(&self, id: EntryId, envelope: &Envelope) {
+        self.generated.remove(id);
+        let original = envelope.generated.as_ref().and_then(|found| found.id.parse().ok());
+        if let Some(original) = original
+            && self.spool.hold_of(original).is_none()
+        {
+            self.generated.remove(original);
+        }
+    }
+}
+
+/// The result of a recipient according to the DSNs about its message and the blacklist's event.
+fn result(
+    (id, recipient): (EntryId, u32),
+    address: String,
+    dsns: &[Dsn],
+    event: Option<&RecipientEvent>,
+) -> Option<Missing> {
+    let failed = report_of(recipient, DsnKind::Failed, dsns);
+    let (outcome, dsn, reply, event) = match (event, failed) {
+        // The DSN, if any, was written before the event.
+        (Some(RecipientEvent::Rejected { reply, .. }), failed) => {
+            let outcome = if failed.is_some() { Outcome::Failed } else { Outcome::Suppressed };
+            let text = reply.split_once(' ').map_or("", |(_, text)| text);
+            let dsn = Enhanced::parse_prefix(text).map_or(Enhanced(5, 1, 1), |(dsn, _)| dsn);
+            (outcome, dsn, reply.clone(), None)
+        }
+        (Some(RecipientEvent::Accepted { .. }), _) => {
+            (Outcome::Delivered, Enhanced(2, 0, 0), DELIVERED.to_owned(), None)
+        }
+        (None, Some(report)) => {
+            let dsn = report.and_then(|found| found.status).unwrap_or(Enhanced(5, 0, 0));
+            let reply = report.and_then(|found| found.reply.clone());
+            let reply = reply.unwrap_or_else(|| REPORTED.to_owned());
+            let is_unknown = report.is_some_and(|found| found.class == Class::UnknownUser);
+            let event = is_unknown
+                .then(|| Event::rejected(id, recipient, address, wall_ms(), &reply).event);
+            (Outcome::Failed, dsn, reply, event)
+        }
+        (None, None) => {
+            report_of(recipient, DsnKind::Relayed, dsns)?;
+            let event = Some(RecipientEvent::Accepted { address });
+            (Outcome::Delivered, Enhanced(2, 0, 0), DELIVERED.to_owned(), event)
+        }
+    };
+    Some(Missing { recipient, outcome, dsn, reply, event })
+}
+
+/// Whether there is a DSN of this kind about a recipient, and what it reports if it is readable.
+fn report_of(recipient: u32, kind: DsnKind, dsns: &[Dsn]) -> Option<Option<&DsnRecipient>> {
+    dsns.iter().find_map(|(generated, reports)| {
+        let place = generated.recipients.iter().position(|other| *other == recipient)?;
+        let is_complete = reports.len() == generated.recipients.len();
+        let report = reports.get(place).filter(|_| is_complete);
+        (generated.kind == GeneratedKind::Dsn(kind)).then_some(report)
+    })
+}
+
+/// The sender was notified of a delay, which the spool has not recorded.
+fn warned(recipient: u32, state: &RecipientState, dsns: &[Dsn]) -> Option<StatusUpdate> {
+    if state.warned {
+        return None;
+    }
+    report_of(recipient, DsnKind::Delayed, dsns)?;
+    Some(StatusUpdate::Deferred {
+        recipient,
+        attempts: state.attempts,
+        due_us: state.due_us,
+        dsn: state.dsn.unwrap_or(Enhanced(4, 4, 1)),
+        reply: state.last_reply.clone().unwrap_or_default(),
+        at_us: state.at_us.unwrap_or_else(wall_us),
+        warned: true,
+    })
+}

@@ -1,0 +1,121 @@
+//! The keys that sign return paths. They are replicated, so that every host can verify all return
+//! paths; encrypted in the replicated state; and replaced regularly.
+
+use std::time::Duration;
+
+use mxfleet_cluster::{Cluster, Command, ProposeError, ReturnKey, ReturnPathCommand, VaultError};
+use ring::hmac;
+use tokio_util::sync::CancellationToken;
+
+use crate::base::system::clock::wall_ms;
+use crate::base::system::random;
+
+/// How long a key is used for new signatures.
+const KEY_LIFE_MS: u64 = 30 * 24 * 3_600_000;
+/// How often a node checks whether a new key is due. The first one proposes it.
+const EVERY: Duration = Duration::from_hours(1);
+/// For the audit log.
+const ACTOR: &str = "node";
+
+/// A key that is ready to sign and verify return paths.
+#[derive(Debug, Clone)]
+pub struct SigningKey {
+    /// Its number.
+    pub(super) number: u32,
+    pub(super) hmac: hmac::Key,
+}
+
+/// Why there is no new key.
+#[derive(Debug, thiserror::Error)]
+pub enum KeyError {
+    /// The fleet did not accept it.
+    #[error(transparent)]
+    Propose(#[from] ProposeError),
+    /// It cannot be encrypted.
+    #[error(transparent)]
+    Vault(#[from] VaultError),
+    /// The system has no random bytes.
+    #[error("the system provides no random bytes for a key")]
+    Entropy,
+}
+
+impl SigningKey {
+    /// The key with this number, from its bytes.
+    pub fn new(number: u32, secret: &[u8]) -> Self {
+        Self { number, hmac: hmac::Key::new(hmac::HMAC_SHA256, secret) }
+    }
+}
+
+/// The keys that sign return paths, the newest first.
+pub fn signing_keys(cluster: &Cluster) -> Result<Vec<SigningKey>, VaultError> {
+    let open = |key: &ReturnKey| {
+        let secret = cluster.open_sealed(&ReturnKey::about(key.number), &key.sealed)?;
+        Ok(SigningKey::new(key.number, &secret))
+    };
+    cluster.view().return_paths().keys().iter().map(open).collect()
+}
+
+/// Create the first key, if there is none.
+pub async fn ensure(cluster: &Cluster) -> Result<(), KeyError> {
+    match cluster.view().return_paths().keys() {
+        [] => next(cluster).await,
+        _ => Ok(()),
+    }
+}
+
+/// Replace the key when it is old, until `stop`.
+pub async fn rotate(cluster: Cluster, stop: CancellationToken) {
+    let mut every = tokio::time::interval(EVERY);
+    loop {
+        tokio::select! {
+            () = stop.cancelled() => return,
+            _ = every.tick() => {}
+        }
+        let view = cluster.view();
+        let now_ms = wall_ms();
+        let is_old = view
+            .return_paths()
+            .keys()
+            .first()
+            .is_some_and(|key| now_ms.saturating_sub(key.since_ms) >= KEY_LIFE_MS);
+        if is_old
+            && view.return_paths().is_used()
+            && let Err(error) = next(&cluster).await
+        {
+            tracing::warn!(%error, "cannot replace the key that signs return paths");
+        }
+    }
+}
+
+/// Propose the key after the newest. If another node was faster, its key is as good.
+async fn next(cluster: &Cluster) -> Result<(), KeyError> {
+    let newest = cluster.view().return_paths().keys().first().map_or(0, |key| key.number);
+    let number = newest.saturating_add(1);
+    let secret = random::secret().ok_or(KeyError::Entropy)?;
+    let sealed = cluster.seal(&ReturnKey::about(number), &secret)?;
+    let command = Command::ReturnPath(ReturnPathCommand::AddKey { number, sealed });
+    match cluster.change(ACTOR, wall_ms(), command).await? {
+        Ok(_) => tracing::info!(number, "replaced the key that signs return paths"),
+        Err(refusal) => tracing::debug!(%refusal, "another node has created the key"),
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_replicated_state_does_not_contain_what_signs() {
+        let cluster = Cluster::detached();
+        ensure(&cluster).await.unwrap();
+        let view = cluster.view();
+        let [row] = view.return_paths().keys() else { panic!("one key") };
+        let secret = cluster.open_sealed(&ReturnKey::about(row.number), &row.sealed).unwrap();
+        assert_eq!(secret.len(), 32);
+        assert!(!row.sealed.windows(8).any(|part| secret.windows(8).any(|s| s == part)));
+        let signed = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &secret), b"path");
+        let keys = signing_keys(&cluster).unwrap();
+        assert!(hmac::verify(&keys[0].hmac, b"path", signed.as_ref()).is_ok());
+    }
+}

@@ -1,0 +1,298 @@
+//! Processes the bounces that customers' servers send to VERP return paths.
+//!
+//! Everybody who receives a message can read its return path. So a bounce counts for the blacklist
+//! only if it comes from the customer: from a server that we deliver to, or from a client that SPF
+//! or DKIM confirms. Other bounces are only passed on to the sender.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio_util::sync::CancellationToken;
+
+use super::{Before, Sent, VerpRecords, VerpToken, signing_keys};
+use crate::base::config::Limits;
+use crate::base::smtp::dots::Unstuffer;
+use crate::base::smtp::{Address, DsnKind, Enhanced, Reply};
+use crate::base::system::clock::{millis, wall_ms, wall_us};
+use crate::base::telemetry::metrics::METRICS;
+use crate::delivery::attempt::LoadedMessage;
+use crate::delivery::route::Router;
+use crate::delivery::verdict::{Class, DsnRecipient, Scope, Verdict, classify_dsn};
+use crate::delivery::worker::excerpt;
+use crate::reports::blacklist::{Event, EventRecorder};
+use crate::reports::bounce::notify::{Notifier, Original, RecipientReport};
+use crate::reports::bounce::policy::{Cause, NoBounce};
+use crate::reports::trace::Notification;
+use crate::spool::{EntryId, Queued, ReadError};
+
+/// Maximum number of bytes of a bounce that are parsed.
+const BOUNCE_BYTES_MAX: usize = 512 * 1024;
+/// How often deliveries without a bounce are searched.
+const INTERVAL: Duration = Duration::from_secs(1);
+
+/// Receives bounces.
+pub struct VerpReceiver {
+    /// Notifies the sender of the bounced message.
+    pub notifier: Arc<Notifier>,
+    /// The messages that bounces may refer to.
+    pub records: VerpRecords,
+    /// Records rejections.
+    pub blacklist: EventRecorder,
+    /// Finds the servers of a customer.
+    pub router: Router,
+    /// Limits of the configuration.
+    pub limits: Arc<Limits>,
+}
+
+/// The result of processing a bounce.
+enum Processed {
+    /// It is complete: the result for the metric and the text for the log.
+    Done(&'static str, String),
+    /// It must be processed again; why.
+    Later(String),
+}
+
+/// A bounce about one recipient, whose return path is valid.
+struct Bounce {
+    /// The queue ID of the bounce.
+    id: EntryId,
+    token: VerpToken,
+    report: DsnRecipient,
+    /// The recipient that failed.
+    address: Address,
+}
+
+impl VerpReceiver {
+    /// Process a bounce that was sent to a return path. A message for the original sender is added
+    /// to `generated`.
+    pub async fn receive(
+        &self,
+        id: EntryId,
+        message: &LoadedMessage,
+        recipient: u32,
+        generated: &mut Vec<Queued>,
+    ) -> Verdict {
+        let processed = match self.parse(id, message, recipient).await {
+            Ok(bounce) => self.process(message, recipient, bounce, generated).await,
+            Err(processed) => processed,
+        };
+        match processed {
+            Processed::Done(result, text) => {
+                METRICS.dsns_received_total.with_label_values(&[result]).inc();
+                Verdict::Delivered { reply: Reply::new(250, Enhanced(2, 0, 0), text) }
+            }
+            Processed::Later(text) => {
+                Verdict::Retry { dsn: Enhanced(4, 3, 1), text, scope: Scope::Message }
+            }
+        }
+    }
+
+    async fn parse(
+        &self,
+        id: EntryId,
+        message: &LoadedMessage,
+        recipient: u32,
+    ) -> Result<Bounce, Processed> {
+        let Some(to) = message.envelope.recipients.get(recipient as usize) else {
+            return Err(Processed::Done("wrong_signature", "no such recipient".to_owned()));
+        };
+        let path = &to.address;
+        let keys = signing_keys(&self.notifier.cluster)
+            .map_err(|error| Processed::Later(format!("cannot verify the return path: {error}")))?;
+        // Its expiry was checked at RCPT.
+        let token =
+            VerpToken::open(&keys, path.local_part()).map_err(|forged| ignored(forged.as_str()))?;
+        let text = text_of(message)
+            .await
+            .map_err(|error| Processed::Later(format!("cannot read the bounce: {error}")))?;
+        let reports = classify_dsn(&text);
+        let address = |report: &DsnRecipient| {
+            let address = Address::parse(&report.recipient, true).ok()?;
+            token.is_for(&keys, &address.canonical()).then_some(address)
+        };
+        let is_report = !reports.is_empty();
+        let found = reports.into_iter().find_map(|report| Some((address(&report)?, report)));
+        let Some((address, report)) = found else {
+            return Err(ignored(if is_report { "other_recipient" } else { "not_a_report" }));
+        };
+        if !report.is_failure {
+            return Err(Processed::Done("no_failure", format!("{address}: {}", report.why)));
+        }
+        Ok(Bounce { id, token, report, address })
+    }
+
+    async fn process(
+        &self,
+        message: &LoadedMessage,
+        recipient: u32,
+        bounce: Bounce,
+        generated: &mut Vec<Queued>,
+    ) -> Processed {
+        let Bounce { id, token, report, address } = &bounce;
+        let why = match self.records.begin(token) {
+            Before::New => None,
+            Before::Seen => Some("seen_before"),
+            Before::Full => Some("too_many_kept"),
+        };
+        if let Some(why) = why {
+            return ignored(why);
+        }
+        let is_genuine = self.is_from_customer(message, address.domain()).await;
+        match self.notify_sender(&bounce).await {
+            Ok(dsn) => generated.extend(dsn),
+            Err(processed) => {
+                self.records.abandon(token);
+                return processed;
+            }
+        }
+        if is_genuine {
+            let key = address.canonical();
+            self.records.reported(&key);
+            let is_customer =
+                self.notifier.cluster.view().domains().get(address.domain()).is_some();
+            if report.class == Class::UnknownUser && is_customer {
+                // Under the ID of the bounce, because the original message has left the queue.
+                let event = Event::rejected(*id, recipient, key, wall_ms(), &reply_of(report));
+                self.blacklist.record(vec![event]).await;
+            }
+        }
+        let (records, noted) = (self.records.clone(), *token);
+        if let Err(error) = on_disk(move || records.note(&noted)).await {
+            tracing::error!(%token, %error, "cannot record a bounce; it could count twice");
+        }
+        let (result, note) = match (is_genuine, report.class) {
+            (false, _) => ("unverified", " (not counted: not sent by a server of the domain)"),
+            (true, Class::UnknownUser) => ("unknown_user", ""),
+            (true, _) => ("other_permanent", ""),
+        };
+        Processed::Done(result, format!("{address} of {}: {}{note}", token.id, report.why))
+    }
+
+    /// Whether a bounce comes from a server that we deliver to, or from a client that may send for
+    /// the customer's domain.
+    async fn is_from_customer(&self, bounce: &LoadedMessage, domain: &str) -> bool {
+        let Some(client) = bounce.envelope.origin.ip else { return false };
+        if self.router.is_server_of(domain, client).await {
+            return true;
+        }
+        // A bounce has no sender, so an address of the domain is checked instead.
+        let Ok(sender) = Address::parse(&format!("postmaster@{domain}"), false) else {
+            return false;
+        };
+        let found = self.notifier.authenticate(bounce, &sender).await;
+        found.is_some_and(|found| found.is_of(domain))
+    }
+
+    /// Notify the sender of the original message, if the policy allowed it at delivery and still
+    /// does.
+    async fn notify_sender(&self, bounce: &Bounce) -> Result<Option<Queued>, Processed> {
+        let Bounce { id, token, report, .. } = bounce;
+        if let Some(why) = token.no_bounce {
+            self.record_suppressed(bounce, why);
+            return Ok(None);
+        }
+        let (records, wanted) = (self.records.clone(), *token);
+        let sent = match on_disk(move || records.sent(&wanted)).await {
+            Ok(Some(sent)) => sent,
+            Ok(None) => {
+                return Err(ignored("unknown_message"));
+            }
+            Err(error) => {
+                return Err(Processed::Later(format!("cannot read the original message: {error}")));
+            }
+        };
+        let message = remembered(sent);
+        let original = Original { id: token.id, key: *id, message: &message };
+        let failed = RecipientReport {
+            recipient: 0,
+            cause: Cause::Rejected,
+            dsn: report.status.unwrap_or(Enhanced(5, 0, 0)),
+            text: reply_of(report),
+            is_reply: report.reply.is_some(),
+            relay: None,
+            attempted_at_us: None,
+        };
+        match self.notifier.notify(original, &[failed]).await {
+            Ok(notified) => Ok(notified.dsn),
+            Err(error) => Err(Processed::Later(format!("cannot notify the sender: {error}"))),
+        }
+    }
+
+    /// Record a failure whose bounce was suppressed when the message was delivered.
+    fn record_suppressed(&self, bounce: &Bounce, why: NoBounce) {
+        METRICS.dsns_total.with_label_values(&["failed", "suppressed", why.as_str()]).inc();
+        let notification = Notification {
+            at_us: wall_us(),
+            kind: DsnKind::Failed,
+            suppressed: Some(why.as_str().to_owned()),
+            dsn: None,
+            reply: why.after(&excerpt(reply_of(&bounce.report))),
+        };
+        let status = bounce.report.status.unwrap_or(Enhanced(5, 0, 0));
+        self.notifier.trace.notified(bounce.token.id, &bounce.address, status, notification);
+    }
+
+    /// Count mail as accepted if no bounce arrived within `verp_report_timeout`. Runs until `stop`.
+    pub async fn run(self: Arc<Self>, stop: CancellationToken) {
+        let mut interval = tokio::time::interval(INTERVAL);
+        interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        loop {
+            tokio::select! {
+                () = stop.cancelled() => return,
+                _ = interval.tick() => self.accept_unreported().await,
+            }
+        }
+    }
+
+    async fn accept_unreported(&self) {
+        let before_ms = wall_ms().saturating_sub(millis(self.limits.verp_report_timeout));
+        for (address, sent) in self.records.unreported(before_ms) {
+            let view = self.notifier.cluster.view();
+            let entry = view.blacklist().entry(&address, wall_ms());
+            let newest = entry.and_then(|entry| entry.rejections_ms.last().copied());
+            if newest.is_some_and(|rejected_ms| sent.at_ms <= rejected_ms) {
+                continue; // another host received a bounce
+            }
+            if self.blacklist.is_suspect(&view, &address) {
+                let event = Event::accepted(sent.id, sent.recipient, address);
+                self.blacklist.record(vec![event]).await;
+            } else {
+                self.blacklist.observe_accepted(&view, address, sent.at_ms);
+            }
+        }
+    }
+}
+
+/// A bounce is forged, repeated or unrelated.
+fn ignored(why: &'static str) -> Processed {
+    Processed::Done(why, format!("ignored: {why}"))
+}
+
+/// The beginning of a bounce, without the dots that SMTP adds.
+async fn text_of(bounce: &LoadedMessage) -> Result<Vec<u8>, ReadError> {
+    let (mut text, mut dots) = (Vec::new(), Unstuffer::default());
+    let read = bounce.read(BOUNCE_BYTES_MAX, |mut piece| {
+        while let Some(part) = dots.next(&mut piece) {
+            text.extend_from_slice(part);
+        }
+    });
+    read.await.map(|()| text)
+}
+
+async fn on_disk<T: Send + 'static>(
+    work: impl FnOnce() -> std::io::Result<T> + Send + 'static,
+) -> std::io::Result<T> {
+    tokio::task::spawn_blocking(work).await?
+}
+
+/// The reply that the bounce quotes, or else the rule that classified it.
+fn reply_of(report: &DsnRecipient) -> String {
+    report.reply.clone().unwrap_or_else(|| report.why.clone())
+}
+
+/// The recorded part of the original message.
+fn remembered(sent: Sent) -> LoadedMessage {
+    let header = format!("{}\r\n", sent.header);
+    let bytes = header.len() as u64;
+    LoadedMessage::in_memory(Arc::new(sent.envelope), Vec::new(), bytes, header.into_bytes().into())
+}

@@ -1,0 +1,117 @@
+//! Failed mail by the domain of the recipient, for customers and operators.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use rusqlite::{Connection, params};
+use serde::{Deserialize, Serialize};
+
+use super::{days, search, value};
+use crate::base::smtp::DsnKind;
+
+// Both leave out generated mail, which has no client.
+const COUNT: &str = "SELECT count(*) FROM notification n LEFT JOIN message m ON m.id = n.message \
+    WHERE n.domain = ?1 AND n.kind = ?2 AND n.suppressed IS NOT NULL \
+    AND (m.id IS NULL OR m.client IS NOT NULL)";
+const NEWEST: &str = "SELECT n.at, n.message, s.value, a.value, n.reply FROM notification n \
+    JOIN address a ON a.id = n.address LEFT JOIN message m ON m.id = n.message \
+    LEFT JOIN address s ON s.id = m.sender \
+    WHERE n.domain = ?1 AND n.kind = ?2 AND (?3 OR n.suppressed IS NOT NULL) \
+    AND (m.id IS NULL OR m.client IS NOT NULL) ORDER BY n.id DESC LIMIT ?4";
+
+/// Which failures are read.
+#[derive(Debug, Clone, Copy)]
+pub struct FailureQuery<'a> {
+    /// The domains of the recipients.
+    pub domains: &'a [&'a str],
+    /// Whether the newest failures include those that the sender was notified of.
+    pub with_bounces: bool,
+    /// Maximum number of newest failures.
+    pub newest_max: usize,
+    /// Maximum number of days.
+    pub days_max: usize,
+    /// Days that cannot be read within this time are left out.
+    pub timeout: Duration,
+}
+
+/// The result of a [`FailureQuery`].
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Failures {
+    /// Failures without a bounce, by domain.
+    pub counts: BTreeMap<String, u64>,
+    /// The newest failures, oldest first.
+    pub newest: Vec<Failure>,
+    /// The first day that was read, such as `2010-05-31`, if the time was too short for all.
+    pub since: Option<String>,
+}
+
+/// A message that could not be delivered to a recipient.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Failure {
+    /// When it failed: microseconds since 1970, UTC.
+    pub at_us: u64,
+    /// The queue ID.
+    pub id: String,
+    /// The sender; empty for the null reverse-path.
+    pub from: String,
+    /// The recipient.
+    pub to: String,
+    /// The last reply, and why the sender received no bounce.
+    pub reply: String,
+}
+
+/// Read the failures from the newest day to the oldest.
+pub(super) fn failures(dir: &Path, query: &FailureQuery<'_>) -> io::Result<Failures> {
+    let deadline = Instant::now() + query.timeout;
+    let mut failures = Failures::default();
+    let mut first_day = String::new();
+    for (start_us, path) in days::all(dir)?.into_iter().rev().take(query.days_max) {
+        if Instant::now() >= deadline {
+            failures.since = Some(first_day);
+            break;
+        }
+        first_day = days::name(start_us);
+        if let Err(error) =
+            search::open(&path).and_then(|db| read(&db, start_us, query, &mut failures))
+        {
+            // The other days are still useful, and the writer reports a damaged one.
+            tracing::warn!(%error, "cannot read {}", path.display());
+        }
+    }
+    failures.newest.sort_by_key(|failure| failure.at_us);
+    failures.newest.drain(..failures.newest.len().saturating_sub(query.newest_max));
+    Ok(failures)
+}
+
+fn read(
+    db: &Connection,
+    start_us: u64,
+    query: &FailureQuery<'_>,
+    failures: &mut Failures,
+) -> rusqlite::Result<()> {
+    let kind = value::dsn_code(DsnKind::Failed);
+    let (mut count, mut newest) = (db.prepare(COUNT)?, db.prepare(NEWEST)?);
+    for name in query.domains {
+        let Some(domain) = search::word(db, name)? else { continue };
+        let counted: u64 = count.query_row(params![domain, kind], |row| row.get(0))?;
+        if counted > 0 {
+            *failures.counts.entry((*name).to_owned()).or_default() += counted;
+        }
+        let selected = params![domain, kind, query.with_bounces, query.newest_max];
+        let found = newest.query_map(selected, |row| {
+            Ok(Failure {
+                at_us: start_us + row.get::<_, u64>(0)? * 1000,
+                id: days::id(start_us, row.get(1)?).map_or(String::new(), |id| id.to_string()),
+                from: row.get::<_, Option<String>>(2)?.unwrap_or_default(),
+                to: row.get(3)?,
+                reply: row.get(4)?,
+            })
+        })?;
+        for failure in found {
+            failures.newest.push(failure?);
+        }
+    }
+    Ok(())
+}

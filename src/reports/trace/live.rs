@@ -1,0 +1,269 @@
+//! Recent events for operators who follow the trace. They are kept only while somebody does.
+
+use std::borrow::Cow;
+use std::collections::VecDeque;
+use std::net::IpAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use serde::{Deserialize, Serialize};
+
+use super::record::{Filter, Outcome, OwnDomain, TraceRow, cut};
+use super::value;
+use crate::base::smtp::Envelope;
+use crate::base::system::clock::wall_us;
+use crate::base::telemetry::delivery_log::{Acceptance, Attempt, Rejection};
+
+/// Events that are kept. If there are more, the answer has the number of missing ones.
+const EVENTS_MAX: usize = 5000;
+/// Size of an answer. Other hosts refuse more than 2 MiB.
+const BYTES_MAX: usize = 1 << 20;
+/// Events are kept until nobody has asked for this time.
+const FOLLOWED_FOR: Duration = Duration::from_secs(15);
+
+/// Events since the last time.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Events {
+    /// The events, oldest first. Their time is that of the event.
+    pub rows: Vec<TraceRow>,
+    /// Where to continue.
+    pub next: u64,
+    /// Events that were not kept long enough.
+    pub missed: u64,
+}
+
+/// The recent events of this host.
+#[derive(Default)]
+pub(super) struct Live {
+    is_followed: AtomicBool,
+    kept: Mutex<Kept>,
+}
+
+#[derive(Default)]
+struct Kept {
+    events: VecDeque<Event>,
+    /// The number of the next event.
+    next: u64,
+    asked: Option<Instant>,
+}
+
+struct Event {
+    row: TraceRow,
+    /// As it would be stored.
+    author: Option<String>,
+    message_id: Option<String>,
+}
+
+impl Live {
+    pub(super) fn accepted(&self, acceptance: &Acceptance<'_>) {
+        if self.is_followed.load(Ordering::Relaxed) {
+            let recipients = acceptance.envelope.recipients.iter();
+            let events = recipients.map(|recipient| {
+                let to = recipient.address.as_str();
+                event(acceptance.id, acceptance.envelope, to, Outcome::Queued)
+            });
+            self.keep(events);
+        }
+    }
+
+    pub(super) fn attempted(&self, attempt: &Attempt<'_>) {
+        if self.is_followed.load(Ordering::Relaxed) {
+            let event = event(attempt.id, attempt.envelope, attempt.to(), attempt.status.into());
+            let reply = Some(cut(attempt.reply).to_owned());
+            let row = TraceRow { reply, server: attempt.relay.map(str::to_owned), ..event.row };
+            self.keep(std::iter::once(Event { row, ..event }));
+        }
+    }
+
+    pub(super) fn rejected(&self, rejection: &Rejection<'_>) {
+        let Some((from, to)) = rejection.addresses else { return };
+        if self.is_followed.load(Ordering::Relaxed) {
+            let reply = Some(cut(rejection.reply).to_owned());
+            let row = row(from, to, Outcome::Rejected, Some(rejection.client));
+            let row = TraceRow { reply, ..row };
+            self.keep(std::iter::once(Event { row, author: None, message_id: None }));
+        }
+    }
+
+    fn keep(&self, events: impl Iterator<Item = Event>) {
+        let mut kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
+        if kept.asked.is_none_or(|asked| asked.elapsed() > FOLLOWED_FOR) {
+            self.is_followed.store(false, Ordering::Relaxed);
+            kept.events.clear();
+            return;
+        }
+        for event in events.take(EVENTS_MAX) {
+            if kept.events.len() == EVENTS_MAX {
+                kept.events.pop_front();
+            }
+            kept.events.push_back(event);
+            kept.next += 1;
+        }
+    }
+
+    /// The events that match since `next` of the last answer; `None` begins now. Mail waits
+    /// meanwhile, so the texts of the filter must be short.
+    pub(super) fn since(&self, filter: &Filter, after: Option<u64>) -> Events {
+        let wanted = Wanted::new(filter);
+        let mut kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
+        kept.asked = Some(Instant::now());
+        self.is_followed.store(true, Ordering::Relaxed);
+        // After a restart the numbers begin anew.
+        let after = after.filter(|after| *after <= kept.next).unwrap_or(kept.next);
+        let first = kept.next - kept.events.len() as u64;
+        let mut events = Events { next: after.max(first), ..Events::default() };
+        events.missed = events.next - after;
+        let skipped = usize::try_from(events.next - first).unwrap_or(usize::MAX);
+        let mut bytes = 0;
+        for event in kept.events.iter().skip(skipped) {
+            if events.rows.len() >= filter.limit || bytes >= BYTES_MAX {
+                break;
+            }
+            events.next += 1;
+            if wanted.matches(event) {
+                bytes += event.row.bytes();
+                events.rows.push(event.row.clone());
+            }
+        }
+        events
+    }
+}
+
+fn event(id: &str, envelope: &Envelope, to: &str, status: Outcome) -> Event {
+    let from = envelope.mail_from.as_ref().map_or("", |from| from.as_str());
+    let row = TraceRow { id: Some(id.to_owned()), ..row(from, to, status, envelope.origin.ip) };
+    let field = envelope.origin.from.as_deref().unwrap_or_default();
+    let author = value::author(field).1.map(|author| value::stored_address(author).into_owned());
+    Event { row, author, message_id: envelope.origin.message_id.clone() }
+}
+
+fn row(from: &str, to: &str, status: Outcome, client: Option<IpAddr>) -> TraceRow {
+    let at_us = wall_us();
+    TraceRow {
+        at_us,
+        id: None,
+        from: value::stored_address(from).into_owned(),
+        to: Some(value::stored_address(to).into_owned()),
+        status,
+        updated_us: Some(at_us),
+        server: None,
+        reply: None,
+        client,
+        count: 1,
+        notifications: Vec::new(),
+        is_queued: false,
+        is_held: false,
+    }
+}
+
+/// A filter, prepared for many comparisons.
+struct Wanted<'a> {
+    filter: &'a Filter,
+    from: Option<[String; 2]>,
+    to: Option<[String; 2]>,
+    message_id: Option<&'a str>,
+}
+
+impl<'a> Wanted<'a> {
+    fn new(filter: &'a Filter) -> Self {
+        // The text may be a part of a local part or of a domain.
+        let forms = |text: &String| {
+            [value::stored_address(text), value::stored_domain(text)].map(Cow::into_owned)
+        };
+        let message_id = filter.message_id.as_deref().map(value::message_id);
+        Self {
+            filter,
+            from: filter.from.as_ref().map(forms),
+            to: filter.to.as_ref().map(forms),
+            message_id,
+        }
+    }
+
+    fn matches(&self, event: &Event) -> bool {
+        let Event { row, author, message_id } = event;
+        let to = row.to.as_deref().unwrap_or_default();
+        let domain = to.rsplit_once('@').map_or("", |(_, domain)| domain);
+        let is_from = |forms: &[String; 2]| {
+            is_match(forms, &row.from)
+                || author.as_ref().is_some_and(|author| is_match(forms, author))
+        };
+        let message_id = message_id.as_deref().map(value::message_id);
+        let Filter { domains, client, status, .. } = self.filter;
+        let is_own = |own: &OwnDomain| own.name == domain && row.client.is_some();
+        domains.as_ref().is_none_or(|own| own.iter().any(is_own))
+            && (status.is_empty() || status.contains(&row.status))
+            && client.is_none_or(|client| row.client == Some(client))
+            && self.to.as_ref().is_none_or(|forms| is_match(forms, to))
+            && self.from.as_ref().is_none_or(is_from)
+            && (self.message_id.is_none() || self.message_id == message_id)
+    }
+}
+
+/// Whether a text is an address, its domain or a part of it.
+fn is_match(forms: &[String; 2], address: &str) -> bool {
+    forms.iter().any(|text| match text.as_str() {
+        "" => address.is_empty(),
+        text => address.contains(text),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::smtp::RejectionKind;
+
+    fn reject(live: &Live, to: &str) {
+        live.rejected(&Rejection {
+            id: None,
+            client: [192, 0, 2, 9].into(),
+            helo: None,
+            tls: false,
+            kind: RejectionKind { name: "blacklist", command: "RCPT", is_error: false },
+            addresses: Some(("carol@partner.test", to)),
+            reply: "550 no",
+        });
+    }
+
+    #[test]
+    fn events_are_kept_while_somebody_follows() {
+        let live = Live::default();
+        let all = Filter { limit: 10_000, ..Filter::default() };
+        reject(&live, "before@acme.test");
+        let first = live.since(&all, None);
+        assert_eq!(first, Events::default());
+        reject(&live, "Jane@acme.test");
+        reject(&live, "john@bravo.test");
+        let to = |events: &Events| -> Vec<String> {
+            events.rows.iter().filter_map(|row| row.to.clone()).collect()
+        };
+        let found = live.since(&all, Some(first.next));
+        assert_eq!(to(&found), ["jane@acme.test", "john@bravo.test"]);
+        let bravo = Filter { to: Some("BRAVO.test".to_owned()), ..all.clone() };
+        assert_eq!(to(&live.since(&bravo, Some(first.next))), ["john@bravo.test"]);
+        reject(&live, "J\u{dc}rgen@gr\u{fc}\u{df}e.test");
+        for text in
+            ["j\u{fc}rgen", "Gr\u{fc}\u{df}e", "@gr\u{fc}\u{df}e.test", "xn--gre-6ka8l.test"]
+        {
+            let filter = Filter { to: Some(text.to_owned()), ..all.clone() };
+            let found = live.since(&filter, Some(found.next));
+            assert_eq!(to(&found), ["j\u{fc}rgen@xn--gre-6ka8l.test"], "{text}");
+        }
+        let found = live.since(&all, Some(found.next));
+        assert_eq!(to(&live.since(&all, Some(found.next))), Vec::<String>::new());
+        for _ in 0..EVENTS_MAX + 3 {
+            reject(&live, "jane@acme.test");
+        }
+        let late = live.since(&all, Some(found.next));
+        assert_eq!(late.missed, 3);
+        // The answer has a maximum size, and the next one continues there.
+        let mut rest = late.clone();
+        let mut count = late.rows.len();
+        while !rest.rows.is_empty() {
+            rest = live.since(&Filter { limit: 700, ..all.clone() }, Some(rest.next));
+            count += rest.rows.len();
+        }
+        assert_eq!((count, rest.missed), (EVENTS_MAX, 0));
+        assert_eq!(live.since(&all, Some(u64::MAX)).rows, [], "the host was restarted");
+    }
+}

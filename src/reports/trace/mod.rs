@@ -1,0 +1,224 @@
+//! The trace: what happened to each message on this host, for as long as `trace.retention`.
+//!
+//! It observes the same events as the delivery log. A thread writes them into a SQLite database for
+//! each day (`day.rs`), several times a second, so mail never waits for it. If the disk is full or
+//! too slow, records are dropped and counted.
+//!
+//! A message belongs to the day on which it was accepted, and so do all its attempts. Its queue ID
+//! therefore names the database and the row.
+
+mod address_list;
+mod batch;
+mod day;
+mod days;
+mod failures;
+mod history;
+mod live;
+mod notifications;
+mod record;
+mod rejections;
+mod search;
+#[cfg(test)]
+mod tests;
+mod value;
+mod writer;
+mod writing;
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::mpsc::{self, TrySendError};
+use std::time::Duration;
+
+use crate::base::smtp::{Address, Enhanced};
+use crate::base::system::clock::wall_us;
+use crate::base::telemetry::delivery_log::{
+    Acceptance, Attempt, EarlierResult, Observer, Rejection,
+};
+use crate::base::telemetry::metrics::METRICS;
+use crate::spool::EntryId;
+
+pub use failures::{Failure, FailureQuery, Failures};
+pub use live::Events;
+pub use record::{
+    Filter, Found, MessageHistory, Notification, Outcome, OwnDomain, PastAttempt, RecipientHistory,
+    TraceRow,
+};
+
+pub use value::stored_address;
+
+use batch::{Accepted, AttemptResult, Attempted, Notified};
+use live::Live;
+use rejections::Rejections;
+use writer::Writer;
+
+/// How long a search waits until earlier events are written.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Records and finds events. Clones share their state.
+#[derive(Clone)]
+pub struct Trace {
+    requests: mpsc::SyncSender<Request>,
+    rejections: Arc<Rejections>,
+    live: Arc<Live>,
+    dir: PathBuf,
+}
+
+/// Limits of the trace.
+#[derive(Debug, Clone, Copy)]
+pub struct TraceLimits {
+    /// Events that wait to be written; more are dropped and counted.
+    pub events_max: usize,
+    /// Size of all databases. The oldest day is deleted if they are larger.
+    pub bytes_max: u64,
+    /// Free disk space that is left to mail.
+    pub reserve_bytes: u64,
+}
+
+/// What was erased.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ErasedRecords {
+    /// Records that named the address.
+    pub records: u64,
+    /// Damaged days that were deleted with all their records.
+    pub damaged_days: u64,
+}
+
+/// A request to the writing thread.
+enum Request {
+    Accepted(Box<Accepted>),
+    Attempted(Box<Attempted>),
+    Notified(Box<Notified>),
+    Flush(mpsc::Sender<()>),
+    Erase(String, mpsc::Sender<io::Result<ErasedRecords>>),
+    Expire(String),
+}
+
+impl std::fmt::Debug for Trace {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Trace").field("dir", &self.dir).finish_non_exhaustive()
+    }
+}
+
+impl Trace {
+    /// Open the trace in `dir`.
+    pub fn start(dir: &Path, limits: TraceLimits) -> io::Result<Self> {
+        std::fs::create_dir_all(dir)?;
+        let (requests, received) = mpsc::sync_channel(limits.events_max.max(1));
+        let rejections = Arc::new(Rejections::default());
+        let mut writer = Writer::new(dir, limits, Arc::clone(&rejections));
+        std::thread::Builder::new()
+            .name("trace".to_owned())
+            .spawn(move || writer.run(&received))?;
+        Ok(Self { requests, rejections, live: Arc::default(), dir: dir.to_owned() })
+    }
+
+    /// Find messages and rejected recipients, newest first. Blocks.
+    pub fn search(&self, filter: &Filter) -> Found {
+        self.flush(FLUSH_TIMEOUT);
+        search::search(&self.dir, filter)
+    }
+
+    /// Events since `next` of the last answer, as they happen; `None` begins now.
+    pub fn follow(&self, filter: &Filter, after: Option<u64>) -> Events {
+        self.live.since(filter, after)
+    }
+
+    /// All that is known about a message; `None` if this host has no record of it. Blocks.
+    pub fn history(&self, id: EntryId) -> io::Result<Option<MessageHistory>> {
+        self.flush(FLUSH_TIMEOUT);
+        history::history(&self.dir, id)
+    }
+
+    /// Failed mail to some domains. Blocks.
+    pub fn failures(&self, query: &FailureQuery<'_>) -> io::Result<Failures> {
+        self.flush(FLUSH_TIMEOUT);
+        failures::failures(&self.dir, query)
+    }
+
+    /// The sender of a message was notified about a recipient, or not. `dsn`: the status code.
+    pub fn notified(&self, id: EntryId, to: &Address, dsn: Enhanced, notification: Notification) {
+        let reply = record::cut(&notification.reply).to_owned();
+        let notification = Notification { reply, ..notification };
+        let to = to.to_string();
+        self.send(Request::Notified(Box::new(Notified { id, to, dsn, notification })));
+    }
+
+    /// Erase an address from all records. Blocks.
+    pub fn erase(&self, address: &str) -> io::Result<ErasedRecords> {
+        let (done, erased) = mpsc::channel();
+        let stopped = || io::Error::other("the trace has stopped");
+        self.requests.send(Request::Erase(address.to_owned(), done)).map_err(|_| stopped())?;
+        erased.recv().map_err(|_| stopped())?
+    }
+
+    /// Delete the records of days before `first_day`, such as `2010-05-31`.
+    pub fn expire(&self, first_day: &str) {
+        // If the thread is too busy, the next hour does it.
+        let _ = self.requests.try_send(Request::Expire(first_day.to_owned()));
+    }
+
+    /// Wait until all earlier events are written; `false` after `timeout`. Blocks.
+    pub fn flush(&self, timeout: Duration) -> bool {
+        let (done, flushed) = mpsc::channel();
+        match self.requests.try_send(Request::Flush(done)) {
+            Ok(()) => flushed.recv_timeout(timeout).is_ok(),
+            Err(_) => false,
+        }
+    }
+
+    fn send(&self, request: Request) {
+        if let Err(TrySendError::Full(_) | TrySendError::Disconnected(_)) =
+            self.requests.try_send(request)
+        {
+            METRICS.trace_records_dropped_total.inc();
+        }
+    }
+}
+
+impl Observer for Trace {
+    fn accepted(&self, acceptance: &Acceptance<'_>) {
+        self.live.accepted(acceptance);
+        self.transferred(acceptance, &[]);
+    }
+
+    fn transferred(&self, acceptance: &Acceptance<'_>, results: &[EarlierResult<'_>]) {
+        let Ok(id) = acceptance.id.parse() else { return };
+        let earlier = results.iter().map(|result| AttemptResult {
+            recipient: result.recipient,
+            at_us: result.at_us,
+            outcome: result.status.into(),
+            dsn: result.dsn,
+            server: None,
+            reply: record::cut(result.reply).to_owned(),
+        });
+        self.send(Request::Accepted(Box::new(Accepted {
+            id,
+            envelope: Arc::clone(acceptance.envelope),
+            bytes: acceptance.bytes,
+            earlier: earlier.collect(),
+        })));
+    }
+
+    fn attempted(&self, attempt: &Attempt<'_>) {
+        self.live.attempted(attempt);
+        let Ok(id) = attempt.id.parse() else { return };
+        self.send(Request::Attempted(Box::new(Attempted {
+            id,
+            envelope: Arc::clone(attempt.envelope),
+            result: AttemptResult {
+                recipient: attempt.recipient,
+                at_us: wall_us(),
+                outcome: attempt.status.into(),
+                dsn: attempt.dsn,
+                server: attempt.relay.map(str::to_owned),
+                reply: record::cut(attempt.reply).to_owned(),
+            },
+        })));
+    }
+
+    fn rejected(&self, rejection: &Rejection<'_>) {
+        self.live.rejected(rejection);
+        self.rejections.record(rejection, wall_us());
+    }
+}

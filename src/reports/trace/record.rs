@@ -1,0 +1,299 @@
+//! What a search returns.
+
+use std::net::IpAddr;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::value;
+use crate::base::smtp::DsnKind;
+use crate::base::telemetry::delivery_log::Status;
+
+/// Maximum length of a stored reply.
+const REPLY_BYTES_MAX: usize = 300;
+
+/// What became of a message for one recipient.
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, clap::ValueEnum, JsonSchema,
+)]
+#[serde(rename_all = "lowercase")]
+pub enum Outcome {
+    /// Accepted, without an attempt so far
+    Queued,
+    /// Not delivered yet; there will be another attempt
+    Deferred,
+    /// Accepted by the next server
+    Delivered,
+    /// Failed, and the sender received a bounce
+    Bounced,
+    /// Failed, and the sender received no bounce
+    Failed,
+    /// Deleted by an operator (`mxfleet queue delete`)
+    Removed,
+    /// Rejected during the SMTP session, so never accepted
+    Rejected,
+    /// Finished, but the result was not recorded: the host crashed, or its trace was full
+    #[value(skip)]
+    Unknown,
+}
+
+impl Outcome {
+    /// All outcomes that are stored, by their positions.
+    const ALL: [Self; 7] = [
+        Self::Queued,
+        Self::Deferred,
+        Self::Delivered,
+        Self::Bounced,
+        Self::Failed,
+        Self::Removed,
+        Self::Rejected,
+    ];
+
+    pub(super) fn code(self) -> i64 {
+        self as i64
+    }
+
+    pub(super) fn from_code(code: i64) -> Option<Self> {
+        Self::ALL.get(usize::try_from(code).ok()?).copied()
+    }
+
+    /// The name in tables and JSON.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Queued => "queued",
+            Self::Deferred => "deferred",
+            Self::Delivered => "delivered",
+            Self::Bounced => "bounced",
+            Self::Failed => "failed",
+            Self::Removed => "removed",
+            Self::Rejected => "rejected",
+            Self::Unknown => "unknown",
+        }
+    }
+
+    /// Whether there will be no other attempt.
+    pub fn is_final(self) -> bool {
+        !matches!(self, Self::Queued | Self::Deferred)
+    }
+}
+
+impl From<Status> for Outcome {
+    fn from(status: Status) -> Self {
+        match status {
+            Status::Sent => Self::Delivered,
+            Status::Deferred => Self::Deferred,
+            Status::Bounced => Self::Bounced,
+            Status::Failed => Self::Failed,
+            Status::Removed => Self::Removed,
+        }
+    }
+}
+
+/// What to search for. All conditions must hold.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Filter {
+    /// The address of the sender or author (From field), its domain, or a part of it; empty is the
+    /// null reverse-path.
+    pub from: Option<String>,
+    /// The recipient's address, its domain, or a part of it.
+    pub to: Option<String>,
+    /// Only recipients in these domains; `None` stands for all.
+    #[serde(default)]
+    pub domains: Option<Vec<OwnDomain>>,
+    /// The Message-ID field, with or without angle brackets.
+    pub message_id: Option<String>,
+    /// The client's address.
+    pub client: Option<IpAddr>,
+    /// The outcomes; empty stands for all.
+    pub status: Vec<Outcome>,
+    /// The earliest time of acceptance: microseconds since 1970, UTC.
+    pub since_us: u64,
+    /// The latest time of acceptance; `None` is now.
+    pub until_us: Option<u64>,
+    /// Maximum number of results.
+    pub limit: usize,
+}
+
+/// A domain of a customer who searches for its own mail.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OwnDomain {
+    /// Its name.
+    pub name: String,
+    /// Earlier mail belongs to another customer: microseconds since 1970, UTC.
+    pub since_us: u64,
+    /// The same for mail from this time on.
+    pub until_us: u64,
+}
+
+impl OwnDomain {
+    /// Whether mail of this time may be shown, to a recipient in this domain.
+    pub fn allows(&self, domain: &str, at_us: u64) -> bool {
+        self.name == domain && (self.since_us..self.until_us).contains(&at_us)
+    }
+}
+
+/// The result of a search on one host.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Found {
+    /// Newest first, but rejections that may be about other senders are the last.
+    pub rows: Vec<TraceRow>,
+    /// Known addresses that are similar to the ones searched for, if nothing was found.
+    pub similar: Vec<String>,
+    /// The first day with records, such as `2010-05-31`.
+    pub first_day: Option<String>,
+    /// Whether the address may be among rejections that were only counted.
+    #[serde(default)]
+    pub may_be_counted_only: bool,
+    /// Days that could not be searched, with the reason.
+    pub problems: Vec<String>,
+}
+
+impl Found {
+    /// Keep the newest rows that take about this many bytes together.
+    pub fn fit(&mut self, bytes_max: usize) {
+        let mut bytes = 0;
+        let fits = |row: &TraceRow| {
+            bytes += row.bytes();
+            bytes <= bytes_max
+        };
+        if let Some(end) = self.rows.iter().map(fits).position(|fits| !fits) {
+            self.rows.truncate(end);
+            self.problems.push(format!("only the newest {end} results fit into an answer"));
+        }
+    }
+}
+
+/// A message for one recipient, or rejections of a recipient.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct TraceRow {
+    /// When the message was accepted, or the recipient last rejected: microseconds since 1970, UTC.
+    pub at_us: u64,
+    /// The queue ID; `None` if it was rejected.
+    pub id: Option<String>,
+    /// The sender's address; empty is the null reverse-path. Of rejections only the domain is
+    /// recorded: `*@partner.test`. `*` stands for several senders.
+    pub from: String,
+    /// The recipient's address; `None` for rejections that were only counted.
+    pub to: Option<String>,
+    /// The outcome.
+    pub status: Outcome,
+    /// When this host reached it: microseconds since 1970, UTC.
+    pub updated_us: Option<u64>,
+    /// The server that received the message.
+    pub server: Option<String>,
+    /// The last reply, or the reason.
+    pub reply: Option<String>,
+    /// The client.
+    pub client: Option<IpAddr>,
+    /// The number of rejections; 1 for a message.
+    pub count: u64,
+    /// Whether the sender was notified about the recipient.
+    pub notifications: Vec<Notification>,
+    /// Whether the message is still in a queue.
+    pub is_queued: bool,
+    /// Whether an operator has stopped its delivery.
+    pub is_held: bool,
+}
+
+impl TraceRow {
+    /// Whether it may be about another sender than `from`, the one that was searched for: only the
+    /// domains of rejected senders are recorded.
+    pub fn is_vague(&self, from: Option<&str>) -> bool {
+        self.id.is_none() && from.is_some_and(|from| !from.is_empty() && value::is_whole(from))
+    }
+
+    /// Its size in an answer, at most.
+    pub fn bytes(&self) -> usize {
+        let texts = [&self.to, &self.server, &self.reply].into_iter().flatten();
+        let replies = self.notifications.iter().map(|notification| &notification.reply);
+        // Names and numbers take the rest, and some characters are escaped.
+        400 + 2 * (self.from.len() + texts.chain(replies).map(String::len).sum::<usize>())
+    }
+}
+
+/// The sender was notified about a recipient, or not.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Notification {
+    /// When: microseconds since 1970, UTC.
+    pub at_us: u64,
+    /// The subject.
+    pub kind: DsnKind,
+    /// Why the sender was not notified.
+    pub suppressed: Option<String>,
+    /// The queue ID of the DSN.
+    pub dsn: Option<String>,
+    /// The reply or error that it reports.
+    pub reply: String,
+}
+
+/// All that a host knows about a message.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct MessageHistory {
+    /// The queue ID.
+    pub id: String,
+    /// When it was accepted: microseconds since 1970, UTC.
+    pub at_us: u64,
+    /// MAIL FROM; empty for the null reverse-path.
+    pub from: String,
+    /// The author according to the From field, if it differs from `from` or has a name.
+    pub author: Option<String>,
+    /// The client's address; `None` for generated mail.
+    pub client: Option<IpAddr>,
+    /// The client's name in EHLO or HELO.
+    pub helo: Option<String>,
+    /// The version of TLS.
+    pub tls: Option<String>,
+    /// Size of the text.
+    pub bytes: Option<u64>,
+    /// The Message-ID field.
+    pub message_id: Option<String>,
+    /// The Authentication-Results field, if SPF and DKIM were verified.
+    pub authentication: Option<String>,
+    /// What filters reported, if the message was marked or not checked.
+    pub filters: Vec<String>,
+    /// Each recipient.
+    pub recipients: Vec<RecipientHistory>,
+}
+
+impl MessageHistory {
+    /// The time of the first attempt on this host: microseconds since 1970, UTC.
+    pub fn first_us(&self) -> Option<u64> {
+        let attempts = self.recipients.iter().flat_map(|recipient| &recipient.attempts);
+        attempts.filter(|attempt| attempt.count > 0).map(|attempt| attempt.first_us).min()
+    }
+}
+
+/// All that a host knows about a message for one recipient.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct RecipientHistory {
+    /// The address.
+    pub address: String,
+    /// The current outcome.
+    pub status: Outcome,
+    /// All attempts, oldest first.
+    pub attempts: Vec<PastAttempt>,
+    /// Whether the sender was notified, oldest first.
+    pub notifications: Vec<Notification>,
+}
+
+/// An attempt, or several in a row with the same result.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct PastAttempt {
+    /// The time of the first one: microseconds since 1970, UTC.
+    pub first_us: u64,
+    /// The time of the last one.
+    pub last_us: u64,
+    /// Their number; 0 if another host had this result before it transferred the message.
+    pub count: u64,
+    /// The result.
+    pub status: Outcome,
+    /// The server; `None` if none was reached.
+    pub server: Option<String>,
+    /// Its reply, or a description of the failure.
+    pub reply: String,
+}
+
+/// The part of a reply that is stored.
+pub(super) fn cut(reply: &str) -> &str {
+    &reply[..reply.floor_char_boundary(REPLY_BYTES_MAX)]
+}

@@ -1,0 +1,84 @@
+//! Counts rejected recipients before they are written. Attacks cause thousands in a second, so only
+//! some of each client are recorded one by one.
+
+use std::collections::HashMap;
+use std::net::IpAddr;
+use std::sync::{Mutex, PoisonError};
+
+use super::record::cut;
+use crate::base::telemetry::delivery_log::Rejection;
+
+/// Rejections of a client that are recorded with their recipients, in one interval.
+const PER_CLIENT_MAX: usize = 8;
+/// Clients whose rejections are recorded, in one interval.
+const CLIENTS_MAX: usize = 500;
+
+/// Rejections with the same client, sender domain, recipient and reason.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct RejectionRow {
+    /// `None` stands for many clients.
+    pub(super) client: Option<IpAddr>,
+    /// The domain of the sender.
+    pub(super) sender: String,
+    /// `None` stands for many recipients.
+    pub(super) recipient: Option<String>,
+    /// The name of the check.
+    pub(super) reason: &'static str,
+    /// The last reply.
+    pub(super) reply: String,
+    pub(super) count: u64,
+    pub(super) first_us: u64,
+    pub(super) last_us: u64,
+}
+
+/// Rejections that are not written yet.
+#[derive(Default)]
+pub(super) struct Rejections {
+    clients: Mutex<HashMap<Option<IpAddr>, Vec<RejectionRow>>>,
+}
+
+impl Rejections {
+    /// Count a rejected recipient. Other rejections are in the delivery log only.
+    pub(super) fn record(&self, rejection: &Rejection<'_>, at_us: u64) {
+        let Some((from, to)) = rejection.addresses else { return };
+        let sender = from.rsplit_once('@').map_or("", |(_, domain)| domain);
+        let mut clients = self.clients.lock().unwrap_or_else(PoisonError::into_inner);
+        let client = Some(rejection.client);
+        let client =
+            client.filter(|_| clients.len() < CLIENTS_MAX || clients.contains_key(&client));
+        let rows = clients.entry(client).or_default();
+        let reason = rejection.kind.name;
+        let is_same = |row: &&mut RejectionRow| {
+            row.reason == reason
+                && row.recipient.as_deref().is_none_or(|known| known == to && row.sender == sender)
+        };
+        if let Some(row) = rows.iter_mut().find(is_same) {
+            row.count += 1;
+            row.last_us = at_us;
+            return;
+        }
+        // The last place is for all others with the same reason.
+        let is_alone = client.is_some() && rows.len() < PER_CLIENT_MAX;
+        rows.push(RejectionRow {
+            client,
+            sender: if is_alone { sender.to_owned() } else { String::new() },
+            recipient: is_alone.then(|| to.to_owned()),
+            reason,
+            reply: if is_alone { cut(rejection.reply).to_owned() } else { String::new() },
+            count: 1,
+            first_us: at_us,
+            last_us: at_us,
+        });
+    }
+
+    /// Whether there is nothing to write.
+    pub(super) fn is_empty(&self) -> bool {
+        self.clients.lock().unwrap_or_else(PoisonError::into_inner).is_empty()
+    }
+
+    /// Take all rejections since the last call.
+    pub(super) fn take(&self) -> Vec<RejectionRow> {
+        let mut clients = self.clients.lock().unwrap_or_else(PoisonError::into_inner);
+        std::mem::take(&mut *clients).into_values().flatten().collect()
+    }
+}

@@ -1,0 +1,147 @@
+//! Values as they are stored and compared.
+
+use std::borrow::Cow;
+use std::net::IpAddr;
+
+use crate::base::smtp::DsnKind;
+use crate::base::smtp::address::domain_to_ascii;
+
+/// An address as its 4 or 16 bytes.
+pub(super) fn client_bytes(ip: IpAddr) -> Vec<u8> {
+    match ip.to_canonical() {
+        IpAddr::V4(ip) => ip.octets().to_vec(),
+        IpAddr::V6(ip) => ip.octets().to_vec(),
+    }
+}
+
+/// The text of a Message-ID field without angle brackets. [`MESSAGE_ID_SQL`] is the same.
+pub(super) fn message_id(field: &str) -> &str {
+    field.trim_matches([' ', '<', '>', '\t', '\n', '\r'])
+}
+
+/// The text of the Message-ID field that is stored with a message.
+pub(super) const MESSAGE_ID_SQL: &str = "trim(m.message_id, ' <>' || char(9, 10, 13))";
+
+/// Identifies a Message-ID in an index that is shorter than the text. Others may have the same.
+pub(super) fn message_id_hash(field: &str) -> i64 {
+    i64::from(crc32fast::hash(message_id(field).as_bytes()))
+}
+
+/// Parse the 4 or 16 bytes of an address.
+pub(super) fn client(bytes: Option<Vec<u8>>) -> Option<IpAddr> {
+    let bytes = bytes?;
+    let v4 = <[u8; 4]>::try_from(bytes.as_slice()).map(IpAddr::from);
+    v4.or_else(|_| <[u8; 16]>::try_from(bytes.as_slice()).map(IpAddr::from)).ok()
+}
+
+/// An address, or a part of one, as it is stored: in lower case, with the domain as A-label like in
+/// the table of domains.
+pub fn stored_address(text: &str) -> Cow<'_, str> {
+    match text.rsplit_once('@') {
+        Some((local, domain)) if !text.is_ascii() => {
+            Cow::Owned(format!("{}@{}", lower_case(local), stored_domain(domain)))
+        }
+        _ => lower_case(text),
+    }
+}
+
+/// A domain, or a part of one, as it is stored.
+pub(super) fn stored_domain(text: &str) -> Cow<'_, str> {
+    match domain_to_ascii(text) {
+        Ok(domain) if !text.is_ascii() => Cow::Owned(domain.into()),
+        _ => lower_case(text),
+    }
+}
+
+fn lower_case(text: &str) -> Cow<'_, str> {
+    match text.bytes().any(|byte| byte.is_ascii_uppercase() || !byte.is_ascii()) {
+        // Not `str::to_lowercase`: in a part of a word, the last letter may have another form.
+        true => Cow::Owned(text.chars().flat_map(char::to_lowercase).collect()),
+        false => Cow::Borrowed(text),
+    }
+}
+
+/// Whether a text is a whole address, not a part of one such as `jane@acm`. The empty text is the
+/// null reverse-path.
+pub(super) fn is_whole(text: &str) -> bool {
+    let parts = text.rsplit_once('@');
+    text.is_empty()
+        || parts.is_some_and(|(local, domain)| !local.is_empty() && domain.contains('.'))
+}
+
+/// The pattern for LIKE that finds a text anywhere.
+pub(super) fn contains(text: &str) -> String {
+    let text = text.replace('\\', "\\\\").replace('%', "\\%").replace('_', "\\_");
+    format!("%{text}%")
+}
+
+/// Split a From field into the name, if there is one, and the address.
+pub(super) fn author(field: &str) -> (Option<&str>, Option<&str>) {
+    let (name, address) = match field.rsplit_once('<') {
+        Some((name, rest)) => (name, rest.split_once('>').map_or(rest, |(address, _)| address)),
+        None => ("", field),
+    };
+    let (name, address) = (name.trim().trim_matches('"'), address.trim());
+    let is_address = address.contains('@') && !address.contains(char::is_whitespace);
+    ((!name.is_empty()).then_some(name), is_address.then_some(address))
+}
+
+const DSN_KINDS: [DsnKind; 3] = [DsnKind::Failed, DsnKind::Delayed, DsnKind::Relayed];
+
+/// The number of a kind of DSN.
+pub(super) fn dsn_code(kind: DsnKind) -> i64 {
+    kind as i64
+}
+
+/// The kind of DSN with this number.
+pub(super) fn dsn_kind(code: i64) -> DsnKind {
+    let index = usize::try_from(code).ok();
+    index.and_then(|index| DSN_KINDS.get(index)).copied().unwrap_or(DsnKind::Failed)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_author_has_an_address_and_perhaps_a_name() {
+        for (field, name, address) in [
+            ("carol@partner.test", None, Some("carol@partner.test")),
+            ("<carol@partner.test>", None, Some("carol@partner.test")),
+            (
+                "\"Smith, Carol\" <carol@partner.test>",
+                Some("Smith, Carol"),
+                Some("carol@partner.test"),
+            ),
+            ("Carol <carol@partner.test", Some("Carol"), Some("carol@partner.test")),
+            ("undisclosed", None, None),
+            ("", None, None),
+        ] {
+            assert_eq!(author(field), (name, address), "{field}");
+        }
+    }
+
+    #[test]
+    fn each_address_is_stored_in_one_form() {
+        for (text, stored) in [
+            ("Office@Acme.test", "office@acme.test"),
+            ("office@GR\u{dc}\u{df}E.test", "office@xn--gre-6ka8l.test"),
+            ("office@XN--gre-6ka8l.test", "office@xn--gre-6ka8l.test"),
+            ("J\u{dc}rgen@", "j\u{fc}rgen@"),
+            ("J\u{dc}rgen", "j\u{fc}rgen"),
+            ("@gr\u{fc}\u{df}e.test", "@xn--gre-6ka8l.test"),
+            ("", ""),
+        ] {
+            assert_eq!(stored_address(text), stored);
+        }
+        assert_eq!(stored_domain("gr\u{fc}\u{df}e"), "xn--gre-6ka8l");
+        assert_eq!(stored_domain("Acme.test"), "acme.test");
+    }
+
+    #[test]
+    fn kinds_of_dsns_have_stable_numbers() {
+        for (code, kind) in DSN_KINDS.into_iter().enumerate() {
+            assert_eq!((dsn_code(kind), dsn_kind(code as i64)), (code as i64, kind));
+        }
+    }
+}

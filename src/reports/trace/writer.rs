@@ -1,0 +1,240 @@
+//! The thread that writes the trace.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
+use std::time::{Duration, Instant};
+
+use rusqlite::ErrorCode;
+
+use super::batch::{Batch, DayRecords};
+use super::day::Day;
+use super::rejections::Rejections;
+use super::{ErasedRecords, Request, TraceLimits, days};
+use crate::base::system::clock::wall_us;
+use crate::base::telemetry::metrics::METRICS;
+
+/// Events are collected for this time and then written together.
+const COMMIT_EVERY: Duration = Duration::from_millis(500);
+/// How often new events are read meanwhile. To wake this thread for each would cost more time than
+/// to write it.
+const POLL_EVERY: Duration = Duration::from_millis(50);
+/// Rejections are counted for this time.
+const REJECTIONS_EVERY: Duration = Duration::from_secs(10);
+/// Open databases: that of today, and those of messages that are retried.
+const OPEN_MAX: usize = 6;
+
+/// Later than every day.
+const END_OF_DAYS: &str = "~";
+
+/// The state of the thread.
+pub(super) struct Writer {
+    dir: PathBuf,
+    limits: TraceLimits,
+    rejections: Arc<Rejections>,
+    rejections_written: Instant,
+    open: BTreeMap<u64, Day>,
+    /// Whether records are being dropped, which is logged once.
+    is_dropping: bool,
+}
+
+impl Writer {
+    pub(super) fn new(dir: &Path, limits: TraceLimits, rejections: Arc<Rejections>) -> Self {
+        Self {
+            dir: dir.to_owned(),
+            limits,
+            rejections,
+            rejections_written: Instant::now(),
+            open: BTreeMap::new(),
+            is_dropping: false,
+        }
+    }
+
+    /// Write until all senders are dropped.
+    pub(super) fn run(&mut self, requests: &Receiver<Request>) {
+        loop {
+            let (mut batch, mut flushes) = (Batch::default(), Vec::new());
+            match requests.recv_timeout(REJECTIONS_EVERY) {
+                Ok(request) => self.process(request, &mut batch, &mut flushes),
+                Err(RecvTimeoutError::Timeout) if self.rejections.is_empty() => continue,
+                Err(RecvTimeoutError::Timeout) => {}
+                Err(RecvTimeoutError::Disconnected) => break,
+            }
+            let deadline = Instant::now() + COMMIT_EVERY;
+            while flushes.is_empty() && Instant::now() < deadline {
+                std::thread::sleep(POLL_EVERY);
+                for request in requests.try_iter() {
+                    self.process(request, &mut batch, &mut flushes);
+                }
+            }
+            self.commit(batch, !flushes.is_empty());
+            for done in flushes {
+                let _ = done.send(()); // the receiver may be gone
+            }
+        }
+        self.commit(Batch::default(), true);
+    }
+
+    fn process(
+        &mut self,
+        request: Request,
+        batch: &mut Batch,
+        flushes: &mut Vec<mpsc::Sender<()>>,
+    ) {
+        match request {
+            Request::Accepted(accepted) => batch.accepted(*accepted),
+            Request::Attempted(attempted) => batch.attempted(*attempted),
+            Request::Notified(notified) => batch.notified.push(*notified),
+            Request::Flush(done) => flushes.push(done),
+            Request::Erase(address, done) => {
+                self.commit(std::mem::take(batch), true);
+                let _ = done.send(self.erase(&address)); // the receiver may be gone
+            }
+            Request::Expire(first_day) => {
+                if let Err(error) = self.expire(&first_day) {
+                    tracing::warn!(%error, "cannot delete old days of the trace");
+                }
+            }
+        }
+    }
+
+    fn commit(&mut self, batch: Batch, with_rejections: bool) {
+        let mut days: BTreeMap<u64, DayRecords> = BTreeMap::new();
+        for (id, change) in batch.changes {
+            days.entry(days::day_start(id.micros())).or_default().changes.push((id, change));
+        }
+        for notified in batch.notified {
+            days.entry(days::day_start(notified.id.micros())).or_default().notified.push(notified);
+        }
+        if with_rejections || self.rejections_written.elapsed() >= REJECTIONS_EVERY {
+            self.rejections_written = Instant::now();
+            for row in self.rejections.take() {
+                days.entry(days::day_start(row.first_us)).or_default().rejections.push(row);
+            }
+        }
+        for (start_us, mut records) in days {
+            records.changes.sort_unstable_by_key(|(id, _)| *id);
+            let result = self.write(start_us, &records);
+            let records = records.changes.len() + records.notified.len() + records.rejections.len();
+            match result {
+                Ok(()) if self.is_dropping => {
+                    self.is_dropping = false;
+                    tracing::info!("the trace is complete again");
+                }
+                Ok(()) => {}
+                Err(error) => {
+                    METRICS.trace_records_dropped_total.inc_by(records as u64);
+                    if !self.is_dropping {
+                        tracing::error!(%error, "cannot write the trace; records are dropped");
+                    }
+                    self.is_dropping = true;
+                }
+            }
+        }
+    }
+
+    fn write(&mut self, start_us: u64, records: &DayRecords) -> io::Result<()> {
+        if !self.open.contains_key(&start_us) {
+            self.make_room()?;
+        }
+        let stat = rustix::fs::statvfs(&self.dir)?;
+        if stat.f_bavail.saturating_mul(stat.f_frsize) <= self.limits.reserve_bytes {
+            return Err(io::Error::other("the free disk space is reserved for mail"));
+        }
+        // Earlier days were deleted when this one began.
+        if days::size(&days::path(&self.dir, start_us)) >= self.limits.bytes_max {
+            return Err(io::Error::other("this day has reached limits.trace_bytes_max"));
+        }
+        let written = self.day(start_us).and_then(|day| day.write(records));
+        let Err(error) = written else { return Ok(()) };
+        self.open.remove(&start_us);
+        if !is_damage(&error) {
+            return Err(io::Error::other(error));
+        }
+        let aside = days::set_aside(&days::path(&self.dir, start_us))?;
+        let aside = aside.display();
+        tracing::error!(%error, "a day of the trace is damaged and was renamed to {aside}");
+        METRICS.trace_files_damaged_total.inc();
+        self.day(start_us).and_then(|day| day.write(records)).map_err(io::Error::other)
+    }
+
+    fn day(&mut self, start_us: u64) -> rusqlite::Result<&mut Day> {
+        while self.open.len() >= OPEN_MAX && !self.open.contains_key(&start_us) {
+            self.open.pop_first();
+        }
+        match self.open.entry(start_us) {
+            std::collections::btree_map::Entry::Occupied(open) => Ok(open.into_mut()),
+            std::collections::btree_map::Entry::Vacant(new) => {
+                let path = days::path(&self.dir, start_us);
+                days::create(&path)
+                    .map_err(|error| rusqlite::Error::ToSqlConversionFailure(error.into()))?;
+                Ok(new.insert(Day::open(&path, start_us)?))
+            }
+        }
+    }
+
+    /// Delete the oldest days until there is room, but never today's.
+    fn make_room(&mut self) -> io::Result<()> {
+        let found = days::all(&self.dir)?;
+        let mut total: u64 = found.iter().map(|(_, path)| days::size(path)).sum();
+        for (start_us, path) in found {
+            if total <= self.limits.bytes_max || start_us == days::day_start(wall_us()) {
+                break;
+            }
+            total -= days::size(&path);
+            self.remove(start_us, &path)?;
+            METRICS.trace_files_evicted_total.inc();
+            tracing::warn!(
+                path = %path.display(),
+                "the trace is full, so its oldest day was deleted early (limits.trace_bytes_max)"
+            );
+        }
+        Ok(())
+    }
+
+    fn expire(&mut self, first_day: &str) -> io::Result<()> {
+        days::remove_damaged(&self.dir, first_day)?;
+        for (start_us, path) in days::all(&self.dir)? {
+            if days::name(start_us).as_str() < first_day {
+                self.remove(start_us, &path)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn remove(&mut self, start_us: u64, path: &Path) -> io::Result<()> {
+        self.open.remove(&start_us);
+        days::remove(path)
+    }
+
+    fn erase(&mut self, address: &str) -> io::Result<ErasedRecords> {
+        // Nothing can be erased from a damaged database but the whole.
+        let damaged_days = days::remove_damaged(&self.dir, END_OF_DAYS)?;
+        let mut erased = ErasedRecords { records: 0, damaged_days };
+        for (start_us, path) in days::all(&self.dir)? {
+            match self.day(start_us).and_then(|day| day.erase(address)) {
+                Ok(count) => erased.records += count,
+                Err(error) if is_damage(&error) => {
+                    tracing::error!(%error, "deleted {}: no address can be erased", path.display());
+                    self.remove(start_us, &path)?;
+                    erased.damaged_days += 1;
+                }
+                Err(error) => return Err(io::Error::other(error)),
+            }
+        }
+        Ok(erased)
+    }
+}
+
+/// Whether the database itself is the reason.
+fn is_damage(error: &rusqlite::Error) -> bool {
+    match error {
+        rusqlite::Error::InvalidQuery => true,
+        error => matches!(
+            error.sqlite_error_code(),
+            Some(ErrorCode::DatabaseCorrupt | ErrorCode::NotADatabase)
+        ),
+    }
+}

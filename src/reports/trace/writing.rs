@@ -1,0 +1,290 @@
+//! Writes records into the database of a day.
+
+use std::collections::HashMap;
+
+use rusqlite::{CachedStatement, OptionalExtension as _, Transaction, params};
+
+use super::address_list::Added;
+use super::batch::{AttemptResult, Change, DayRecords, Notified};
+use super::record::Outcome;
+use super::rejections::RejectionRow;
+use super::{days, value};
+use crate::base::smtp::{Address, DsnKind, Enhanced, Envelope};
+
+/// Results that did not change are counted, so that days of retries take little space.
+const REPEAT: &str = "UPDATE recipient \
+    SET first = iif(count = 0, ?3, first), last = ?3, count = count + 1 \
+    WHERE message = ?1 AND number = ?2 AND status = ?4 AND server IS ?5 AND reply = ?6";
+/// Earlier results move to another table.
+const KEEP_EARLIER: &str = "INSERT OR IGNORE INTO attempt \
+    SELECT message, number, first, last, count, status, dsn, server, reply FROM recipient \
+    WHERE message = ?1 AND number = ?2 AND count > 0";
+const RECORD: &str = "UPDATE recipient \
+    SET status = ?3, first = ?4, last = ?4, count = ?8, dsn = ?5, server = ?6, reply = ?7 \
+    WHERE message = ?1 AND number = ?2";
+/// Queued (0) may become deferred (1), and both may become final. A host also gets back messages
+/// that it could not transfer, and knows more about its own attempts.
+const IS_LATER: &str = "SELECT 1 FROM recipient \
+    WHERE message = ?1 AND number = ?2 AND status < 2 AND status < ?3";
+const ADD_MESSAGE: &str = "INSERT OR IGNORE INTO message VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)";
+const ADD_RECIPIENT: &str = "INSERT OR IGNORE INTO recipient VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?)";
+const FIND_DELIVERED: &str =
+    "SELECT number FROM recipient WHERE message = ? AND address = ? AND status = ?";
+const ADD_NOTIFICATION: &str = "INSERT INTO notification VALUES (NULL, ?, ?, ?, ?, ?, ?, ?, ?)";
+const ADD_REJECTION: &str = "INSERT INTO rejection VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8) \
+    ON CONFLICT DO UPDATE SET last = ?6, count = count + ?7, reply = ?8";
+
+/// The IDs of recently used addresses and words.
+#[derive(Default)]
+pub(super) struct Names {
+    addresses: HashMap<String, i64>,
+    words: HashMap<String, i64>,
+}
+
+/// Beyond this number they are forgotten, and looked up again.
+const NAMES_MAX: usize = 50_000;
+
+fn remember(known: &mut HashMap<String, i64>, value: &str, id: i64) -> i64 {
+    if known.len() >= NAMES_MAX {
+        known.clear();
+    }
+    known.insert(value.to_owned(), id);
+    id
+}
+
+/// A transaction.
+pub(super) struct Writing<'a> {
+    db: &'a Transaction<'a>,
+    add_message: CachedStatement<'a>,
+    add_recipient: CachedStatement<'a>,
+    names: &'a mut Names,
+    added: Added,
+    /// The start of the day.
+    start_us: u64,
+}
+
+impl<'a> Writing<'a> {
+    pub(super) fn new(
+        db: &'a Transaction<'a>,
+        names: &'a mut Names,
+        start_us: u64,
+    ) -> rusqlite::Result<Self> {
+        let add_message = db.prepare_cached(ADD_MESSAGE)?;
+        let add_recipient = db.prepare_cached(ADD_RECIPIENT)?;
+        Ok(Self { db, add_message, add_recipient, names, added: Added::default(), start_us })
+    }
+
+    pub(super) fn all(mut self, records: &DayRecords) -> rusqlite::Result<()> {
+        for (id, change) in &records.changes {
+            self.change(days::row(*id), change)?;
+        }
+        for notified in &records.notified {
+            self.notified(notified)?;
+        }
+        for rejection in &records.rejections {
+            self.rejection(rejection)?;
+        }
+        self.added.write(self.db)
+    }
+
+    fn address(&mut self, value: &str) -> rusqlite::Result<i64> {
+        let value = value::stored_address(value);
+        if let Some(id) = self.names.addresses.get(&*value) {
+            return Ok(*id);
+        }
+        let find = "SELECT id FROM address WHERE value = ?";
+        let found =
+            self.db.prepare_cached(find)?.query_row([&value], |row| row.get(0)).optional()?;
+        let id = match found {
+            Some(id) => id,
+            None => {
+                let domain = value.rsplit_once('@').map(|(_, domain)| domain);
+                let domain = self.word(domain)?;
+                let add = "INSERT INTO address (value, domain) VALUES (?, ?)";
+                let id = self.db.prepare_cached(add)?.insert(params![value, domain])?;
+                self.added.add(self.db, id, &value)?;
+                id
+            }
+        };
+        Ok(remember(&mut self.names.addresses, &value, id))
+    }
+
+    fn word(&mut self, value: Option<&str>) -> rusqlite::Result<Option<i64>> {
+        let Some(value) = value else { return Ok(None) };
+        if let Some(id) = self.names.words.get(value) {
+            return Ok(Some(*id));
+        }
+        let find = "SELECT id FROM word WHERE value = ?";
+        let found =
+            self.db.prepare_cached(find)?.query_row([value], |row| row.get(0)).optional()?;
+        let id = match found {
+            Some(id) => id,
+            None => {
+                let add = "INSERT INTO word (value) VALUES (?)";
+                self.db.prepare_cached(add)?.insert([value])?
+            }
+        };
+        Ok(Some(remember(&mut self.names.words, value, id)))
+    }
+
+    fn ms(&self, at_us: u64) -> i64 {
+        i64::try_from(at_us.saturating_sub(self.start_us) / 1000).unwrap_or(i64::MAX)
+    }
+
+    fn change(&mut self, row: i64, change: &Change) -> rusqlite::Result<()> {
+        let mut results = change.results.as_slice();
+        if change.accepted.is_some() {
+            results = self.message(row, change, results)?;
+        }
+        for earlier in &change.earlier {
+            let recipient = params![row, earlier.recipient, earlier.outcome.code()];
+            if self.db.prepare_cached(IS_LATER)?.exists(recipient)? {
+                self.record(row, earlier, 0)?;
+            }
+        }
+        for result in results {
+            // The record of the acceptance may be lost, or on the host that accepted the message.
+            if !self.result(row, result)? {
+                self.message(row, change, &[])?;
+                self.result(row, result)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Add a message with its recipients. A single recipient is added with the result of its first
+    /// attempt. Returns the other results.
+    fn message<'r>(
+        &mut self,
+        row: i64,
+        change: &Change,
+        results: &'r [AttemptResult],
+    ) -> rusqlite::Result<&'r [AttemptResult]> {
+        let Envelope { mail_from, recipients, origin, .. } = &*change.envelope;
+        let mail_from = mail_from.as_ref().map_or("", Address::as_str);
+        let (name, author) = value::author(origin.from.as_deref().unwrap_or_default());
+        let author = author.filter(|author| !author.eq_ignore_ascii_case(mail_from));
+        let sender = self.address(mail_from)?;
+        let author = author.map(|author| self.address(author)).transpose()?;
+        let helo = self.word(origin.ip.map(|_| origin.helo.as_str()))?;
+        let tls = self.word(origin.tls.as_deref())?;
+        let message_id = origin.message_id.as_deref();
+        let is_added = self.add_message.execute(params![
+            row,
+            sender,
+            author,
+            name,
+            origin.ip.map(value::client_bytes),
+            helo,
+            tls,
+            change.accepted,
+            message_id,
+            message_id.map(value::message_id_hash),
+            Some(change.envelope.added_fields()).filter(|fields| !fields.is_empty()),
+        ])? > 0;
+        let (first, rest) = match results {
+            [first, rest @ ..] if is_added && recipients.len() == 1 => (Some(first), rest),
+            _ => (None, results),
+        };
+        let first = match first {
+            Some(first) => Some((first, self.word(first.server.as_deref())?)),
+            None => None,
+        };
+        for (number, recipient) in recipients.iter().enumerate() {
+            let address = self.address(recipient.address.as_str())?;
+            let at = first.map(|(first, _)| self.ms(first.at_us));
+            self.add_recipient.execute(params![
+                row,
+                number,
+                address,
+                first.map_or(Outcome::Queued, |(first, _)| first.outcome).code(),
+                at,
+                at,
+                i64::from(first.is_some()),
+                first.map(|(first, _)| dsn(first.dsn)),
+                first.and_then(|(_, server)| server),
+                first.map(|(first, _)| first.reply.as_str()),
+            ])?;
+        }
+        Ok(rest)
+    }
+
+    /// Returns `false` if the message is missing.
+    fn result(&mut self, row: i64, result: &AttemptResult) -> rusqlite::Result<bool> {
+        let AttemptResult { recipient, at_us, outcome, reply, .. } = result;
+        let (at, server) = (self.ms(*at_us), self.word(result.server.as_deref())?);
+        let repeated = params![row, recipient, at, outcome.code(), server, reply];
+        Ok(self.db.prepare_cached(REPEAT)?.execute(repeated)? > 0 || self.record(row, result, 1)?)
+    }
+
+    /// Replace the last result. `count`: the attempts of this host. Returns `false` if the message
+    /// is missing.
+    fn record(&mut self, row: i64, result: &AttemptResult, count: i64) -> rusqlite::Result<bool> {
+        let AttemptResult { recipient, at_us, outcome, reply, .. } = result;
+        let (at, server) = (self.ms(*at_us), self.word(result.server.as_deref())?);
+        self.db.prepare_cached(KEEP_EARLIER)?.execute(params![row, recipient])?;
+        let (status, dsn) = (outcome.code(), dsn(result.dsn));
+        let result = params![row, recipient, status, at, dsn, server, reply, count];
+        Ok(self.db.prepare_cached(RECORD)?.execute(result)? > 0)
+    }
+
+    fn notified(&mut self, notified: &Notified) -> rusqlite::Result<()> {
+        let Notified { id, to, dsn, notification } = notified;
+        let (row, address) = (days::row(*id), self.address(to)?);
+        let domain = to.rsplit_once('@').map(|(_, domain)| value::stored_domain(domain));
+        self.db.prepare_cached(ADD_NOTIFICATION)?.execute(params![
+            row,
+            address,
+            self.word(domain.as_deref())?,
+            self.ms(notification.at_us),
+            value::dsn_code(notification.kind),
+            self.word(notification.suppressed.as_deref())?,
+            notification.dsn,
+            notification.reply,
+        ])?;
+        if notification.kind != DsnKind::Failed {
+            return Ok(());
+        }
+        // A server may accept a message and return it later.
+        let delivered = params![row, address, Outcome::Delivered.code()];
+        let mut find = self.db.prepare_cached(FIND_DELIVERED)?;
+        if let Some(recipient) = find.query_row(delivered, |row| row.get(0)).optional()? {
+            let is_bounced = notification.suppressed.is_none();
+            self.result(
+                row,
+                &AttemptResult {
+                    recipient,
+                    at_us: notification.at_us,
+                    outcome: if is_bounced { Outcome::Bounced } else { Outcome::Failed },
+                    dsn: *dsn,
+                    server: None,
+                    reply: format!("returned later by the server: {}", notification.reply),
+                },
+            )?;
+        }
+        Ok(())
+    }
+
+    fn rejection(&mut self, rejection: &RejectionRow) -> rusqlite::Result<()> {
+        let RejectionRow { recipient, sender, reason, reply, count, .. } = rejection;
+        let recipient = match recipient {
+            Some(recipient) => Some(self.address(recipient)?),
+            None => None,
+        };
+        self.db.prepare_cached(ADD_REJECTION)?.execute(params![
+            recipient,
+            rejection.client.map(value::client_bytes),
+            self.word(Some(&value::stored_domain(sender)))?,
+            self.word(Some(reason))?,
+            self.ms(rejection.first_us),
+            self.ms(rejection.last_us),
+            i64::try_from(*count).unwrap_or(i64::MAX),
+            reply,
+        ])?;
+        Ok(())
+    }
+}
+
+fn dsn(Enhanced(class, subject, detail): Enhanced) -> i64 {
+    i64::from(class) * 1_000_000 + i64::from(subject) * 1000 + i64::from(detail)
+}

@@ -1,0 +1,137 @@
+//! A letter as a message (RFC 5322). Pure.
+
+use data_encoding::BASE64_MIME;
+
+use crate::base::smtp::{Address, date, is_unprintable};
+use crate::base::system::clock::timestamp;
+use crate::reports::bounce::field;
+
+/// Paragraphs are wrapped at this many characters.
+const COLUMNS: usize = 72;
+
+/// A letter in plain text.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Letter {
+    /// ASCII, one line.
+    pub subject: String,
+    /// Its Message-ID, to which [`Mailer::queue`](super::Mailer::queue) adds the domain: letters,
+    /// digits, dots and hyphens.
+    pub id: String,
+    /// Lines of any length.
+    pub body: String,
+}
+
+impl Letter {
+    /// The whole message with CRLF and stuffed dots, as the spool stores it. A body that is not
+    /// ASCII is encoded in base64, so that any server accepts it.
+    pub fn render(&self, service: &str, from: &Address, to: &[Address], now_ms: u64) -> Vec<u8> {
+        let mut text = self.header(service, from, to, now_ms);
+        if self.body.is_ascii() {
+            text.push_str("Content-Transfer-Encoding: 7bit\r\n\r\n");
+            field::write_lines(&mut text, &self.body);
+        } else {
+            text.push_str("Content-Transfer-Encoding: base64\r\n\r\n");
+            text.push_str(BASE64_MIME.encode(plain(&self.body).as_bytes()).trim_end());
+            text.push_str("\r\n");
+        }
+        text.into_bytes()
+    }
+
+    /// `Auto-Submitted` and `Precedence` keep autoresponders from replying (RFC 3834 section 5).
+    fn header(&self, service: &str, from: &Address, to: &[Address], now_ms: u64) -> String {
+        let shown = to.iter().filter(|address| address.is_ascii() || needs_smtputf8(from, to));
+        let to: Vec<String> = shown.map(|address| format!("<{address}>")).collect();
+        format!(
+            "From: {name} <{from}>\r\nTo: {to}\r\nSubject: {subject}\r\nDate: {date}\r\n\
+             Message-ID: <{id}>\r\nAuto-Submitted: auto-generated\r\nPrecedence: bulk\r\n\
+             MIME-Version: 1.0\r\nContent-Type: text/plain; charset=utf-8\r\n",
+            name = display_name(service),
+            to = to.join(",\r\n "),
+            subject = self.subject,
+            id = self.id,
+            date = date(now_ms.saturating_mul(1000)),
+        )
+    }
+}
+
+/// A name in an address field (RFC 5322 section 3.4).
+fn display_name(name: &str) -> String {
+    let name = field::clean(name, true);
+    if !name.is_ascii() {
+        return field::encoded_words(&name);
+    }
+    format!("\"{}\"", name.replace('\\', "\\\\").replace('"', "\\\""))
+}
+
+/// Whether a letter needs SMTPUTF8 (RFC 6531). If only some of the recipients do, they are left out
+/// of the header, so that the others get the letter.
+pub(super) fn needs_smtputf8(from: &Address, to: &[Address]) -> bool {
+    !from.is_ascii() || to.iter().all(|address| !address.is_ascii())
+}
+
+/// The lines without characters that control a terminal.
+fn plain(body: &str) -> String {
+    let mut text = String::with_capacity(body.len());
+    for line in body.lines() {
+        text.extend(line.chars().map(|c| match c {
+            '\t' => ' ',
+            c if is_unprintable(c) => '?',
+            c => c,
+        }));
+        text.push_str("\r\n");
+    }
+    text
+}
+
+/// Words as a paragraph of short lines.
+pub fn paragraph(text: &str) -> String {
+    let (mut paragraph, mut column) = (String::with_capacity(text.len()), 0);
+    for word in text.split_whitespace() {
+        let width = word.chars().count();
+        if column > 0 {
+            let is_full = column + 1 + width > COLUMNS;
+            paragraph.push(if is_full { '\n' } else { ' ' });
+            column = if is_full { 0 } else { column + 1 };
+        }
+        paragraph.push_str(word);
+        column += width;
+    }
+    paragraph
+}
+
+/// A time for people to read.
+pub fn moment(ms: u64) -> String {
+    timestamp(ms).strftime("%A, %Y-%m-%d at %H:%M UTC").to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn letter(to: &[&str], body: &str) -> String {
+        let address = |text: &&str| Address::parse(text, true).unwrap();
+        let to: Vec<Address> = to.iter().map(address).collect();
+        let letter = Letter { subject: "S".to_owned(), id: "i".to_owned(), body: body.to_owned() };
+        String::from_utf8(letter.render("Relay \"A\"", &address(&"us@relay.test"), &to, 0)).unwrap()
+    }
+
+    #[test]
+    fn a_letter_is_ascii_unless_all_recipients_need_smtputf8() {
+        let body = "Liebe Firma Müller,\n.a dot and a \u{1b} that a terminal obeys.";
+        let text = letter(&["é@acme.test", "ops@acme.test"], body);
+        assert!(text.is_ascii() && text.contains("To: <ops@acme.test>\r\n"), "{text}");
+        assert!(text.contains(r#"From: "Relay \"A\"" <us@relay.test>"#), "{text}");
+        let message = mail_parser::MessageParser::default().parse(text.as_bytes()).unwrap();
+        let read = message.body_text(0).unwrap().replace("\r\n", "\n");
+        assert_eq!(read, body.replace('\u{1b}', "?") + "\n");
+        let text = letter(&["é@acme.test"], "Hello.");
+        assert!(text.contains("To: <é@acme.test>\r\n"), "{text}");
+        assert!(text.contains("Content-Transfer-Encoding: 7bit\r\n\r\nHello.\r\n"), "{text}");
+    }
+
+    #[test]
+    fn a_paragraph_is_wrapped_between_words() {
+        let text = paragraph(&format!("{} second third\nfourth", "x".repeat(60)));
+        assert_eq!(text, format!("{} second\nthird fourth", "x".repeat(60)));
+    }
+}

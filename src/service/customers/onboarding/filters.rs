@@ -1,0 +1,86 @@
+//! Steps for spam filters, and for mailcow, which contains one.
+
+use super::guide::{Guide, Step, Values};
+use crate::service::probe::Obstacle::{Address, Authentication, Later};
+
+/// See the documentation of Rspamd's module `external_relay`.
+pub(super) fn rspamd(values: Values<'_>) -> Guide {
+    let quoted = values.each(|address| format!("\"{address}\"")).join(", ");
+    let mut steps = vec![
+        Step::new(
+            "Check the address of the original sender instead of ours",
+            "With Rspamd 3.7 or later, write this to /etc/rspamd/local.d/external_relay.conf and \
+             restart Rspamd. SPF, DMARC and blocklists then use the address in our Received field:",
+        )
+        .lines([
+            "enabled = true;".to_owned(),
+            "rules {".to_owned(),
+            "  MAIL_RELAY {".to_owned(),
+            "    strategy = \"ip_map\";".to_owned(),
+            format!("    ip_map = [{quoted}];"),
+            "  }".to_owned(),
+            "}".to_owned(),
+        ])
+        .solves(&[Authentication, Address]),
+    ];
+    let if_only_mx = [
+        Step::new(
+            "With older versions: skip one server for all mail",
+            "Older versions, such as the one in Debian 12, can only skip a fixed number of \
+             servers. Use this instead if all your mail arrives through us:",
+        )
+        .lines([
+            "enabled = true;",
+            "rules {",
+            "  MAIL_RELAY {",
+            "    strategy = \"count\";",
+            "    count = 3;",
+            "  }",
+            "}",
+        ])
+        .solves(&[Authentication, Address]),
+        Step::new(
+            "Turn off greylisting if it delays mail",
+            "Write this to /etc/rspamd/local.d/greylist.conf if all your mail arrives through us:",
+        )
+        .lines(["enabled = false;"])
+        .solves(&[Later]),
+    ];
+    if !values.is_backup {
+        steps.extend(if_only_mx);
+    }
+    Guide::new("rspamd", "Rspamd", steps)
+}
+
+/// See `trusted_networks` in the manual page `Mail::SpamAssassin::Conf`.
+pub(super) fn spamassassin(values: Values<'_>) -> Guide {
+    let all = values.joined(" ");
+    let steps = vec![
+        Step::new(
+            "Trust our Received fields",
+            "Add these lines to /etc/spamassassin/local.cf, and restart the program that runs \
+             SpamAssassin. Blocklists then check the address of the original sender, and SPF no \
+             longer fails because of us. If you have no such lines yet, also add the addresses of \
+             your own mail servers, because SpamAssassin stops guessing them:",
+        )
+        .lines([format!("trusted_networks {all}"), format!("internal_networks {all}")])
+        .solves(&[Authentication, Address]),
+    ];
+    Guide::new("spamassassin", "SpamAssassin", steps)
+}
+
+/// See "Forwarding Hosts" in mailcow's administration.
+pub(super) fn mailcow(values: Values<'_>) -> Guide {
+    let steps = vec![
+        Step::new(
+            "Add our addresses to the forwarding hosts",
+            "In the mailcow UI, log in as administrator, open the configuration, and select \
+             \"Forwarding Hosts\". Add each of these addresses. Mail from them is not checked \
+             against blocklists, not greylisted and not rejected as spam; leave the spam filter of \
+             the entry on to have spam moved to the Junk folder.",
+        )
+        .lines(values.each(ToString::to_string))
+        .solves(&[Authentication, Address, Later]),
+    ];
+    Guide::new("mailcow", "mailcow", steps)
+}

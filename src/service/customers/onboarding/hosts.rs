@@ -1,0 +1,88 @@
+//! The hosts that deliver mail, with the addresses that customers' servers see.
+
+use std::net::IpAddr;
+
+use mxfleet_cluster::State;
+use serde::{Deserialize, Serialize};
+
+use crate::base::system::clock::timestamp;
+
+/// All hosts that deliver mail to customers' servers, or soon will.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DeliveryHosts {
+    /// When the addresses last changed, in ISO 8601.
+    pub changed: String,
+    /// All addresses to allow, sorted.
+    pub addresses: Vec<IpAddr>,
+    /// The hosts, in order of joining the fleet.
+    pub hosts: Vec<DeliveryHost>,
+}
+
+/// A host that delivers mail.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DeliveryHost {
+    /// The name that it sends in EHLO.
+    pub name: String,
+    /// The addresses that it delivers from.
+    pub addresses: Vec<IpAddr>,
+    /// For a new host: the earliest time at which customers' mail is directed to it, in ISO 8601.
+    pub planned_for: Option<String>,
+}
+
+impl DeliveryHosts {
+    /// The hosts at `now_ms`.
+    pub fn of(state: &State, now_ms: u64) -> Self {
+        let row = |(host, addresses): (&mxfleet_cluster::Host, Vec<IpAddr>)| {
+            let name = match host.outbound.hostname.as_str() {
+                "" => &host.name,
+                hostname => hostname,
+            };
+            let from_ms = state.allowed_from_ms(host);
+            let planned_for = (from_ms > now_ms).then(|| iso(from_ms));
+            DeliveryHost { name: name.to_owned(), addresses, planned_for }
+        };
+        let hosts: Vec<DeliveryHost> = state.hosts().delivering().map(row).collect();
+        let mut addresses: Vec<IpAddr> =
+            hosts.iter().flat_map(|host| &host.addresses).copied().collect();
+        addresses.sort_unstable();
+        addresses.dedup();
+        let changed = iso(state.hosts().delivery_addresses_changed_ms());
+        Self { changed, addresses, hosts }
+    }
+}
+
+/// A time in whole seconds.
+fn iso(at_ms: u64) -> String {
+    timestamp(at_ms - at_ms % 1000).to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use mxfleet_cluster::{ClusterCommand, Command, HostCommand, Request};
+
+    use super::*;
+    use crate::fleet::tests::new_host;
+
+    #[test]
+    fn a_host_is_listed_with_its_name_in_ehlo_and_its_addresses() {
+        let mut state = State::default();
+        let addresses = vec!["192.0.2.1".parse().unwrap(), "2001:db8::1".parse().unwrap()];
+        let hostname = "mx1.relay.test".to_owned();
+        for (index, command) in (1..).zip([
+            Command::Cluster(ClusterCommand::Bootstrap { host: new_host(1), seed: 1 }),
+            Command::Host(HostCommand::ReportOutbound { id: 1, hostname, addresses }),
+        ]) {
+            let request = Request::new(index.into(), "test", 1_275_264_000_000, command);
+            state.apply(index, &request).unwrap();
+        }
+        let found = DeliveryHosts::of(&state, 1_275_264_000_000);
+        let json = serde_json::to_string(&found).unwrap();
+        assert_eq!(
+            json,
+            r#"{"changed":"2010-05-31T00:00:00Z","addresses":["192.0.2.1","2001:db8::1"],"#
+                .to_owned()
+                + r#""hosts":[{"name":"mx1.relay.test","addresses":["192.0.2.1","2001:db8::1"],"#
+                + r#""planned_for":null}]}"#
+        );
+    }
+}

@@ -1,0 +1,120 @@
+//! The list of hosts and the guides as plain text.
+
+use std::fmt::Write as _;
+
+use super::{DeliveryHosts, Guide, Step};
+use crate::service::customers::mail::paragraph;
+use crate::service::probe::Obstacle;
+
+/// The text for the customer of a domain. Writing to a string cannot fail.
+pub fn render(domain: &str, hosts: &DeliveryHosts, guides: &[Guide]) -> String {
+    let mut text = paragraph(&format!(
+        "Mail for {domain} is delivered to its mail servers from these addresses:"
+    ));
+    text.push_str("\n\n");
+    let rows = hosts
+        .hosts
+        .iter()
+        .flat_map(|host| host.addresses.iter().map(move |address| (address.to_string(), host)));
+    let rows: Vec<_> = rows.collect();
+    let width = rows.iter().map(|(address, _)| address.len()).max().unwrap_or_default();
+    for (address, host) in rows {
+        let _ = write!(text, "    {address:width$}  {}", host.name);
+        if let Some(from) = &host.planned_for {
+            let _ = write!(text, " (new: in use from {from} at the earliest)");
+        }
+        text.push('\n');
+    }
+    text.push('\n');
+    text.push_str(&paragraph(
+        "The mail servers see these addresses instead of the sender's. Configure the servers to \
+         accept mail from these addresses, and exempt the addresses from SPF, DMARC, blocklist \
+         and rate-limit checks. Firewalls must allow them on port 25.",
+    ));
+    text.push('\n');
+    text.push_str(&render_guides(guides));
+    text
+}
+
+/// The guides alone.
+pub fn render_guides(guides: &[Guide]) -> String {
+    let mut text = String::new();
+    for guide in guides {
+        let _ = write!(text, "\n{}\n", guide.server.to_uppercase());
+        for (number, step) in (1..).zip(&guide.steps) {
+            text.push_str(&numbered(number, step));
+        }
+    }
+    text
+}
+
+/// What a customer's server did with a test message, as a sentence.
+pub fn conclusion(obstacle: Option<Obstacle>) -> &'static str {
+    match obstacle {
+        None => {
+            "The server accepted the test message. Check that it is in the inbox, not in a junk \
+             folder."
+        }
+        Some(Obstacle::Authentication) => {
+            "The server rejects relayed mail, because it checks SPF or DMARC for our address."
+        }
+        Some(Obstacle::Address) => "The server rejects mail from our address.",
+        Some(Obstacle::Later) => {
+            "The server asked to try again later (greylisting, or a limit). Mail arrives, but late."
+        }
+        Some(Obstacle::Recipient) => {
+            "This recipient does not exist. Repeat the test with one that does."
+        }
+        Some(Obstacle::Message) => {
+            "The server rejected the test message for a reason that is not related to us."
+        }
+        Some(Obstacle::Connection) => "The server could not be reached, or did not reply.",
+    }
+}
+
+/// A step with its number. Lines to copy are never wrapped.
+fn numbered(number: usize, step: &Step) -> String {
+    let mut text = format!("\n{number}. {}\n", step.title);
+    for line in paragraph(&step.text).lines() {
+        let _ = writeln!(text, "   {line}");
+    }
+    if !step.lines.is_empty() {
+        text.push('\n');
+    }
+    for line in &step.lines {
+        let _ = writeln!(text, "       {line}");
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::service::customers::onboarding::{DeliveryHost, guides};
+
+    #[test]
+    fn the_text_has_the_addresses_the_dates_of_new_hosts_and_lines_to_copy() {
+        let host = |name: &str, address: &str, planned_for: Option<&str>| DeliveryHost {
+            name: name.to_owned(),
+            addresses: vec![address.parse().unwrap()],
+            planned_for: planned_for.map(str::to_owned),
+        };
+        let hosts = vec![
+            host("mx1.relay.test", "192.0.2.1", None),
+            host("mx2.relay.test", "2001:db8::2", Some("2010-05-31T00:00:00Z")),
+        ];
+        let addresses: Vec<_> = hosts.iter().flat_map(|host| host.addresses.clone()).collect();
+        let guides = guides(&addresses, "acme.test", false);
+        let hosts = DeliveryHosts { changed: String::new(), addresses, hosts };
+        let text = render("acme.test", &hosts, &guides);
+        for part in [
+            "    192.0.2.1    mx1.relay.test\n",
+            "    2001:db8::2  mx2.relay.test (new: in use from 2010-05-31T00:00:00Z at the \
+             earliest)\n",
+            "\nPOSTFIX\n\n1. List our addresses\n",
+            "\n       192.0.2.1/32 permit\n       2001:db8::2/128 permit\n",
+        ] {
+            assert!(text.contains(part), "{part:?} is not in\n{text}");
+        }
+    }
+}

@@ -1,0 +1,287 @@
+//! Login links: creating them, and mailing them to contacts.
+
+use std::time::Duration;
+
+use mxfleet_cluster::{
+    Cluster, Command, Customer, LinkCommand, LinkRequest, ProposeError, Request, SenderRule, State,
+    WaitingChange, random_id, settings,
+};
+use tokio::time::sleep;
+
+use super::{PortalError, letter};
+use crate::base::smtp::Address;
+use crate::base::system::clock::wall_ms;
+use crate::base::system::secret::Secret;
+use crate::inbound::policy::contacts::{contacts, customers_of};
+use crate::service::customers::mail::Mailer;
+
+/// Customers of one contact that get a link at once.
+const CUSTOMERS_MAX: usize = 5;
+/// Attempts to record a link that was requested, and the pause between them.
+const ATTEMPTS_MAX: usize = 12;
+const PAUSE: Duration = Duration::from_secs(5);
+
+/// Who gets a link.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Recipient {
+    /// All contacts of the customer that has this domain, a lowercase A-label.
+    Domain(String),
+    /// One contact of a customer.
+    Contact(Address),
+}
+
+/// Creates and mails links. Clones share it.
+#[derive(Clone)]
+pub struct Links {
+    cluster: Cluster,
+    mailer: Mailer,
+}
+
+impl std::fmt::Debug for Links {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Links").finish_non_exhaustive()
+    }
+}
+
+impl Links {
+    /// Letters go into this host's queue.
+    pub fn new(cluster: Cluster, mailer: Mailer) -> Self {
+        Self { cluster, mailer }
+    }
+
+    /// Create a link for an operator.
+    pub async fn issue(&self, customer: &str, actor: &str) -> Result<Secret, PortalError> {
+        let (secret, request) = request(customer, actor, LinkRequest::Operator)?;
+        self.cluster.propose(request).await??;
+        Ok(secret)
+    }
+
+    /// Mail links to the recipients that exist and have not got too many. Visitors must not learn
+    /// from the time that this takes whether there are any.
+    pub async fn mail(&self, recipient: &Recipient) {
+        let requested = match recipient {
+            Recipient::Domain(_) => LinkRequest::Domain,
+            Recipient::Contact(address) => LinkRequest::Contact(address.as_str().to_lowercase()),
+        };
+        let (state, recipient) = (self.cluster.view(), recipient.clone());
+        let lookup = tokio::task::spawn_blocking(move || addresses(&state, &recipient));
+        let found = lookup.await.unwrap_or_else(|error| {
+            tracing::error!(%error, "cannot look up the contacts for a link");
+            Vec::new()
+        });
+        for (customer, to) in found {
+            let id = &customer.id;
+            if !self.cluster.view().links().may_mail(id, &requested, wall_ms()) {
+                tracing::info!(
+                    customer = id,
+                    "did not mail another link: earlier ones are still valid"
+                );
+            } else if let Err(error) = self.mail_to(&customer, &to, requested.clone()).await {
+                tracing::warn!(customer = id, %error, "cannot mail a link");
+            } else {
+                tracing::info!(customer = id, "mailed a link to the contacts");
+            }
+        }
+    }
+
+    async fn mail_to(
+        &self,
+        customer: &Customer,
+        to: &[Address],
+        requested: LinkRequest,
+    ) -> Result<(), PortalError> {
+        let (secret, request) = request(&customer.id, &actor(customer), requested)?;
+        let state = self.cluster.view();
+        let url = url(&state, &secret).ok_or(PortalError::NoSiteUrl)?;
+        self.mailer.check(&state)?;
+        self.record(request).await?;
+        let state = self.cluster.view();
+        let recorded = state.links().customer(&secret.hash(), wall_ms());
+        let life_ms = state.settings().ms(settings::customer::LINK_LIFETIME);
+        let ends_ms = recorded.map_or_else(|| wall_ms().saturating_add(life_ms), |(_, ends)| ends);
+        let service = state.settings().get(settings::site::TITLE);
+        let letter = letter::compose(customer, service, &url, ends_ms, random_id());
+        Ok(self.mailer.queue(&state, to, letter).await?)
+    }
+
+    /// The visitor expects the link, so this repeats the change if there is no quorum.
+    async fn record(&self, request: Request) -> Result<(), PortalError> {
+        let mut attempts = 1;
+        loop {
+            match self.cluster.propose(request.clone()).await {
+                Err(ProposeError::NoQuorum | ProposeError::Unknown { .. })
+                    if attempts < ATTEMPTS_MAX =>
+                {
+                    attempts += 1;
+                    sleep(PAUSE).await;
+                }
+                decided => {
+                    decided??;
+                    return Ok(());
+                }
+            }
+        }
+    }
+
+    /// Unblock a recipient with this link. Whether it was blocked.
+    pub async fn unblock(
+        &self,
+        secret: &Secret,
+        customer: &Customer,
+        address: String,
+    ) -> Result<bool, PortalError> {
+        let command = LinkCommand::Unlist { hash: secret.hash(), address };
+        Ok(self.change(customer, command).await? > 0)
+    }
+
+    /// Change with this link how mail for domains of its customer waits.
+    pub async fn set_waiting(
+        &self,
+        secret: &Secret,
+        customer: &Customer,
+        domains: Vec<String>,
+        change: WaitingChange,
+    ) -> Result<(), PortalError> {
+        let command = LinkCommand::SetWaiting { hash: secret.hash(), domains, change };
+        self.change(customer, command).await.map(drop)
+    }
+
+    /// Accept or reject mail from a sender for domains of the customer; `None` removes the rule.
+    pub async fn set_sender(
+        &self,
+        secret: &Secret,
+        customer: &Customer,
+        domains: Vec<String>,
+        sender: String,
+        rule: Option<SenderRule>,
+    ) -> Result<(), PortalError> {
+        let command = LinkCommand::SetSender { hash: secret.hash(), domains, sender, rule };
+        self.change(customer, command).await.map(drop)
+    }
+
+    /// Revoke a link.
+    pub async fn revoke(&self, secret: &Secret, customer: &Customer) -> Result<(), PortalError> {
+        self.change(customer, LinkCommand::End { hash: secret.hash() }).await?;
+        Ok(())
+    }
+
+    async fn change(&self, customer: &Customer, command: LinkCommand) -> Result<u64, PortalError> {
+        let command = Command::Link(command);
+        Ok(self.cluster.change(&actor(customer), wall_ms(), command).await??)
+    }
+}
+
+/// The URL of a link. `None` if the address of the site is not configured.
+pub fn url(state: &State, secret: &Secret) -> Option<String> {
+    let site = state.settings().get(settings::site::URL)?;
+    Some(format!("{site}{}", path(secret)))
+}
+
+/// The path of the page that a link opens.
+pub fn path(secret: &Secret) -> String {
+    format!("/customer/{}", secret.reveal())
+}
+
+/// For the audit log.
+fn actor(customer: &Customer) -> String {
+    format!("customer {}", customer.id)
+}
+
+fn request(
+    customer: &str,
+    actor: &str,
+    request: LinkRequest,
+) -> Result<(Secret, Request), PortalError> {
+    let secret = Secret::new().ok_or(PortalError::NoRandomness)?;
+    let (hash, customer) = (secret.hash(), customer.to_owned());
+    let command = Command::Link(LinkCommand::Issue { hash, customer, request });
+    Ok((secret, Request::new(random_id(), actor, wall_ms(), command)))
+}
+
+/// The customers that get a link, with the addresses it is mailed to.
+fn addresses(state: &State, recipient: &Recipient) -> Vec<(Customer, Vec<Address>)> {
+    let found: Vec<_> = match recipient {
+        Recipient::Domain(domain) => {
+            let customer =
+                state.domains().get(domain).and_then(|row| state.customers().get(&row.customer));
+            customer.into_iter().map(|row| (row.clone(), contacts(row))).collect()
+        }
+        Recipient::Contact(address) => {
+            let all = customers_of(state, address, CUSTOMERS_MAX).into_iter();
+            all.map(|(row, to)| (row.clone(), to)).collect()
+        }
+    };
+    found.into_iter().filter(|(_, to)| !to.is_empty()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use mxfleet_cluster::{CustomerStatus, Domain, RecipientPolicy, TlsPolicy};
+
+    use super::*;
+    use mxfleet_cluster::{CustomerCommand, DomainCommand};
+
+    async fn state() -> std::sync::Arc<State> {
+        let cluster = Cluster::detached();
+        let customer = |id: &str, contacts: &[&str]| {
+            Command::Customer(CustomerCommand::Add(Customer {
+                id: id.to_owned(),
+                name: id.to_owned(),
+                contacts: contacts.iter().map(ToString::to_string).collect(),
+                status: CustomerStatus::Active,
+            }))
+        };
+        let domain = |name: &str, customer: &str| {
+            Command::Domain(DomainCommand::Add(Domain {
+                name: name.to_owned(),
+                customer: customer.to_owned(),
+                route: "mx".parse().unwrap(),
+                tls: TlsPolicy::Opportunistic,
+                connections_max: None,
+                copies: None,
+                smtp: mxfleet_cluster::SmtpOptions::default(),
+                recipients: RecipientPolicy::default(),
+                filter: Default::default(),
+            }))
+        };
+        for command in [
+            customer("acme", &["Ops@Acme.test", "boss@acme.test"]),
+            customer("bolt", &["ops@acme.test", "bad@-"]),
+            customer("mute", &["bad@-"]),
+            domain("acme.test", "acme"),
+            domain("mute.test", "mute"),
+        ] {
+            let request = Request::new(random_id(), "test", 0, command);
+            cluster.propose(request).await.unwrap().unwrap();
+        }
+        cluster.view()
+    }
+
+    fn found(state: &State, recipient: &Recipient) -> Vec<String> {
+        let words = |(customer, to): (Customer, Vec<Address>)| {
+            let to: Vec<String> = to.iter().map(ToString::to_string).collect();
+            format!("{}: {}", customer.id, to.join(" "))
+        };
+        addresses(state, recipient).into_iter().map(words).collect()
+    }
+
+    #[tokio::test]
+    async fn a_domain_stands_for_all_contacts_and_a_contact_for_itself() {
+        let state = state().await;
+        let domain = |name: &str| found(&state, &Recipient::Domain(name.to_owned()));
+        assert_eq!(domain("acme.test"), ["acme: Ops@Acme.test boss@acme.test"]);
+        assert!(domain("mute.test").is_empty() && domain("else.test").is_empty());
+        let contact =
+            |text| found(&state, &Recipient::Contact(Address::parse(text, true).unwrap()));
+        assert_eq!(contact("oPs@acme.TEST"), ["acme: Ops@Acme.test", "bolt: ops@acme.test"]);
+        assert_eq!(contact("boss@acme.test"), ["acme: boss@acme.test"]);
+        assert!(contact("boss@bolt.test").is_empty());
+    }
+
+    #[tokio::test]
+    async fn a_link_needs_the_address_of_the_site() {
+        let state = state().await;
+        let secret = Secret::new().unwrap();
+        assert_eq!(url(&state, &secret), None);
+    }
+}

@@ -1,0 +1,217 @@
+//! What one node has of a customer's mail: waiting messages, and failures without a bounce.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use mxfleet_cluster::{Cluster, Topic};
+use serde::{Deserialize, Serialize};
+
+use crate::base::smtp::Destination;
+use crate::delivery::queue::DestinationView;
+use crate::delivery::worker::QueueManager;
+use crate::fleet::peers::QueryHandler;
+use crate::reports::trace::{Failure, FailureQuery, Failures, Trace};
+
+/// Domains with waiting mail in one answer, those with the most messages.
+const WAITING_MAX: usize = 200;
+/// Domains with suppressed bounces in one answer, those with the most.
+const COUNTS_MAX: usize = 200;
+/// The newest suppressed bounces in one answer.
+const NEWEST_MAX: usize = 10;
+/// Longer replies are cut.
+const REPLY_CHARACTERS_MAX: usize = 300;
+/// How long reading the trace may take.
+const TRACE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Asks for the summary of a customer, and may start the delivery of its mail.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SummaryQuery {
+    /// The customer's id.
+    pub customer: String,
+    /// Attempt the delivery of all its mail now.
+    #[serde(default)]
+    pub deliver: bool,
+}
+
+/// One node's part of a customer's mail.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct MailSummary {
+    /// Messages waiting for any of the customer's domains.
+    pub messages: usize,
+    /// Age of the oldest one.
+    pub oldest_seconds: Option<u64>,
+    /// By domain.
+    pub waiting: Vec<Waiting>,
+    /// Failures without a bounce.
+    pub suppressed: Suppressed,
+}
+
+impl MailSummary {
+    /// The start of the count of failures, if it does not cover the whole trace.
+    pub fn counted_since(&self) -> Option<&str> {
+        self.suppressed.since.as_deref()
+    }
+}
+
+/// Mail waiting for one domain.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Waiting {
+    /// The domain.
+    pub domain: String,
+    /// Messages.
+    pub messages: usize,
+    /// Age of the oldest one that is neither held nor being delivered.
+    pub oldest_seconds: Option<u64>,
+    /// The last error.
+    pub error: Option<String>,
+}
+
+/// Failures without a bounce.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Suppressed {
+    /// The number in each domain.
+    pub counts: Vec<(String, u64)>,
+    /// The newest ones, sorted by time.
+    pub newest: Vec<Failure>,
+    /// The start of the count, if it does not cover the whole trace.
+    pub since: Option<String>,
+}
+
+/// Summarizes the mail on this node. Clones share it.
+#[derive(Clone)]
+pub struct SummaryHandler {
+    cluster: Cluster,
+    deliveries: QueueManager,
+    trace: Trace,
+}
+
+impl SummaryHandler {
+    /// Reads this queue and this trace.
+    pub fn new(cluster: Cluster, deliveries: QueueManager, trace: Trace) -> Self {
+        Self { cluster, deliveries, trace }
+    }
+
+    /// This reads files, so it must not run on an async thread.
+    fn summarize(&self, query: &SummaryQuery) -> Result<MailSummary, String> {
+        let customer = query.customer.as_str();
+        let state = self.cluster.view();
+        let domains = state.domains().of_customer(customer);
+        let domains: BTreeSet<&str> = domains.map(|domain| domain.name.as_str()).collect();
+        if query.deliver {
+            for domain in &domains {
+                self.deliveries
+                    .retry_destination(&(*domain).into(), &format!("customer {customer}"));
+            }
+        }
+        let is_theirs = |domain: &str| domains.contains(domain);
+        let is_waiting = |to: &Destination| to.relayed_domain().is_some_and(is_theirs);
+        let mut summary = waiting(self.deliveries.destinations(is_waiting));
+        let names: Vec<&str> = domains.iter().copied().collect();
+        let failures = self.trace.failures(&FailureQuery {
+            domains: &names,
+            with_bounces: false,
+            newest_max: NEWEST_MAX,
+            days_max: usize::MAX,
+            timeout: TRACE_TIMEOUT,
+        });
+        summary.suppressed = suppressed(failures.map_err(|error| {
+            tracing::warn!(%error, "cannot read the trace for a customer page");
+            "its trace cannot be read".to_owned()
+        })?);
+        Ok(summary)
+    }
+}
+
+impl std::fmt::Debug for SummaryHandler {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("SummaryHandler").finish_non_exhaustive()
+    }
+}
+
+impl QueryHandler for SummaryHandler {
+    const TOPIC: Topic = Topic::CUSTOMER;
+    type Query = SummaryQuery;
+    type Answer = MailSummary;
+
+    async fn answer(&self, query: SummaryQuery) -> Result<MailSummary, String> {
+        let this = self.clone();
+        let summarize = move || this.summarize(&query);
+        tokio::task::spawn_blocking(summarize).await.map_err(|error| error.to_string())?
+    }
+}
+
+/// `destinations` are sorted by messages, those with the most first.
+fn waiting(destinations: Vec<DestinationView>) -> MailSummary {
+    let mut summary = MailSummary::default();
+    for view in destinations {
+        summary.messages += view.messages;
+        summary.oldest_seconds = summary.oldest_seconds.max(view.oldest_seconds);
+        if view.messages > 0 && summary.waiting.len() < WAITING_MAX {
+            summary.waiting.push(Waiting {
+                domain: view.domain,
+                messages: view.messages,
+                oldest_seconds: view.oldest_seconds,
+                error: view.error.map(clipped),
+            });
+        }
+    }
+    summary
+}
+
+fn suppressed(failures: Failures) -> Suppressed {
+    let mut counts: Vec<_> = failures.counts.into_iter().collect();
+    counts.sort_by(|(a, most), (b, more)| more.cmp(most).then_with(|| a.cmp(b)));
+    counts.truncate(COUNTS_MAX);
+    Suppressed { counts, newest: failures.newest, since: failures.since }
+}
+
+fn clipped(text: String) -> String {
+    match text.char_indices().nth(REPLY_CHARACTERS_MAX) {
+        Some((end, _)) => format!("{}...", &text[..end]),
+        None => text,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn view(domain: &str, messages: usize, oldest_seconds: Option<u64>) -> DestinationView {
+        DestinationView {
+            domain: domain.to_owned(),
+            state: "ok".into(),
+            messages,
+            recipients: messages as u64,
+            due: 0,
+            running: 0,
+            held: 0,
+            oldest_seconds,
+            next_due_seconds: None,
+            connections: 0,
+            server: None,
+            failing_seconds: None,
+            rejected_since_ms: None,
+            next_probe_seconds: None,
+            error: Some("e".repeat(1000)),
+            last_reply: None,
+        }
+    }
+
+    #[test]
+    fn a_summary_has_the_largest_queues_up_to_a_limit() {
+        let views = vec![
+            view("acme.test", 3, Some(60)),
+            view("acme.example", 1, Some(90)),
+            view("acme.org", 0, None),
+        ];
+        let summary = waiting(views);
+        assert_eq!((summary.messages, summary.oldest_seconds), (4, Some(90)));
+        let names: Vec<&str> = summary.waiting.iter().map(|row| row.domain.as_str()).collect();
+        assert_eq!(names, ["acme.test", "acme.example"]);
+        let error = summary.waiting[0].error.as_ref().unwrap();
+        assert_eq!(error.len(), REPLY_CHARACTERS_MAX + 3);
+        let names: Vec<String> = (0..500).map(|n| format!("d{n}.test")).collect();
+        let summary = waiting(names.iter().map(|name| view(name, 1, None)).collect());
+        assert_eq!((summary.messages, summary.waiting.len()), (500, WAITING_MAX));
+    }
+}

@@ -1,0 +1,56 @@
+//! Which contacts a letter about a failing server can reach. Pure.
+
+use mxfleet_cluster::{Customer, Route, State};
+
+use crate::base::smtp::Address;
+use crate::inbound::policy::contacts::contacts;
+
+/// A customer's contacts whose mail does not go to the servers of these domains.
+pub(super) fn contacts_outside<'a>(
+    state: &State,
+    customer: &Customer,
+    domains: &(impl Iterator<Item = &'a str> + Clone),
+) -> Vec<Address> {
+    // Another customer could add the domain of a contact, only to stop the letter.
+    let route = |domain: &str| {
+        let row = state.domains().get(domain).filter(|row| row.customer == customer.id);
+        row.map(|row| &row.route)
+    };
+    let is_behind = |contact: &Address, domain: &str| {
+        let (here, there) = (route(contact.domain()), route(domain));
+        contact.domain() == domain || (here.is_some() && here != Some(&Route::Mx) && here == there)
+    };
+    let mut found = contacts(customer);
+    found.retain(|contact| !domains.clone().any(|domain| is_behind(contact, domain)));
+    found
+}
+
+/// A warning for operators if no contact can be reached while the customer's servers fail. A new
+/// customer has no domains yet, but they are often those of its contacts.
+pub fn warning(state: &State, customer: &str) -> Option<String> {
+    let row = state.customers().get(customer)?;
+    let domains = state.domains().of_customer(customer).map(|domain| domain.name.as_str());
+    let domains: Vec<&str> = domains.collect();
+    if !contacts_outside(state, row, &domains.iter().copied()).is_empty() && !domains.is_empty() {
+        return None;
+    }
+    let mut places: Vec<String> =
+        contacts(row).iter().map(|contact| contact.domain().to_owned()).collect();
+    places.sort_unstable();
+    places.dedup();
+    let advice = format!(
+        "add one elsewhere: `mxfleet customer set {customer} --contact ...` (with all contacts)"
+    );
+    match (&places[..], domains.is_empty()) {
+        ([], _) => Some(format!("customer {customer} has no valid contact; {advice}")),
+        (_, false) => Some(format!(
+            "if the mail server of customer {customer} fails, no contact can be notified, because \
+             all are in its own domains; {advice}"
+        )),
+        ([place], true) => Some(format!(
+            "all contacts are in {place}: if that becomes a domain of customer {customer} and its \
+             mail server fails, no contact can be notified; {advice}"
+        )),
+        (_, true) => None,
+    }
+}

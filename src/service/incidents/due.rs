@@ -1,0 +1,87 @@
+//! Which letters are due. Pure.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use mxfleet_cluster::{Cause, Incident, ProblemKind, State};
+
+use crate::base::system::clock::millis;
+
+/// A customer is notified after this multiple of `incident.after`: a restart takes less.
+const NOTIFY_AFTER: u64 = 2;
+/// The same if other hosts reach the server, because most faults of the network are short.
+const NOTIFY_AFTER_PATH: u64 = 15;
+/// When a domain works again, others of the customer are expected to follow within this multiple.
+const OTHERS_FOLLOW: u32 = 15;
+
+/// The incidents by customer of which the customer should be notified now.
+pub(super) fn started<'a>(
+    state: &'a State,
+    after: Duration,
+    now_ms: u64,
+) -> BTreeMap<&'a str, Vec<Incident<'a>>> {
+    let mut new: BTreeMap<&str, Vec<Incident<'_>>> = BTreeMap::new();
+    for incident in state.incidents().open(now_ms) {
+        let is_known =
+            || state.incidents().letters(incident.customer).domains.contains(incident.domain);
+        // The operators must repair their own hosts.
+        if incident.cause != Cause::Host && !is_known() {
+            new.entry(incident.customer).or_default().push(incident);
+        }
+    }
+    let is_due = |incident: &Incident<'_>| {
+        let times = match (incident.cause, incident.kind) {
+            (Cause::Path, ProblemKind::Down | ProblemKind::Slow) => NOTIFY_AFTER_PATH,
+            // Some of our addresses are not allowed.
+            (Cause::Path, _) | (Cause::Server | Cause::Host, _) => NOTIFY_AFTER,
+        };
+        incident.since_ms.saturating_add(millis(after).saturating_mul(times)) <= now_ms
+    };
+    new.retain(|customer, incidents| {
+        incidents.iter().any(is_due) && state.incidents().letters(customer).may_notify(now_ms)
+    });
+    new
+}
+
+/// When the incidents ended that customers were notified of.
+#[derive(Debug, Default)]
+pub(super) struct Ended(BTreeMap<String, Instant>);
+
+impl Ended {
+    /// The domains by customer of which the customer should be notified that they work again.
+    pub(super) fn due(
+        &mut self,
+        state: &State,
+        after: Duration,
+        now: Instant,
+        now_ms: u64,
+    ) -> BTreeMap<String, Vec<String>> {
+        let incidents = state.incidents();
+        let open = incidents.open(now_ms);
+        let is_open = |domain: &str| {
+            // During maintenance nothing is known.
+            open.iter().any(|incident| incident.domain == domain)
+                || incidents.waiting(domain).maintenance_until(now_ms).is_some()
+        };
+        let mut due = BTreeMap::new();
+        let mut before = std::mem::take(&mut self.0);
+        for (customer, domains) in incidents.notified() {
+            let mut ended = Vec::new();
+            for domain in domains.iter().filter(|domain| !is_open(domain)) {
+                let since = before.remove(domain).unwrap_or(now);
+                ended.push((domain.clone(), now.saturating_duration_since(since)));
+                self.0.insert(domain.clone(), since);
+            }
+            let longest = ended.iter().map(|(_, since)| *since).max().unwrap_or_default();
+            let patience = match ended.len() == domains.len() {
+                true => after,
+                false => after * OTHERS_FOLLOW,
+            };
+            if !ended.is_empty() && longest >= patience {
+                let ended = ended.into_iter().map(|(domain, _)| domain).collect();
+                due.insert(customer.to_owned(), ended);
+            }
+        }
+        due
+    }
+}

@@ -1,0 +1,87 @@
+//! Incidents: faults of customers' servers that keep mail waiting.
+//!
+//! Every host reports the servers that it has problems with (`report.rs`). The replicated state
+//! derives the incidents and their causes from all reports. The leader notifies the customers when
+//! an incident starts and when it ends (`notify.rs`).
+
+mod check;
+mod contacts;
+mod due;
+mod letter;
+mod notify;
+mod report;
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use mxfleet_cluster::{Cluster, State, settings};
+use tokio_util::sync::CancellationToken;
+
+use self::check::ServerCheck;
+pub use self::contacts::warning;
+pub use self::letter::{span, words};
+use self::notify::IncidentNotifier;
+use self::report::IncidentReporter;
+use crate::delivery::client::Client;
+use crate::delivery::queue::ServerMonitor;
+use crate::delivery::route::Router;
+use crate::service::customers::mail::Mailer;
+
+/// How often reports and letters are checked, as a part of `incident.after`.
+const CHECKS: u32 = 6;
+const INTERVAL_MIN: Duration = Duration::from_millis(200);
+const INTERVAL_MAX: Duration = Duration::from_secs(10);
+
+/// Detects incidents and notifies customers.
+#[derive(Clone)]
+pub struct Incidents {
+    reporter: IncidentReporter,
+    notifier: IncidentNotifier,
+}
+
+/// What incidents are detected with.
+pub struct Parts {
+    /// The replicated state.
+    pub cluster: Cluster,
+    /// Queues letters, and has the queue.
+    pub mailer: Mailer,
+    /// Watches the results of deliveries.
+    pub monitor: ServerMonitor,
+    /// Finds the servers of a domain.
+    pub router: Router,
+    /// Connects to servers that this host has no mail for.
+    pub client: Client,
+}
+
+impl Incidents {
+    /// Does nothing until [`Incidents::run`].
+    pub fn new(parts: Parts) -> Self {
+        let Parts { cluster, mailer, monitor, router, client } = parts;
+        let queue = mailer.deliveries.clone();
+        let check = ServerCheck { router, client: Arc::new(client) };
+        Self {
+            reporter: IncidentReporter { cluster: cluster.clone(), queue, monitor, check },
+            notifier: IncidentNotifier { cluster, mailer },
+        }
+    }
+
+    /// Run until `stop`.
+    pub async fn run(self, stop: CancellationToken) {
+        let work = async { tokio::join!(self.reporter.run(), self.notifier.run()) };
+        stop.run_until_cancelled(work).await;
+    }
+}
+
+impl std::fmt::Debug for Incidents {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Incidents").finish_non_exhaustive()
+    }
+}
+
+/// The setting `incident.after`, and the time between two checks.
+fn pace(state: &State) -> (Duration, Duration) {
+    let after = state.settings().get(settings::incident::AFTER);
+    (after, (after / CHECKS).clamp(INTERVAL_MIN, INTERVAL_MAX))
+}

@@ -1,0 +1,123 @@
+//! The leader notifies customers when an incident starts and when it ends.
+//!
+//! A letter is queued first and recorded after that. If the leader stops in between, the next one
+//! sends it again with the same Message-ID.
+
+use std::collections::BTreeSet;
+use std::time::Instant;
+
+use mxfleet_cluster::{Cluster, Incident, IncidentCommand, Request, State, random_id};
+use tokio::time::sleep;
+
+use super::contacts::contacts_outside;
+use super::due::{Ended, started};
+use super::{letter, pace};
+use crate::base::smtp::Address;
+use crate::base::system::clock::wall_ms;
+use crate::service::customers::mail::{Letter, Mailer};
+
+/// For the audit log.
+const ACTOR: &str = "incidents";
+
+/// Notifies customers while this node leads.
+#[derive(Clone)]
+pub(super) struct IncidentNotifier {
+    pub(super) cluster: Cluster,
+    pub(super) mailer: Mailer,
+}
+
+impl IncidentNotifier {
+    pub(super) async fn run(self) {
+        let (mut ended, mut unreachable) = (Ended::default(), BTreeSet::new());
+        loop {
+            let state = self.cluster.view();
+            let (after, interval) = pace(&state);
+            if self.cluster.is_leader() {
+                let now_ms = wall_ms();
+                let new = started(&state, after, now_ms);
+                unreachable.retain(|customer: &String| new.contains_key(customer.as_str()));
+                for (customer, incidents) in new {
+                    self.start(&state, customer, &incidents, &mut unreachable).await;
+                }
+                for (customer, domains) in ended.due(&state, after, Instant::now(), now_ms) {
+                    self.end(&state, &customer, domains).await;
+                }
+            }
+            sleep(interval).await;
+        }
+    }
+
+    /// `unreachable`: customers without a suitable contact that were logged already.
+    async fn start(
+        &self,
+        state: &State,
+        customer: &str,
+        incidents: &[Incident<'_>],
+        unreachable: &mut BTreeSet<String>,
+    ) {
+        let (Some(row), Some(first)) = (state.customers().get(customer), incidents.first()) else {
+            return;
+        };
+        let (domain, reply) = (first.domain, first.reply);
+        let to = contacts_outside(state, row, &incidents.iter().map(|incident| incident.domain));
+        if self.send(state, customer, &to, letter::start(state, row, incidents)).await {
+            let domains = incidents.iter().map(|incident| incident.domain.to_owned()).collect();
+            tracing::warn!(
+                customer,
+                domain,
+                reply,
+                "a customer's server fails; its contacts are notified"
+            );
+            self.record(customer, domains, Vec::new()).await;
+        } else if to.is_empty() && unreachable.insert(customer.to_owned()) {
+            tracing::warn!(
+                customer,
+                domain,
+                reply,
+                "a customer's server fails, and the customer cannot be notified by mail: no \
+                 contact has an address outside of its domains"
+            );
+        }
+    }
+
+    async fn end(&self, state: &State, customer: &str, domains: Vec<String>) {
+        let Some(row) = state.customers().get(customer) else { return };
+        let to = contacts_outside(state, row, &domains.iter().map(String::as_str));
+        // A removed domain needs no letter.
+        let is_served = domains.iter().any(|domain| state.domains().get(domain).is_some());
+        let is_needed = is_served && !to.is_empty();
+        if !is_needed || self.send(state, customer, &to, letter::end(state, row, &domains)).await {
+            tracing::info!(customer, domain = domains[0], "a customer's server works again");
+            self.record(customer, Vec::new(), domains).await;
+        }
+    }
+
+    /// Returns `false` if there is nobody to notify, or the letter cannot be queued yet.
+    async fn send(&self, state: &State, customer: &str, to: &[Address], letter: Letter) -> bool {
+        if to.is_empty() {
+            return false;
+        }
+        let queued = self.mailer.queue(state, to, letter).await;
+        if let Err(error) = &queued {
+            tracing::warn!(customer, %error, "cannot queue a letter yet");
+        }
+        queued.is_ok()
+    }
+
+    /// Repeats the command until it is decided: without a record the letter is due again.
+    async fn record(&self, customer: &str, started: Vec<String>, ended: Vec<String>) {
+        let customer = customer.to_owned();
+        let command = IncidentCommand::Notified { customer, started, ended };
+        let request = Request::new(random_id(), ACTOR, wall_ms(), command);
+        loop {
+            match self.cluster.propose(request.clone()).await {
+                Ok(Ok(_)) => return,
+                Ok(Err(refusal)) => {
+                    return tracing::error!(%refusal, "the fleet refused the record of a letter");
+                }
+                Err(error) => tracing::debug!(%error, "cannot record a letter yet"),
+            }
+            sleep(super::INTERVAL_MIN).await;
+        }
+    }
+}

@@ -1,0 +1,154 @@
+//! Reports the customers' servers that this host has problems with.
+//!
+//! Only changes are reported. About a server that another host reports, this host reports what it
+//! knows from its own mail, or finds out by connecting to it.
+
+use std::collections::{BTreeMap, HashMap};
+use std::time::{Duration, Instant};
+
+use mxfleet_cluster::{
+    Cluster, Finding, Incident, IncidentCommand, OwnReport, ProblemKind, ServerReport, State,
+};
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+
+use super::check::ServerCheck;
+use super::pace;
+use crate::base::system::clock::wall_ms;
+use crate::delivery::queue::ServerMonitor;
+use crate::delivery::worker::QueueManager;
+
+/// Reports are repeated after this time; the fleet forgets them after 30 minutes.
+const REPEAT_MS: u64 = 10 * 60_000;
+/// Reports in one command. The others follow at the next check.
+const REPORTS_MAX: usize = 200;
+/// Connections at the same time.
+const CHECKS_MAX: usize = 8;
+/// How long the result of a connection is used.
+const CHECK_LIFETIME: Duration = Duration::from_mins(2);
+/// For the audit log.
+const ACTOR: &str = "node";
+
+/// Reports problems to the fleet.
+#[derive(Clone)]
+pub(super) struct IncidentReporter {
+    pub(super) cluster: Cluster,
+    pub(super) queue: QueueManager,
+    pub(super) monitor: ServerMonitor,
+    pub(super) check: ServerCheck,
+}
+
+/// The results of connections to servers, by domain.
+#[derive(Default)]
+struct Checks {
+    results: HashMap<String, (Instant, Finding)>,
+    running: JoinSet<(String, Finding)>,
+    waiting: Vec<String>,
+}
+
+impl IncidentReporter {
+    pub(super) async fn run(self) {
+        let mut checks = Checks::default();
+        loop {
+            let state = self.cluster.view();
+            let (after, interval) = pace(&state);
+            if let Some(host) = self.cluster.node_id() {
+                self.report(host, &state, after, &mut checks).await;
+            }
+            sleep(interval).await;
+        }
+    }
+
+    async fn report(&self, host: u64, state: &State, after: Duration, checks: &mut Checks) {
+        let now_ms = wall_ms();
+        let mut findings = self.monitor.findings(&self.queue, state, after);
+        let incidents = state.incidents();
+        let servers = incidents.servers(findings.keys().map(String::as_str)) as u64;
+        checks.collect();
+        // A connection shows nothing about later steps of the dialog.
+        let down = incidents.open(now_ms).into_iter().filter(|i| i.kind == ProblemKind::Down);
+        let is_unknown = |incident: &Incident<'_>| match findings.get(incident.domain) {
+            None => true,
+            Some(Finding::Works { at_ms }) => *at_ms <= incident.since_ms,
+            Some(Finding::Fails(_)) => false,
+        };
+        let unknown: Vec<_> = down.filter(is_unknown).map(|i| i.domain.to_owned()).collect();
+        let silent = self.monitor.silent(&self.queue, after);
+        for domain in unknown.into_iter().chain(silent) {
+            if let Some(found) = checks.result(&domain, &self.check) {
+                findings.insert(domain, found);
+            }
+        }
+        let reports = changes(state, host, findings, now_ms);
+        if reports.is_empty() {
+            return;
+        }
+        let command = IncidentCommand::Report { host, servers, reports };
+        match self.cluster.change(ACTOR, now_ms, command).await {
+            Ok(Ok(_)) => {}
+            Ok(Err(refusal)) => tracing::error!(%refusal, "the fleet refused a report"),
+            Err(error) => tracing::debug!(%error, "cannot report problems of servers yet"),
+        }
+    }
+}
+
+impl Checks {
+    fn collect(&mut self) {
+        self.results.retain(|_, (at, _)| at.elapsed() < CHECK_LIFETIME);
+        while let Some(ended) = self.running.try_join_next() {
+            let Ok((domain, finding)) = ended else { continue };
+            self.waiting.retain(|waiting| *waiting != domain);
+            self.results.insert(domain, (Instant::now(), finding));
+        }
+    }
+
+    /// The result for a domain. If there is none, it is checked now.
+    fn result(&mut self, domain: &str, check: &ServerCheck) -> Option<Finding> {
+        if let Some((_, finding)) = self.results.get(domain) {
+            return Some(finding.clone());
+        }
+        let is_running = self.waiting.iter().any(|waiting| waiting == domain);
+        if !is_running && self.waiting.len() < CHECKS_MAX {
+            self.waiting.push(domain.to_owned());
+            let (check, domain) = (check.clone(), domain.to_owned());
+            self.running.spawn(async move {
+                let finding = check.check(&domain).await;
+                (domain, finding)
+            });
+        }
+        None
+    }
+}
+
+/// What the fleet does not know yet, or will forget soon.
+pub(super) fn changes(
+    state: &State,
+    host: u64,
+    findings: BTreeMap<String, Finding>,
+    now_ms: u64,
+) -> Vec<ServerReport> {
+    let reported = state.incidents().reported(host);
+    let is_change = |(domain, finding): &(String, Finding)| {
+        let is_served = state.domains().get(domain).is_some();
+        let is_maintained = state.incidents().waiting(domain).maintenance_until(now_ms).is_some();
+        is_served && !is_maintained && is_new(finding, reported.get(domain.as_str()), now_ms)
+    };
+    let changed = findings.into_iter().filter(is_change).take(REPORTS_MAX);
+    changed.map(|(domain, finding)| ServerReport { domain, finding }).collect()
+}
+
+/// Whether the fleet does not know this yet. `reported`: what it knows, if a host has a problem.
+fn is_new(finding: &Finding, reported: Option<&OwnReport<'_>>, now_ms: u64) -> bool {
+    let Some(OwnReport { since_ms, own }) = reported else {
+        return matches!(finding, Finding::Fails(_));
+    };
+    let is_current = own.is_some_and(|(at_ms, _)| now_ms < at_ms.saturating_add(REPEAT_MS));
+    let known = own.map(|(_, known)| known).filter(|_| is_current);
+    match (finding, known) {
+        // That it worked before shows nothing.
+        (Finding::Works { at_ms }, _) if at_ms <= since_ms => false,
+        (Finding::Works { .. }, Some(Finding::Works { at_ms })) => at_ms <= since_ms,
+        (Finding::Fails(new), Some(Finding::Fails(known))) => new.kind != known.kind,
+        (Finding::Works { .. } | Finding::Fails(_), _) => true,
+    }
+}

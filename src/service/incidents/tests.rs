@@ -1,0 +1,248 @@
+//! An hour of 500 customers' servers and three hosts, with the usual noise: unknown recipients,
+//! greylisting, rejected content, full mailboxes and short outages.
+
+use std::collections::{BTreeSet, HashMap};
+use std::time::{Duration, Instant};
+
+use mxfleet_cluster::{
+    ClusterCommand, Command, Customer, CustomerCommand, CustomerStatus, Domain, DomainCommand,
+    HostCommand, IncidentCommand, ProblemKind, RecipientPolicy, Request, ServerProblem, State,
+    TlsPolicy,
+};
+
+use super::due::{Ended, started};
+use super::report::changes;
+use super::{contacts, letter};
+use crate::base::smtp::{Enhanced, Reply, Response, Stage};
+use crate::delivery::queue::{Observation, ServerHealth, findings};
+use crate::delivery::verdict::Verdict;
+use crate::fleet::tests::new_host;
+
+const CUSTOMERS: u64 = 500;
+const HOSTS: usize = 3;
+const SECOND: u64 = 1000;
+const MINUTE: u64 = 60 * SECOND;
+const START: u64 = 100 * MINUTE;
+const AFTER: Duration = Duration::from_mins(1);
+
+const DOWN: u64 = 17;
+const REJECTING: u64 = 400;
+
+/// The fleet with a customer `cN` for each domain `cN.test`, and what its hosts saw.
+struct World {
+    state: State,
+    index: u64,
+    now_ms: u64,
+    hosts: Vec<HashMap<String, ServerHealth>>,
+    /// Since when a host cannot reach a server or is rejected by it.
+    problems: Vec<HashMap<u64, ServerProblem>>,
+    dice: u64,
+}
+
+impl World {
+    fn new() -> Self {
+        let hosts = vec![HashMap::new(); HOSTS];
+        let problems = vec![HashMap::new(); HOSTS];
+        let (state, now_ms) = (State::default(), START);
+        let mut world = Self { state, index: 0, now_ms, hosts, problems, dice: 1 };
+        world.apply(ClusterCommand::Bootstrap { host: new_host(1), seed: 1 });
+        for n in 2..=HOSTS {
+            let host = new_host(u8::try_from(n).unwrap());
+            let (hash, name, expires_ms) = (host.key, host.name.clone(), START + MINUTE);
+            world.apply(ClusterCommand::IssueToken { hash, name, expires_ms });
+            world.apply(ClusterCommand::Join { token: hash, host });
+        }
+        let (name, addresses) = ("mx1".to_owned(), vec!["192.0.2.1".parse().unwrap()]);
+        world.apply(HostCommand::Set { name, addresses });
+        for n in 0..CUSTOMERS {
+            let (id, contacts) = (format!("c{n}"), vec![format!("it@it{n}.example")]);
+            let status = CustomerStatus::Active;
+            world.apply(CustomerCommand::Add(Customer {
+                id: id.clone(),
+                name: id.clone(),
+                contacts,
+                status,
+            }));
+            world.apply(DomainCommand::Add(Domain {
+                name: format!("c{n}.test"),
+                customer: id,
+                route: format!("mail{n}.test:25").parse().unwrap(),
+                tls: TlsPolicy::Opportunistic,
+                connections_max: None,
+                copies: None,
+                smtp: mxfleet_cluster::SmtpOptions::default(),
+                recipients: RecipientPolicy::default(),
+                filter: Default::default(),
+            }));
+        }
+        world
+    }
+
+    fn apply(&mut self, command: impl Into<Command>) {
+        self.index += 1;
+        let request = Request::new(self.index.into(), "test", self.now_ms, command);
+        self.state.apply(self.index, &request).unwrap();
+    }
+
+    fn roll(&mut self, sides: u64) -> u64 {
+        self.dice = self.dice.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+        (self.dice >> 33) % sides
+    }
+
+    /// One message for one customer at one host: most recipients do not exist.
+    fn deliver(&mut self, host: usize, customer: u64) {
+        let reply = match self.roll(100) {
+            0..85 => "550 5.1.1 User unknown",
+            85..88 => "450 4.2.0 Greylisted for 300 seconds",
+            88 => "550 5.7.1 Message content rejected as spam",
+            89 => "452 4.2.2 Mailbox full",
+            _ => "250 2.0.0 Ok",
+        };
+        let recipient = format!("u{}", self.roll(20));
+        let (code, text) = (reply[..3].parse().unwrap(), &reply[4..]);
+        let (enhanced, text) = Enhanced::parse_prefix(text).unwrap();
+        let reply = Reply { code, enhanced: Some(enhanced), lines: vec![text.to_owned()] };
+        let stage = if code == 250 { Stage::FinalDot } else { Stage::Rcpt };
+        let verdict = Verdict::from(&Response::reply(stage, reply));
+        let took = Duration::from_millis(50 + self.roll(3000));
+        let seen = Observation {
+            recipient: &recipient,
+            is_valid: false,
+            verdict: &verdict,
+            age_ms: 0,
+            bytes: 4000,
+            took,
+        };
+        let domain = format!("c{customer}.test");
+        self.hosts[host].entry(domain).or_default().record(&seen, self.now_ms);
+    }
+
+    /// Ten seconds with a message each for a twentieth of the customers at each host.
+    fn step(&mut self, failing: &[(u64, ProblemKind, &str)]) {
+        self.now_ms += 10 * SECOND;
+        for host in 0..HOSTS {
+            for _ in 0..CUSTOMERS / 20 {
+                let customer = self.roll(CUSTOMERS);
+                let now_ms = self.now_ms;
+                if let Some((_, kind, reply)) = failing.iter().find(|(n, ..)| *n == customer) {
+                    let (kind, reply) = (*kind, (*reply).to_owned());
+                    let new = ServerProblem { kind, since_ms: now_ms, reply };
+                    self.problems[host].entry(customer).or_insert(new);
+                } else {
+                    self.deliver(host, customer);
+                }
+            }
+            // Some server restarts, and answers a probe 20 seconds later.
+            let restarting = CUSTOMERS - 1 - (self.now_ms / MINUTE) % 50;
+            if (self.now_ms / (10 * SECOND)) % 6 < 3 {
+                let (kind, since_ms) = (ProblemKind::Down, self.now_ms);
+                let new = ServerProblem { kind, since_ms, reply: "connection refused".to_owned() };
+                self.problems[host].entry(restarting).or_insert(new);
+            } else {
+                self.problems[host].retain(|n, _| failing.iter().any(|(m, ..)| n == m));
+            }
+            self.report(host);
+        }
+    }
+
+    fn report(&mut self, host: usize) {
+        let problems = self.problems[host].iter();
+        let problems = problems.map(|(n, problem)| (format!("c{n}.test"), problem.clone()));
+        let frozen = BTreeSet::new();
+        let times = (AFTER, self.now_ms);
+        let found = findings(&self.hosts[host], problems.collect(), &frozen, times);
+        let servers = self.state.incidents().servers(found.keys().map(String::as_str)) as u64;
+        let id = host as u64 + 1;
+        let reports = changes(&self.state, id, found, self.now_ms);
+        if !reports.is_empty() {
+            self.apply(IncidentCommand::Report { host: id, servers, reports });
+        }
+    }
+
+    fn open(&self) -> Vec<String> {
+        let open = self.state.incidents().open(self.now_ms).into_iter();
+        open.map(|i| format!("{} {} {}", i.domain, i.kind.as_str(), i.cause.as_str())).collect()
+    }
+}
+
+#[test]
+fn an_uneventful_hour_names_nobody() {
+    let mut world = World::new();
+    let before = world.index;
+    for _ in 0..360 {
+        world.step(&[]);
+        assert_eq!(world.open(), Vec::<String>::new());
+        assert!(started(&world.state, AFTER, world.now_ms).is_empty());
+    }
+    assert_eq!(world.index, before, "no command is sent");
+}
+
+#[test]
+fn two_failing_servers_of_500_are_named_within_five_minutes() {
+    let mut world = World::new();
+    let failing = [
+        (DOWN, ProblemKind::Down, "connection refused"),
+        (REJECTING, ProblemKind::RejectsRelay, "550 5.7.1 Client host blocked"),
+    ];
+    let before = world.index;
+    (0..60).for_each(|_| world.step(&[]));
+    let began = world.now_ms;
+    let mut letters = Vec::new();
+    while world.now_ms < began + 5 * MINUTE {
+        world.step(&failing);
+        let due = started(&world.state, AFTER, world.now_ms);
+        let due: Vec<_> = due
+            .into_iter()
+            .map(|(customer, incidents)| {
+                let row = world.state.customers().get(customer).unwrap();
+                let domains = incidents.iter().map(|incident| incident.domain);
+                assert_eq!(contacts::contacts_outside(&world.state, row, &domains).len(), 1);
+                let started = incidents.iter().map(|i| i.domain.to_owned()).collect();
+                (letter::start(&world.state, row, &incidents), customer.to_owned(), started)
+            })
+            .collect();
+        for (letter, customer, started) in due {
+            letters.push(letter);
+            world.apply(IncidentCommand::Notified { customer, started, ended: Vec::new() });
+        }
+    }
+    assert_eq!(world.open(), ["c17.test down server", "c400.test rejects_relay server"]);
+    let mut subjects: Vec<&str> = letters.iter().map(|letter| letter.subject.as_str()).collect();
+    subjects.sort_unstable();
+    let expected = ["we cannot reach your mail server", "your mail server rejects your mail"];
+    assert_eq!(subjects, expected.map(|what| format!("Action required: {what}")));
+    let letter = letters.iter().find(|letter| letter.subject.contains("rejects")).unwrap();
+    for part in [
+        "Dear c400,",
+        "    Domain:   c400.test\n    Problem:  the server rejects mail from us\n    Since:",
+        "    Details:  550 5.7.1 Client host blocked\n",
+        "    192.0.2.1  (mx1)\n",
+        "We keep each message for 5 days",
+    ] {
+        assert!(letter.body.contains(part), "{part:?} is not in\n{}", letter.body);
+    }
+    assert!(world.index - before < 40, "{} commands", world.index - before);
+    recover(&mut world);
+}
+
+/// The servers work again, and the customers are notified.
+fn recover(world: &mut World) {
+    let (mut ended, started) = (Ended::default(), Instant::now());
+    let began = world.now_ms;
+    for problems in &mut world.problems {
+        problems.clear();
+    }
+    let mut notified = Vec::new();
+    while notified.len() < 2 && world.now_ms < began + 60 * MINUTE {
+        world.step(&[]);
+        let now = started + Duration::from_millis(world.now_ms - began);
+        for (customer, ended) in ended.due(&world.state, AFTER, now, world.now_ms) {
+            let row = world.state.customers().get(&customer).unwrap();
+            assert!(letter::end(&world.state, row, &ended).body.contains(&ended[0]));
+            notified.push(customer.clone());
+            world.apply(IncidentCommand::Notified { customer, started: Vec::new(), ended });
+        }
+    }
+    notified.sort();
+    assert_eq!(notified, ["c17", "c400"]);
+}

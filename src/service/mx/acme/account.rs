@@ -1,0 +1,104 @@
+//! The account of this host at an ACME server.
+
+use std::fs::OpenOptions;
+use std::io::{self, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::Path;
+
+use instant_acme::{Account, AccountCredentials, NewAccount};
+use mxfleet_cluster::{State, settings};
+use serde::{Deserialize, Serialize};
+
+use super::{Acme, IssueError};
+use crate::base::system::crypto;
+
+/// An account and the directory of its server.
+#[derive(Serialize, Deserialize)]
+struct StoredAccount {
+    directory: String,
+    credentials: AccountCredentials,
+}
+
+/// Errors of a server that no longer accepts an account: it has forgotten or deactivated it, or has
+/// new terms of service. A new account agrees to them.
+pub(super) const REJECTED: &[&str] = &["accountDoesNotExist", "unauthorized", "userActionRequired"];
+
+/// Forget the account, so that the next use creates another one.
+pub(super) fn forget(acme: &Acme) -> Result<(), IssueError> {
+    let path = &acme.account_file;
+    let failed = |source| IssueError::Account { path: path.clone(), source };
+    std::fs::remove_file(path).map_err(failed)
+}
+
+/// This host's account at the server. It is created if there is none.
+pub(super) async fn open(
+    acme: &Acme,
+    state: &State,
+    directory: &str,
+) -> Result<Account, IssueError> {
+    crypto::provider(); // the library uses the installed one
+    let builder = || match &acme.ca_file {
+        Some(file) => Account::builder_with_root(file),
+        None => Account::builder(),
+    };
+    let path = &acme.account_file;
+    let failed = |source| IssueError::Account { path: path.clone(), source };
+    match read(path) {
+        Ok(stored) if stored.directory == directory => {
+            return Ok(builder()?.from_credentials(stored.credentials).await?);
+        }
+        Ok(_) => {} // it is an account of another server
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+        Err(error) if error.kind() == io::ErrorKind::InvalidData => {
+            tracing::warn!("{} is damaged; creating another ACME account", path.display());
+        }
+        Err(error) => return Err(failed(error)),
+    }
+    let address = state.settings().get(settings::service::ADDRESS);
+    let address = address.map(|address| format!("mailto:{address}"));
+    let contact: Vec<&str> = address.iter().map(String::as_str).collect();
+    let new = NewAccount {
+        contact: &contact,
+        terms_of_service_agreed: true,
+        only_return_existing: false,
+    };
+    let created = builder()?.create(&new, directory.to_owned(), None).await?;
+    let (account, credentials) = created;
+    let stored = StoredAccount { directory: directory.to_owned(), credentials };
+    write(path, &stored).map_err(failed)?;
+    Ok(account)
+}
+
+fn read(path: &Path) -> io::Result<StoredAccount> {
+    let invalid = |error| io::Error::new(io::ErrorKind::InvalidData, error);
+    serde_json::from_slice(&std::fs::read(path)?).map_err(invalid)
+}
+
+fn write(path: &Path, stored: &StoredAccount) -> io::Result<()> {
+    let draft = path.with_extension("draft");
+    let mut options = OpenOptions::new();
+    let mut file = options.write(true).create(true).truncate(true).mode(0o600).open(&draft)?;
+    file.write_all(&serde_json::to_vec(stored)?)?;
+    file.sync_all()?;
+    std::fs::rename(draft, path)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_owner_can_read_the_account_file() {
+        use std::os::unix::fs::PermissionsExt as _;
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("acme-account.json");
+        assert_eq!(read(&path).err().unwrap().kind(), io::ErrorKind::NotFound);
+        let credentials = serde_json::from_value(serde_json::json!({
+            "id": "https://acme.test/1", "key_pkcs8": "AAAA", "directory": "https://acme.test/dir"
+        }));
+        let directory = "https://acme.test/dir".to_owned();
+        write(&path, &StoredAccount { directory, credentials: credentials.unwrap() }).unwrap();
+        assert_eq!(std::fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
+        assert_eq!(read(&path).unwrap().directory, "https://acme.test/dir");
+    }
+}

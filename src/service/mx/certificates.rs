@@ -1,0 +1,166 @@
+//! Loads the certificates of the replicated state, so that every node can present them.
+
+use std::cmp::Reverse;
+use std::sync::Arc;
+use std::time::Duration;
+
+use mxfleet_cluster::{Certificate, Cluster, State, VaultError};
+use tokio::time::sleep;
+
+use crate::base::system::clock::wall_ms;
+use crate::inbound::connection::{CertificatePair, TlsError, TlsIdentity};
+
+/// How often this node checks whether it has the key to open them.
+const CHECK_EVERY: Duration = Duration::from_secs(1);
+
+/// Presents the certificates of the replicated state to clients.
+#[derive(Clone)]
+pub(super) struct CertificateLoader {
+    pub(super) cluster: Cluster,
+    pub(super) tls: Arc<TlsIdentity>,
+    pub(super) node: u64,
+}
+
+/// Why a certificate cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum CertificateError {
+    /// Its key cannot be sealed or opened.
+    #[error(transparent)]
+    Vault(#[from] VaultError),
+    /// It is invalid.
+    #[error(transparent)]
+    Tls(#[from] TlsError),
+}
+
+/// Check a certificate and seal its key; both are PEM. It is listed by the name `primary`, or by
+/// its first name. Only the certificates of `chain_pem` are kept, because it may contain the key.
+pub fn seal(
+    cluster: &Cluster,
+    chain_pem: &str,
+    key_pem: &[u8],
+    primary: Option<&str>,
+) -> Result<Certificate, CertificateError> {
+    let pair = CertificatePair::parse(chain_pem.as_bytes(), key_pem)?;
+    let ends_s = pair.ends.and_then(|ends| u64::try_from(ends).ok()).unwrap_or_default();
+    let chain_pem = pair.chain_pem();
+    let (mut names, key_hash, ends_ms) = (pair.names, pair.key_hash, ends_s * 1000);
+    names.sort_by_key(|name| primary.is_some_and(|primary| primary != name));
+    let mut row = Certificate { names, chain_pem, sealed_key: Vec::new(), key_hash, ends_ms };
+    row.sealed_key = cluster.seal(row.about(), key_pem)?;
+    Ok(row)
+}
+
+impl CertificateLoader {
+    /// Never ends.
+    pub(super) async fn run(self) {
+        let (mut loaded, mut changed) = (None, self.cluster.watch());
+        loop {
+            let (state, now_ms) = (self.cluster.view(), wall_ms());
+            let ended = state.certificates().iter().filter(|row| row.ends_ms <= now_ms).count();
+            let desired = (state.certificates().version(), ended, self.names_here(&state));
+            if loaded.as_ref() != Some(&desired) && self.load(&state, &desired.2, now_ms) {
+                loaded = Some(desired);
+            }
+            tokio::select! {
+                _ = changed.changed() => {}
+                () = sleep(CHECK_EVERY) => {}
+            }
+        }
+    }
+
+    /// Names that point to this host. Clients without SNI get a certificate of one of them.
+    fn names_here(&self, state: &State) -> Vec<String> {
+        let here = state.names().pointing_to(self.node);
+        here.map(|row| row.name.clone()).collect()
+    }
+
+    /// Load the certificates. False if the key to open them is missing.
+    fn load(&self, state: &State, here: &[String], now_ms: u64) -> bool {
+        let mut pairs = Vec::new();
+        for (row, names) in select(state.certificates().iter(), here, now_ms) {
+            match self.open(row) {
+                Ok(mut pair) => {
+                    pair.names = names;
+                    pairs.push(pair);
+                }
+                Err(CertificateError::Vault(VaultError::NoKey)) => return false,
+                Err(error) => {
+                    let name = row.names.first().map_or("", String::as_str);
+                    tracing::error!(%error, name, "cannot load a certificate");
+                }
+            }
+        }
+        tracing::info!(count = pairs.len(), "loaded the certificates of the replicated state");
+        self.tls.replace_fleet(pairs);
+        true
+    }
+
+    fn open(&self, row: &Certificate) -> Result<CertificatePair, CertificateError> {
+        let key = self.cluster.open_sealed(row.about(), &row.sealed_key)?;
+        Ok(CertificatePair::parse(row.chain_pem.as_bytes(), &key)?)
+    }
+}
+
+/// The certificates to present, each with its names: first those of names that point to this host,
+/// and of these the one that expires last, with RSA last because it is slow. An expired certificate
+/// is used only for names that no other one covers, so that it does not hide a wildcard.
+fn select<'a>(
+    rows: impl Iterator<Item = &'a Certificate>,
+    here: &[String],
+    now_ms: u64,
+) -> Vec<(&'a Certificate, Vec<String>)> {
+    let mut rows: Vec<&Certificate> = rows.collect();
+    let is_here = |row: &Certificate| here.iter().any(|name| row.covers(name));
+    rows.sort_by_cached_key(|row| {
+        (!is_here(row), row.ends_ms <= now_ms, row.is_rsa(), Reverse(row.ends_ms))
+    });
+    let is_valid = |row: &Certificate| row.ends_ms > now_ms;
+    let is_needed = |name: &str| !rows.iter().any(|other| is_valid(other) && other.covers(name));
+    let names_of = |row: &Certificate| -> Vec<String> {
+        let names = row.names.iter();
+        names.filter(|name| is_valid(row) || is_needed(name)).cloned().collect()
+    };
+    let selected = rows.iter().map(|row| (*row, names_of(row)));
+    selected.filter(|(_, names)| !names.is_empty()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn row(names: &[&str], ends_ms: u64) -> Certificate {
+        let names = names.iter().map(ToString::to_string).collect();
+        let (chain_pem, sealed_key, key_hash) = (String::new(), Vec::new(), [0; 32]);
+        Certificate { names, chain_pem, sealed_key, key_hash, ends_ms }
+    }
+
+    /// Expiry and names of the selected certificates at 50 on the host of mx-b.
+    fn selected_at_50(rows: &[Certificate]) -> Vec<(u64, String)> {
+        let here = ["mx-b.relay.test".to_owned()];
+        let selected = select(rows.iter(), &here, 50).into_iter();
+        selected.map(|(row, names)| (row.ends_ms, names.join(" "))).collect()
+    }
+
+    #[test]
+    fn an_expired_certificate_does_not_hide_another() {
+        let (a, b, all) = ("mx-a.relay.test", "mx-b.relay.test", "*.relay.test");
+        let rows = [row(&[a, "mx.else.test"], 50), row(&[b], 40), row(&[all], 90)];
+        assert_eq!(selected_at_50(&rows), [(90, all.to_owned()), (50, "mx.else.test".to_owned())]);
+        let rows = [row(&[a], 40), row(&[b], 30)];
+        assert_eq!(
+            selected_at_50(&rows),
+            [(30, b.to_owned()), (40, a.to_owned())],
+            "there is no other one"
+        );
+    }
+
+    #[test]
+    fn the_certificate_that_expires_last_is_preferred() {
+        let (a, b) = ("mx-a.relay.test", "mx-b.relay.test");
+        let rows = [row(&[a, b], 60), row(&[b, a], 80), row(&[a], 90)];
+        assert_eq!(
+            selected_at_50(&rows).iter().map(|(ends, _)| *ends).collect::<Vec<_>>(),
+            [80, 60, 90]
+        );
+    }
+}

@@ -1,0 +1,58 @@
+//! Observed TLSA records, for certificates that wait until senders can know their keys. Pure.
+
+use std::collections::BTreeSet;
+
+use hickory_proto::rr::RecordType;
+use mxfleet_cluster::{CertificateCommand, State};
+
+use super::sets::{Data, Set, SetName, Sets};
+use crate::service::mx::records::tlsa_owner;
+
+/// The TLSA sets that decide about waiting certificates.
+pub(super) fn watched(state: &State, now_ms: u64) -> BTreeSet<SetName> {
+    let awaits =
+        |name: &str| state.certificates().waiting().any(|next| next.certificate.covers(name));
+    let waiting = state.certificates().names_with_tlsa(now_ms).filter(|row| awaits(&row.name));
+    waiting.chain(state.certificates().names_with_old_tlsa()).map(|row| set_of(&row.name)).collect()
+}
+
+/// The changes that follow from the sets observed at each server.
+pub(super) fn changes(state: &State, observed: &[Sets], now_ms: u64) -> Vec<CertificateCommand> {
+    let all_have = |name: &str, good: &dyn Fn(&Set) -> bool| {
+        let set = set_of(name);
+        observed.iter().all(|sets| sets.get(&set).is_some_and(good))
+    };
+    let one_has = |name: &str, bad: &dyn Fn(&Set) -> bool| {
+        let set = set_of(name);
+        observed.iter().any(|sets| sets.get(&set).is_some_and(bad))
+    };
+    let mut changes = Vec::new();
+    for next in state.certificates().waiting() {
+        let certificate = &next.certificate;
+        let key = Data::key(certificate.key_hash);
+        let has_key = |set: &Set| set.data.is_empty() || set.data.contains(&key);
+        let mut names = state
+            .certificates()
+            .names_with_tlsa(now_ms)
+            .filter(|row| certificate.covers(&row.name));
+        let is_in_dns = match next.from_ms {
+            None => names.all(|row| all_have(&row.name, &has_key)),
+            Some(_) => !names.any(|row| one_has(&row.name, &|set| !has_key(set))),
+        };
+        if is_in_dns != next.from_ms.is_some() {
+            let (name, key_hash) = (certificate.id(), certificate.key_hash);
+            changes.push(CertificateCommand::KeyInDns { name, key_hash, is_in_dns });
+        }
+    }
+    let left = state.certificates().names_with_old_tlsa();
+    let gone = left.filter(|row| all_have(&row.name, &|set| set.data.is_empty()));
+    let names: Vec<String> = gone.map(|row| row.name.clone()).collect();
+    if !names.is_empty() {
+        changes.push(CertificateCommand::KeysOutOfDns { names });
+    }
+    changes
+}
+
+fn set_of(name: &str) -> SetName {
+    SetName { name: tlsa_owner(name), kind: RecordType::TLSA }
+}

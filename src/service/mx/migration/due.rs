@@ -1,0 +1,61 @@
+//! Which customers are mailed about a migration next. Pure.
+
+use std::collections::BTreeSet;
+
+use mxfleet_cluster::{Customer, CustomerStatus, Migration, MigrationStage, MigrationStep, State};
+
+use crate::inbound::policy::contacts::contacts;
+
+/// Whether letters can be sent at `now_ms`: the names that they announce are in DNS. After the end,
+/// customers that were suspended until then are notified.
+pub(super) fn is_ready(state: &State, migration: &Migration, now_ms: u64) -> bool {
+    let in_dns =
+        |name: &String| state.names().get(name).is_some_and(|row| row.observed_host.is_some());
+    match migration.stage {
+        MigrationStage::Announced { .. } => migration.introduce.iter().all(in_dns),
+        MigrationStage::Cancelled { .. } => migration.announces_cancellation(now_ms),
+        MigrationStage::Finished { .. } => true,
+        MigrationStage::Planned => false,
+    }
+}
+
+/// Active customers that have not got their letter of the newest round.
+pub(super) fn due<'a>(
+    state: &'a State,
+    migration: &'a Migration,
+) -> impl Iterator<Item = &'a Customer> {
+    let never_notified = |(id, step): (&str, &MigrationStep)| {
+        let customer = state.customers().get(id);
+        step.round == 0 && customer.is_some_and(|row| row.status == CustomerStatus::Active)
+    };
+    let matters = match migration.stage {
+        MigrationStage::Announced { .. } => migration.rounds > 1,
+        MigrationStage::Finished { .. } => state.migrations().steps().any(never_notified),
+        MigrationStage::Planned | MigrationStage::Cancelled { .. } => false,
+    };
+    let late = if matters { state.migrations().blockers() } else { Vec::new() };
+    let late: BTreeSet<String> = late.into_iter().map(|(customer, _)| customer).collect();
+    state.migrations().steps().filter_map(move |(id, step)| {
+        let customer = state.customers().get(id)?;
+        let is_active = customer.status == CustomerStatus::Active;
+        (is_active && is_due(migration, customer, step, &late)).then_some(customer)
+    })
+}
+
+fn is_due(
+    migration: &Migration,
+    customer: &Customer,
+    step: &MigrationStep,
+    late: &BTreeSet<String>,
+) -> bool {
+    let is_next = step.round < migration.rounds;
+    match () {
+        () if !migration.concerns(step) => false,
+        () if migration.is_cancelled() => is_next,
+        // Notified customers could move in time; customers that were suspended could not.
+        () if !migration.is_open() => step.round == 0 && late.contains(&customer.id),
+        // A customer without a contact may have one by now.
+        () if !step.is_notified() => is_next || !contacts(customer).is_empty(),
+        () => is_next && late.contains(&customer.id),
+    }
+}

@@ -1,0 +1,249 @@
+//! Letters of a migration in a real queue, on a fleet of one host.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use mxfleet_cluster::{
+    Cluster, ClusterCommand, Command, Customer, CustomerCommand, CustomerStatus, HostCommand,
+    MigrationCommand, NameCommand, Request, SettingCommand, Survey, SurveyRow, random_id,
+};
+
+use super::due;
+use super::notifier::MigrationNotifier;
+use crate::base::system::clock::wall_ms;
+use crate::delivery::worker::tests::{World, limits, wait_until};
+use crate::fleet::tests::new_host;
+use crate::inbound::policy::contacts::contacts;
+use crate::service::customers::mail::Mailer;
+use crate::spool::sim_fs::SimFs;
+
+const OLD: &str = "mx-a.relay.test";
+const STAYS: &str = "mx-b.relay.test";
+const NEW: &str = "mx-c.relay.test";
+
+struct Bench {
+    world: World,
+    notifier: MigrationNotifier,
+}
+
+async fn must(cluster: &Cluster, command: Command) {
+    let asked = format!("{command:?}");
+    let request = Request::new(random_id(), "test", wall_ms(), command);
+    let outcome = cluster.propose(request).await.unwrap();
+    outcome.unwrap_or_else(|why| panic!("{asked}: {why}"));
+}
+
+impl Bench {
+    /// A migration is announced and its new name not in DNS, so that no letter is due.
+    async fn announced() -> Self {
+        let dir = Arc::new(tempfile::tempdir().unwrap());
+        let world = World::on(Arc::new(SimFs::new()), dir, Cluster::detached(), limits());
+        let mailer = Mailer {
+            spool: world.spool.clone(),
+            deliveries: world.deliveries.clone(),
+            hostname: "mx1.relay.test".to_owned(),
+        };
+        let notifier = MigrationNotifier { cluster: world.cluster.clone(), mailer };
+        let bench = Self { world, notifier };
+        bench.set("service.address", "support@relay.example").await;
+        for n in 1..=2_u8 {
+            bench.host(n).await;
+        }
+        for (name, host) in [(OLD, "mx1"), (STAYS, "mx2")] {
+            let (name, host) = (name.to_owned(), host.to_owned());
+            bench.must(Command::Name(NameCommand::Add { name, host, from_ms: None })).await;
+        }
+        bench.published(OLD, 1).await;
+        bench.published(STAYS, 2).await;
+        for id in ["acme", "bolt"] {
+            bench.customer(id, &[&format!("ops@{id}.test")]).await;
+        }
+        let (retire, text) = (vec![OLD.to_owned()], String::new());
+        let introduce = vec![(NEW.to_owned(), "mx1".to_owned())];
+        let ends_ms = wall_ms() + 86_400_000;
+        bench.change(MigrationCommand::Plan { retire, introduce, ends_ms, text }).await;
+        let (title, text) = ("Names change".to_owned(), "See your mail.".to_owned());
+        bench.change(MigrationCommand::Announce { title, text }).await;
+        bench
+    }
+
+    async fn must(&self, command: Command) {
+        must(&self.world.cluster, command).await;
+    }
+
+    async fn change(&self, command: MigrationCommand) {
+        self.must(Command::Migration(command)).await;
+    }
+
+    async fn host(&self, n: u8) {
+        let host = new_host(n);
+        let name = host.name.clone();
+        if n == 1 {
+            self.must(Command::Cluster(ClusterCommand::Bootstrap { host, seed: 1 })).await;
+        } else {
+            let (hash, expires_ms) = ([n; 32], wall_ms() + 60_000);
+            let token = Command::Cluster(ClusterCommand::IssueToken {
+                hash,
+                name: name.clone(),
+                expires_ms,
+            });
+            self.must(token).await;
+            self.must(Command::Cluster(ClusterCommand::Join { token: hash, host })).await;
+        }
+        let addresses = vec![IpAddr::from([192, 0, 2, n])];
+        self.must(Command::Host(HostCommand::Set { name, addresses })).await;
+        self.set("mx.zone", "relay.test").await;
+    }
+
+    async fn set(&self, name: &str, value: &str) {
+        let (name, value) = (name.to_owned(), Some(value.to_owned()));
+        self.must(Command::Setting(SettingCommand::Set { name, value })).await;
+    }
+
+    async fn customer(&self, id: &str, contacts: &[&str]) {
+        let contacts = contacts.iter().map(ToString::to_string).collect();
+        let (name, status) = (id.to_owned(), CustomerStatus::Active);
+        let customer = Customer { id: id.to_owned(), name, contacts, status };
+        self.must(Command::Customer(CustomerCommand::Add(customer))).await;
+    }
+
+    async fn published(&self, name: &str, host: u64) {
+        let (name, host, addresses) = (name.to_owned(), Some(host), Vec::new());
+        let published = NameCommand::Observed { name, host, ttl_s: 60, addresses };
+        self.must(Command::Name(published)).await;
+    }
+
+    async fn notified(&self, round: u32, customers: &[&str], without_contact: &[&str]) {
+        let list = |ids: &[&str]| ids.iter().map(ToString::to_string).collect();
+        let (customers, without_contact) = (list(customers), list(without_contact));
+        let migration = 1;
+        self.change(MigrationCommand::Notified { migration, round, customers, without_contact })
+            .await;
+    }
+
+    fn is_notified(&self, customer: &str) -> bool {
+        self.world.cluster.view().migrations().step(customer).unwrap().is_notified()
+    }
+
+    fn due(&self) -> Vec<String> {
+        let state = self.world.cluster.view();
+        let migration = state.migrations().newest().unwrap();
+        due::due(&state, migration).map(|customer| customer.id.clone()).collect()
+    }
+
+    fn queued(&self) -> usize {
+        self.world.spool.ids().len()
+    }
+
+    /// The text of every letter in the queue.
+    async fn letters(&self) -> Vec<String> {
+        let mut letters = Vec::new();
+        for id in self.world.spool.ids() {
+            let message = self.world.spool.load(id).unwrap().unwrap();
+            let (mut reader, mut text) = (message.text(), Vec::new());
+            while let Some(piece) = reader.next_chunk().await.unwrap() {
+                text.extend_from_slice(&piece);
+            }
+            letters.push(String::from_utf8(text).unwrap());
+        }
+        letters
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_customer_gets_one_letter_once_the_new_name_is_in_dns() {
+    let bench = Bench::announced().await;
+    let running = tokio::spawn(bench.notifier.clone().run());
+    tokio::time::sleep(Duration::from_millis(200)).await;
+    assert_eq!(bench.queued(), 0, "the new name is not in DNS");
+    bench.published(NEW, 1).await;
+    wait_until("both are notified", || bench.is_notified("acme") && bench.is_notified("bolt"))
+        .await;
+    assert!(bench.due().is_empty());
+    assert_eq!(bench.queued(), 2);
+    running.abort();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_letter_that_was_not_recorded_is_sent_again_with_the_same_message_id() {
+    let bench = Bench::announced().await;
+    let state = bench.world.cluster.view();
+    let (migration, acme) =
+        (state.migrations().newest().unwrap(), state.customers().get("acme").unwrap());
+    for _ in 0..2 {
+        bench.notifier.queue(&state, migration, acme, &contacts(acme)).await.unwrap();
+    }
+    assert!(bench.due().contains(&"acme".to_owned()), "there is no record of it");
+    let letters = bench.letters().await;
+    assert_eq!(letters.len(), 2);
+    let id = "Message-ID: <migration-1.1.acme@relay.test>\r\n";
+    assert!(letters.iter().all(|letter| letter.contains(id)), "{letters:?}");
+}
+
+fn surveyed(customer: &str, survey: Survey) -> SurveyRow {
+    let (adopted, disallowed_by) = (Vec::new(), Vec::new());
+    SurveyRow { customer: customer.to_owned(), survey, adopted, disallowed_by }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_reminder_goes_to_late_customers_and_a_first_letter_to_those_without_one() {
+    let bench = Bench::announced().await;
+    let moved = surveyed("acme", Survey::Moved { at_ms: 1 });
+    bench.change(MigrationCommand::Surveyed { migration: 1, rows: vec![moved] }).await;
+    bench.notified(1, &[], &["acme", "bolt"]).await;
+    bench.change(MigrationCommand::Remind).await;
+    assert_eq!(bench.due(), ["acme", "bolt"]);
+    bench.notified(2, &["acme", "bolt"], &[]).await;
+    assert!(bench.due().is_empty());
+    bench.change(MigrationCommand::Remind).await;
+    assert_eq!(bench.due(), ["bolt"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_notified_customers_get_a_cancellation() {
+    let bench = Bench::announced().await;
+    bench.notified(1, &["acme"], &[]).await;
+    bench.change(MigrationCommand::Cancel).await;
+    assert_eq!(bench.due(), ["acme"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_letter_lists_the_names_that_are_assigned_when_it_is_written() {
+    let bench = Bench::announced().await;
+    bench
+        .must(Command::Customer(CustomerCommand::AssignNames {
+            id: "acme".into(),
+            names: vec![STAYS.into()],
+        }))
+        .await;
+    let state = bench.world.cluster.view();
+    let (migration, acme) =
+        (state.migrations().newest().unwrap(), state.customers().get("acme").unwrap());
+    bench.notifier.queue(&state, migration, acme, &contacts(acme)).await.unwrap();
+    let text = bench.letters().await.remove(0);
+    assert!(text.contains(STAYS) && !text.contains(NEW), "{text}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_customer_that_was_suspended_until_the_end_is_notified_when_it_is_resumed() {
+    let bench = Bench::announced().await;
+    let status = |id: &str, status| {
+        Command::Customer(CustomerCommand::SetStatus { id: id.to_owned(), status })
+    };
+    for id in ["acme", "bolt"] {
+        bench.must(status(id, CustomerStatus::Suspended)).await;
+    }
+    let rows = [("acme", Survey::Old { at_ms: 1 }), ("bolt", Survey::Moved { at_ms: 1 })];
+    let rows = rows.map(|(id, survey)| surveyed(id, survey)).to_vec();
+    bench.change(MigrationCommand::Surveyed { migration: 1, rows }).await;
+    bench.change(MigrationCommand::Finish { force: true }).await;
+    let running = tokio::spawn(bench.notifier.clone().run());
+    for id in ["acme", "bolt"] {
+        bench.must(status(id, CustomerStatus::Active)).await;
+    }
+    wait_until("acme is notified", || bench.is_notified("acme")).await;
+    assert!(!bench.is_notified("bolt"), "its MX records are right already");
+    assert!(bench.due().is_empty());
+    running.abort();
+}

@@ -1,0 +1,135 @@
+//! Moves MX names and hosts without losing mail: DNS, certificates, drains, migrations.
+//!
+//! The replicated state has the desired names and hosts; the controllers here bring it about.
+
+mod acme;
+pub mod advice;
+pub mod certificates;
+mod dns;
+mod migration;
+pub mod records;
+mod service;
+mod traffic;
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use mxfleet_cluster::Cluster;
+use rustls::ClientConfig;
+use tokio_util::sync::CancellationToken;
+
+pub use self::acme::Acme;
+use self::acme::CertificateIssuer;
+use self::certificates::CertificateLoader;
+use self::dns::DnsController;
+pub use self::migration::Surveyor;
+use self::migration::{MigrationNotifier, PolicyReader};
+use self::service::Service;
+pub use self::traffic::TrafficMeter;
+use crate::base::resolver::Dns;
+use crate::base::system::public_address::AllowedAddresses;
+use crate::fleet::copies::Copies;
+use crate::inbound::connection::{Serving, TlsIdentity};
+use crate::reports::blacklist::EventRecorder;
+use crate::service::customers::mail::Mailer;
+
+/// Whether this file contains a usable key for DNS updates.
+pub fn check_tsig_key(file: &Path) -> Result<(), impl std::fmt::Display + use<>> {
+    dns::check_key(file)
+}
+
+/// The controllers of this node.
+#[derive(Clone)]
+pub struct MxControllers {
+    traffic: TrafficMeter,
+    dns: DnsController,
+    service: Service,
+    notifier: MigrationNotifier,
+    surveyor: Surveyor,
+    certificates: CertificateLoader,
+    issuer: CertificateIssuer,
+}
+
+/// What the controllers work with.
+pub struct Parts {
+    /// The replicated state.
+    pub cluster: Cluster,
+    /// Queues letters to customers.
+    pub mailer: Mailer,
+    /// Has the rejections that the fleet has not counted yet.
+    pub blacklist: EventRecorder,
+    /// Whether this host accepts mail.
+    pub serving: Serving,
+    /// This node's id.
+    pub node: u64,
+    /// The key that signs DNS updates.
+    pub tsig_key_file: Option<PathBuf>,
+    /// How to get certificates from an ACME server.
+    pub acme: Acme,
+    /// Looks up customers' MX records.
+    pub dns: Dns,
+    /// For connections to customers' web servers.
+    pub https: Arc<ClientConfig>,
+    /// Where the names of these servers may lead.
+    pub allowed: AllowedAddresses,
+    /// The certificates that clients are shown.
+    pub tls: Arc<TlsIdentity>,
+    /// Knows whether other hosts have copies of this one's messages.
+    pub copies: Copies,
+}
+
+impl MxControllers {
+    /// Controllers that do nothing until [`MxControllers::run`].
+    pub fn new(parts: Parts) -> Self {
+        let Parts { cluster, mailer, blacklist, serving, node, dns, .. } = parts;
+        let (spool, copies) = (mailer.spool.clone(), parts.copies);
+        let service = Service { cluster: cluster.clone(), spool, copies, blacklist, serving, node };
+        service.update_service();
+        let notifier = MigrationNotifier { cluster: cluster.clone(), mailer };
+        let policies = PolicyReader { dns: dns.clone(), tls: parts.https, allowed: parts.allowed };
+        let controller = DnsController::new(cluster.clone(), parts.tsig_key_file);
+        Self {
+            traffic: TrafficMeter::new(cluster.clone()),
+            issuer: CertificateIssuer::new(cluster.clone(), controller.clone(), parts.acme),
+            dns: controller,
+            service,
+            notifier,
+            certificates: CertificateLoader { cluster: cluster.clone(), tls: parts.tls, node },
+            surveyor: Surveyor { cluster, policies, dns },
+        }
+    }
+
+    /// Counts accepted messages.
+    pub fn traffic(&self) -> TrafficMeter {
+        self.traffic.clone()
+    }
+
+    /// Checks customers' MX records.
+    pub fn surveyor(&self) -> Surveyor {
+        self.surveyor.clone()
+    }
+
+    /// Run until `stop`.
+    pub async fn run(self, stop: CancellationToken) {
+        let work = async {
+            tokio::join!(
+                self.service.run(),
+                self.notifier.run(),
+                self.surveyor.run(),
+                self.certificates.run(),
+                self.issuer.run()
+            )
+        };
+        tokio::join!(
+            self.traffic.run(stop.clone()),
+            self.dns.run(stop.clone()),
+            stop.run_until_cancelled(work),
+        );
+    }
+}
+
+impl std::fmt::Debug for MxControllers {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("MxControllers").finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,166 @@
+//! Takes a host out of service: it stops accepting mail, and reports how much is left. Meanwhile
+//! `copies` transfers its queue.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use mxfleet_cluster::{Cluster, Command, HostCommand, HostState, Presence, State};
+use tokio::time::interval;
+
+use crate::base::system::clock::wall_ms;
+use crate::fleet::copies::Copies;
+use crate::inbound::connection::{Serving, ServingState};
+use crate::reports::blacklist::EventRecorder;
+use crate::spool::Spool;
+
+/// How often this host checks its state.
+const CHECK_EVERY: Duration = Duration::from_millis(500);
+/// How often a host that leaves service reports the size of its queue.
+const REPORT_EVERY: Duration = Duration::from_secs(1);
+/// For the audit log.
+const ACTOR: &str = "node";
+
+/// The service of this host. Clones share it.
+#[derive(Clone)]
+pub(super) struct Service {
+    pub(super) cluster: Cluster,
+    pub(super) spool: Spool,
+    pub(super) copies: Copies,
+    /// Has the rejections that the fleet has not counted yet.
+    pub(super) blacklist: EventRecorder,
+    pub(super) serving: Serving,
+    /// This node's id.
+    pub(super) node: u64,
+}
+
+impl Service {
+    /// Accept mail or not, as the state requires, and report the size of the queue.
+    pub(super) async fn run(&self) {
+        let (mut check, mut changed) = (interval(CHECK_EVERY), self.cluster.watch());
+        let mut reported = Instant::now();
+        loop {
+            tokio::select! {
+                _ = check.tick() => {}
+                _ = changed.changed() => {}
+            }
+            // The queue is counted after this host has stopped accepting mail.
+            let state = self.update_service();
+            let (id, messages) = (self.node, self.remaining());
+            let is_outdated =
+                state.hosts().get(id).is_some_and(|host| is_outdated(&host.state, messages));
+            if is_outdated && !self.serving.is_serving() && reported.elapsed() >= REPORT_EVERY {
+                let applied = state.applied_index();
+                let report = HostCommand::QueueRemaining { id, messages, applied };
+                let command = Command::Host(report);
+                if let Err(error) = self.cluster.change(ACTOR, wall_ms(), command).await {
+                    tracing::debug!(%error, "cannot report the size of the queue");
+                }
+                reported = Instant::now();
+            }
+        }
+    }
+
+    /// Accept mail or not, as this state requires.
+    pub(super) fn update_service(&self) -> Arc<State> {
+        let (state, now_ms) = (self.cluster.view(), wall_ms());
+        let before = self.serving.state();
+        let now = match state.hosts().get(self.node).map(|host| &host.state) {
+            // If the state is outdated, the host may have been resumed, and a 521 is permanent.
+            Some(HostState::Retired { .. }) if self.cluster.is_current() => ServingState::Retired,
+            Some(HostState::Retired { .. }) => ServingState::Closed,
+            Some(_) if !state.accepts_mail(self.node, now_ms) => ServingState::Closed,
+            Some(_) => ServingState::Serving,
+            None => match state.hosts().presence(self.node) {
+                // The node stops soon, and an operator may delete its disk.
+                Presence::RemovedEmpty | Presence::RemovedLost => ServingState::Closed,
+                Presence::Member | Presence::Unknown => ServingState::Serving,
+            },
+        };
+        if now != before {
+            tracing::info!(from = ?before, to = ?now, "service state changed");
+            self.serving.set(now);
+        }
+        state
+    }
+
+    /// Messages in the queue, including those that are being received, and copies of other hosts'
+    /// messages. It is not empty before the fleet has counted all rejections and the holders of
+    /// copies know all results: an operator may delete the disk of an empty host.
+    fn remaining(&self) -> u64 {
+        let arriving = u64::try_from(self.spool.incoming()).unwrap_or(u64::MAX);
+        let stats = self.spool.stats();
+        let messages = stats.messages.saturating_add(stats.copies).saturating_add(arriving);
+        messages.max(u64::from(self.blacklist.pending() > 0 || !self.copies.is_settled()))
+    }
+}
+
+/// Whether the state of a host that leaves service has another number of messages.
+fn is_outdated(state: &HostState, messages: u64) -> bool {
+    match state {
+        HostState::InService => false,
+        HostState::Draining(drain) => drain.mail_left != Some(messages),
+        HostState::Retired { empty, .. } => *empty != (messages == 0),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use mxfleet_cluster::ClusterCommand;
+
+    use super::*;
+    use crate::delivery::worker::tests::{World, limits};
+    use crate::fleet::copies::tests::settled;
+    use crate::fleet::tests::with_host_2;
+    use crate::reports::blacklist::Event;
+    use crate::spool::EntryId;
+    use crate::spool::sim_fs::SimFs;
+
+    /// The service of host 2.
+    fn service() -> (Service, World) {
+        let dir = Arc::new(tempfile::tempdir().unwrap());
+        let world = World::on(Arc::new(SimFs::new()), dir, Cluster::detached(), limits());
+        let service = Service {
+            cluster: world.cluster.clone(),
+            spool: world.spool.clone(),
+            copies: settled(&world),
+            blacklist: world.blacklist.clone(),
+            serving: Serving::default(),
+            node: 2,
+        };
+        (service, world)
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_host_is_not_empty_before_the_fleet_has_counted_its_rejections() {
+        let (service, world) = service();
+        assert_eq!(service.remaining(), 0);
+        let id = EntryId::new(wall_ms() * 1000, 9).unwrap();
+        let address = "nobody@acme.test".to_owned();
+        let event = Event::rejected(id, 0, address, wall_ms(), "550 5.1.1 unknown");
+        world.blacklist.record(vec![event]).await;
+        assert_eq!(service.remaining(), 1);
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_host_accepts_no_mail_after_it_was_removed() {
+        let name = || "mx2".to_owned();
+        let leave = |force| {
+            let retire = HostCommand::Retire { name: name(), force, moves: Vec::new() };
+            [
+                Command::Host(retire),
+                Command::Cluster(ClusterCommand::Remove { name: name(), force }),
+            ]
+        };
+        let drain = HostCommand::Drain { name: name(), deadline_ms: None, moves: Vec::new() };
+        let empty = HostCommand::QueueRemaining { id: 2, messages: 0, applied: u64::MAX };
+        let drained = [[drain, empty].map(Command::Host), leave(false)].concat();
+        for commands in [&drained[..], &leave(true)] {
+            let (service, world) = service();
+            service.update_service();
+            assert!(service.serving.is_serving());
+            with_host_2(&world.cluster, commands).await;
+            service.update_service();
+            assert_eq!(service.serving.state(), ServingState::Closed);
+        }
+    }
+}

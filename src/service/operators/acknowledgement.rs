@@ -1,0 +1,193 @@
+//! The automatic reply to the author of a message to a role address (RFC 3834). Pure.
+
+use super::{Mail, subject};
+use crate::base::smtp::{Address, Role};
+use crate::reports::bounce::field;
+
+/// Local parts of automatic senders (RFC 3834 section 2 and common practice):
+const PROGRAMS: &[&str] = &[
+    "mailer-daemon",
+    "noreply",
+    "no-reply",
+    "donotreply",
+    "do-not-reply",
+    "listserv",
+    "majordomo",
+    "nobody",
+    "root",
+];
+/// prefixes of them,
+const PROGRAMS_BEGIN: &[&str] = &["owner-", "bounce-", "bounces-", "bounce+", "bounces+"];
+/// and suffixes.
+const PROGRAMS_END: &[&str] =
+    &["-request", "-owner", "-bounce", "-bounces", "-relay", "-noreply", "-no-reply"];
+
+/// The input of the decision whether the author receives a reply.
+#[derive(Debug, Clone, Copy)]
+pub struct Facts<'a> {
+    /// MAIL FROM, which receives the reply (RFC 3834 section 4).
+    pub sender: Option<&'a Address>,
+    /// The message.
+    pub mail: &'a Mail,
+    /// SPF or DKIM confirms the sender.
+    pub is_authentic: bool,
+    /// The sender is an operator, or an address of the service.
+    pub is_ours: bool,
+}
+
+/// Why there is no reply; `None` if there is one.
+pub fn objection(facts: Facts<'_>) -> Option<&'static str> {
+    let Some(sender) = facts.sender else { return Some("null_sender") };
+    if facts.is_ours {
+        return Some("ours");
+    }
+    if let Some(why) = facts.mail.automatic {
+        return Some(why);
+    }
+    if is_program(sender) {
+        return Some("program");
+    }
+    (!facts.is_authentic).then_some("not_authentic")
+}
+
+fn is_program(sender: &Address) -> bool {
+    let local = sender.local_part().to_ascii_lowercase();
+    PROGRAMS.contains(&&*local)
+        || PROGRAMS_BEGIN.iter().any(|begin| local.starts_with(begin))
+        || PROGRAMS_END.iter().any(|end| local.ends_with(end))
+}
+
+/// A reply. The caller sets the empty return path.
+#[derive(Debug, Clone, Copy)]
+pub struct Acknowledgement<'a> {
+    /// The role address that the message was sent to.
+    pub from: (Role, &'a Address),
+    /// The author.
+    pub to: &'a Address,
+    /// The message.
+    pub mail: &'a Mail,
+    /// Its queue ID.
+    pub about: &'a str,
+    /// The queue ID of the reply, used for its Message-ID.
+    pub id: &'a str,
+    /// This host.
+    pub host: &'a str,
+    /// The current time in RFC 5322 format.
+    pub date: &'a str,
+    /// The URL of the status page, or empty.
+    pub site: &'a str,
+}
+
+impl Acknowledgement<'_> {
+    /// Whether it requires SMTPUTF8.
+    pub fn needs_smtputf8(&self) -> bool {
+        !self.to.is_ascii()
+    }
+
+    /// The complete message.
+    pub fn text(&self) -> String {
+        let utf8 = self.needs_smtputf8();
+        let (role, from) = self.from;
+        let mut out = String::with_capacity(1024);
+        let mut add = |name: &str, value: &str| field::write(&mut out, name, value, utf8);
+        add("From", &format!("<{from}>"));
+        add("To", &format!("<{}>", self.to));
+        // RFC 3834 section 3.1.5.
+        add("Subject", &subject::quote("Auto: ", &self.mail.subject));
+        add("Date", self.date);
+        add("Message-ID", &format!("<{}@{}>", self.id, self.host));
+        if let Some(about) = &self.mail.message_id {
+            add("In-Reply-To", &format!("<{about}>"));
+            add("References", &format!("<{about}>"));
+        }
+        add("Auto-Submitted", "auto-replied");
+        add("MIME-Version", "1.0");
+        out.push_str("Content-Type: text/plain; charset=us-ascii\r\n\r\n");
+        let urgent = match role {
+            Role::Trouble => "An alert was sent to them.\n",
+            _ => "In an emergency, write to trouble@ at the same domain.\n",
+        };
+        let site = match self.site {
+            "" => String::new(),
+            site => format!("\nCurrent status and planned maintenance: {site}\n"),
+        };
+        let about = self.about;
+        field::write_lines(
+            &mut out,
+            &format!(
+                "We have received your message and passed it on to the operators of this relay.\n\
+                 {urgent}Please mention this reference if you write again: {about}\n{site}\n\
+                 This is an automatic reply. It is sent at most once a day; all of your messages\n\
+                 are read."
+            ),
+        );
+        out
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use mail_parser::MessageParser;
+
+    use super::*;
+
+    fn address(text: &str) -> Address {
+        Address::parse(text, true).unwrap()
+    }
+
+    #[test]
+    fn only_authentic_people_receive_a_reply() {
+        let person = Mail::default();
+        let list = Mail { automatic: Some("mailing_list"), ..Mail::default() };
+        for (sender, mail, is_authentic, is_ours, expected) in [
+            ("jane@acme.test", &person, true, false, None),
+            ("postmaster@acme.test", &person, true, false, None),
+            ("jane@acme.test", &person, false, false, Some("not_authentic")),
+            ("jane@acme.test", &person, true, true, Some("ours")),
+            ("jane@acme.test", &list, true, false, Some("mailing_list")),
+            ("MAILER-DAEMON@acme.test", &person, true, false, Some("program")),
+            ("Owner-list@acme.test", &person, true, false, Some("program")),
+            ("list-request@acme.test", &person, true, false, Some("program")),
+            ("NoReply@acme.test", &person, true, false, Some("program")),
+            ("x-bounces@acme.test", &person, true, false, Some("program")),
+        ] {
+            let sender = address(sender);
+            let facts = Facts { sender: Some(&sender), mail, is_authentic, is_ours };
+            assert_eq!(objection(facts), expected, "{sender}");
+            assert_eq!(objection(Facts { sender: None, ..facts }), Some("null_sender"));
+        }
+    }
+
+    #[test]
+    fn a_reply_refers_to_the_message() {
+        let mail = Mail {
+            subject: "hübsch\r\nBcc: x@y.test".to_owned(),
+            message_id: Some("1@acme.test".to_owned()),
+            ..Mail::default()
+        };
+        let answer = Acknowledgement {
+            from: (Role::Trouble, &address("trouble@relay.test")),
+            to: &address("jane@acme.test"),
+            mail: &mail,
+            about: "Q1",
+            id: "A1",
+            host: "mx1.relay.test",
+            date: "Mon, 24 Nov 2025 16:00:01 +0000",
+            site: "https://status.relay.test",
+        };
+        let text = answer.text();
+        for line in [
+            "Auto-Submitted: auto-replied\r\n",
+            "In-Reply-To: <1@acme.test>\r\n",
+            "References: <1@acme.test>\r\n",
+            "Please mention this reference if you write again: Q1\r\n",
+            "planned maintenance: https://status.relay.test\r\n",
+        ] {
+            assert!(text.contains(line), "{line:?} is not in\n{text}");
+        }
+        assert!(text.is_ascii() && !answer.needs_smtputf8());
+        let read = MessageParser::default().parse(text.as_bytes()).unwrap();
+        assert_eq!(read.subject(), Some("Auto: hübsch  Bcc: x@y.test"));
+        assert!(Mail::read(text.as_bytes()).automatic.is_some(), "we would not answer it");
+    }
+}

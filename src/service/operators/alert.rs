@@ -1,0 +1,97 @@
+//! The alert about a message to `trouble`: a JSON object for the webhook. It is queued as the text
+//! of a generated message, in one line. Pure.
+
+use serde::{Deserialize, Serialize};
+
+use super::Mail;
+use crate::base::smtp::is_unprintable;
+
+/// Maximum size of an alert; [`Alert::line`] is shorter.
+pub const BYTES_MAX: usize = 512 * 1024;
+/// Maximum length of the subject.
+const SUBJECT_BYTES_MAX: usize = 500;
+
+/// An alert.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Alert {
+    /// Its queue ID. An alert that is repeated because the response was lost has the same one.
+    pub id: String,
+    /// The recipient of the message.
+    pub to: String,
+    /// The author; empty unless the From field has one address.
+    pub from: String,
+    /// Whether SPF or DKIM confirms the author.
+    pub authenticated: bool,
+    /// Its subject.
+    pub subject: String,
+    /// The first KiB of its text.
+    pub text: String,
+    /// Its queue ID.
+    pub queue_id: String,
+    /// The host that received it.
+    pub node: String,
+    /// The time of arrival: RFC 3339, UTC.
+    pub time: String,
+    /// The diagnostics.
+    pub diagnostics: String,
+}
+
+impl Alert {
+    /// Add author, subject and text of the message.
+    #[must_use]
+    pub fn about(self, mail: &Mail) -> Self {
+        let subject = &mail.subject[..mail.subject.floor_char_boundary(SUBJECT_BYTES_MAX)];
+        Self {
+            from: mail.author.as_ref().map(ToString::to_string).unwrap_or_default(),
+            subject: clean(subject),
+            text: clean(&mail.excerpt),
+            ..self
+        }
+    }
+
+    /// The alert as it is queued.
+    pub fn line(&self) -> String {
+        // Strings can always be serialized, and JSON escapes newlines.
+        format!("{}\r\n", serde_json::to_string(self).unwrap_or_default())
+    }
+}
+
+/// Removes control characters.
+fn clean(text: &str) -> String {
+    text.chars().filter(|c| *c == '\n' || !is_unprintable(*c)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_alert_is_one_line_of_limited_size() {
+        let mail = Mail {
+            author: crate::base::smtp::Address::parse("jane@acme.test", false).ok(),
+            subject: format!("Störung\r\n\x1b[2J{}", "x".repeat(100_000)),
+            excerpt: "mail is\r\nstuck \u{7}".to_owned(),
+            ..Mail::default()
+        };
+        let alert = Alert {
+            id: "P1".into(),
+            to: "trouble@relay.test".into(),
+            from: String::new(),
+            authenticated: true,
+            subject: String::new(),
+            text: String::new(),
+            queue_id: "Q1".into(),
+            node: "mx1".into(),
+            time: "2025-11-24T16:00:01Z".into(),
+            diagnostics: "ü".repeat(24 * 1024),
+        };
+        let alert = alert.about(&mail);
+        let line = alert.line();
+        assert!(line.starts_with('{') && line.ends_with("}\r\n") && line.len() < BYTES_MAX);
+        assert_eq!(line.trim_end().lines().count(), 1);
+        let read: Alert = serde_json::from_str(&line).unwrap();
+        assert_eq!(read, alert);
+        assert_eq!((&*read.from, &*read.text), ("jane@acme.test", "mail is\nstuck "));
+        assert!(read.subject.starts_with("Störung\n[2Jx") && read.subject.len() <= 500);
+    }
+}

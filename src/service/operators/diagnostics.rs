@@ -1,0 +1,287 @@
+//! The diagnostics that operators receive with a message: whether its author is authentic, and the
+//! state of the author's customer. Pure.
+
+use std::fmt::Write as _;
+
+use mxfleet_cluster::{Customer, CustomerStatus, Domain, MigrationStep, Notified, Survey};
+
+use crate::base::smtp::{Address, Authentication};
+use crate::base::system::clock::timestamp;
+use crate::reports::bounce::field;
+
+/// Maximum number of customers for an author who is a contact of several.
+pub const CUSTOMERS_MAX: usize = 3;
+/// Maximum number of domains that are shown for a customer.
+pub const DOMAINS_MAX: usize = 50;
+/// Maximum number of failures that are shown for a customer.
+pub const FAILURES_MAX: usize = 20;
+/// Maximum size of the text.
+const TEXT_BYTES_MAX: usize = 48 * 1024;
+
+/// Where a message came from.
+#[derive(Debug, Clone, Copy)]
+pub struct Arrival<'a> {
+    /// The host that received it.
+    pub host: &'a str,
+    /// Its queue ID.
+    pub id: &'a str,
+    /// The time in RFC 5322 format.
+    pub date: &'a str,
+    /// The client: name and address.
+    pub client: &'a str,
+    /// MAIL FROM; empty is the null reverse-path.
+    pub mail_from: &'a str,
+    /// The author according to its From field.
+    pub author: Option<&'a Address>,
+    /// The results of SPF and DKIM, if available.
+    pub found: Option<&'a Authentication>,
+    /// Whether they confirm the author's domain.
+    pub is_authors: bool,
+}
+
+/// The state of a customer.
+#[derive(Debug, Clone)]
+pub struct CustomerFacts<'a> {
+    /// Its row.
+    pub customer: &'a Customer,
+    /// Its MX names.
+    pub names: &'a [String],
+    /// The number of the newest migration and the customer's part in it.
+    pub migration: Option<(u64, &'a MigrationStep)>,
+    /// Its first domains.
+    pub domains: Vec<DomainFacts<'a>>,
+    /// The number of all its domains.
+    pub domains_in_all: usize,
+    /// Recent failures, one per line, the newest last.
+    pub failures: Vec<String>,
+}
+
+/// The state of a domain.
+#[derive(Debug, Clone)]
+pub struct DomainFacts<'a> {
+    /// Its row.
+    pub row: &'a Domain,
+    /// The number of blacklisted recipients, if available.
+    pub blacklisted: Option<u64>,
+    /// Since when it is frozen.
+    pub frozen_since_ms: Option<u64>,
+    /// Its queue on this host, as text.
+    pub queue: String,
+}
+
+/// The diagnostics as text.
+pub fn text(arrival: &Arrival<'_>, customers: &[CustomerFacts<'_>]) -> String {
+    let mut out = Lines::default();
+    let Arrival { host, id, date, client, mail_from, .. } = arrival;
+    out.add(&format!("{host} received this message on {date} as {id} from {client},"));
+    out.add(&format!("return path <{mail_from}>. The original is attached."));
+    out.add("");
+    out.add(&authorship(arrival, customers));
+    for facts in customers {
+        out.add("");
+        customer(&mut out, facts);
+    }
+    out.text
+}
+
+fn authorship(arrival: &Arrival<'_>, customers: &[CustomerFacts<'_>]) -> String {
+    let findings = arrival.found.map_or_else(
+        || "SPF and DKIM could not be checked".to_owned(),
+        |found| {
+            let signed = found.dkim.iter().map(|s| format!("{} {}", s.domain, s.result.as_str()));
+            let signed: Vec<String> = signed.collect();
+            let signed = if signed.is_empty() { "none".to_owned() } else { signed.join(", ") };
+            format!("SPF {}, DKIM {signed}", found.spf.as_str())
+        },
+    );
+    let Some(author) = arrival.author else {
+        return format!("Author: no single valid address. ({findings})");
+    };
+    let whose = match customers {
+        [] => "not a contact of any customer".to_owned(),
+        all => {
+            let ids: Vec<&str> = all.iter().map(|facts| facts.customer.id.as_str()).collect();
+            format!("a contact of {}", ids.join(", "))
+        }
+    };
+    let known = match arrival.is_authors {
+        true => "authenticated",
+        false => "NOT authenticated: the author may be forged",
+    };
+    format!("Author: {author}, {whose}; {known}. ({findings})")
+}
+
+fn customer(out: &mut Lines, facts: &CustomerFacts<'_>) {
+    let CustomerFacts { customer, names, .. } = facts;
+    let status = match customer.status {
+        CustomerStatus::Active => "active",
+        CustomerStatus::Suspended => "SUSPENDED: its mail is deferred with 450",
+    };
+    out.add(&format!("Customer {} ({}): {status}", customer.id, customer.name));
+    out.add(&format!("MX names: {}", or_none(names)));
+    match facts.migration {
+        None => out.add("Migration: none"),
+        Some((number, step)) => migration(out, number, step),
+    }
+    out.add(&format!("Domains: {}", facts.domains_in_all));
+    for domain in &facts.domains {
+        let Domain { name, route, tls, .. } = domain.row;
+        out.add(&format!("  {name}: route {route}, TLS {tls}"));
+        out.add(&format!("    queue here: {}", domain.queue));
+        let frozen = match domain.frozen_since_ms {
+            Some(at_ms) => format!("; FROZEN since {}", timestamp(at_ms)),
+            None => String::new(),
+        };
+        let listed = domain.blacklisted.map_or("unavailable".to_owned(), |n| n.to_string());
+        out.add(&format!("    blacklisted recipients: {listed}{frozen}"));
+    }
+    if facts.domains_in_all > facts.domains.len() {
+        out.add(&format!("  and {} more", facts.domains_in_all - facts.domains.len()));
+    }
+    if facts.failures.is_empty() {
+        out.add("Recent failures on this host: none");
+    } else {
+        out.add("Recent failures on this host, the newest last:");
+        facts.failures.iter().for_each(|line| out.add(&format!("  {line}")));
+    }
+}
+
+fn migration(out: &mut Lines, number: u64, step: &MigrationStep) {
+    let notified = match step.notified {
+        Notified::No => "not notified yet".to_owned(),
+        Notified::NoContact => "not notified: it has no contact".to_owned(),
+        Notified::Yes { at_ms } => format!("notified on {}", timestamp(at_ms)),
+    };
+    let seen = match step.survey {
+        Survey::Unknown => "its MX records were not seen",
+        Survey::Old { .. } => "its MX records still contain retiring names",
+        Survey::Moved { .. } => "its MX records have moved",
+        Survey::Elsewhere { .. } => "its MX records have no name of ours",
+    };
+    out.add(&format!("Migration {number}: {notified}; {seen}"));
+    out.add(&format!("  from {} to {}", or_none(&step.before), or_none(&step.after)));
+}
+
+fn or_none(names: &[String]) -> String {
+    if names.is_empty() { "none".to_owned() } else { names.join(", ") }
+}
+
+/// Lines up to a maximum size.
+#[derive(Default)]
+struct Lines {
+    text: String,
+}
+
+impl Lines {
+    fn add(&mut self, line: &str) {
+        let line = field::clean(line, true);
+        if self.text.len() + line.len() < TEXT_BYTES_MAX {
+            let _ = writeln!(self.text, "{line}"); // writing to a String cannot fail
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use mxfleet_cluster::{RecipientPolicy, TlsPolicy};
+
+    use super::*;
+    use crate::base::smtp::authentication::{Checked, Finding, Signature};
+
+    fn acme() -> Customer {
+        Customer {
+            id: "acme".into(),
+            name: "Acme\r\n\x1b[2J".into(),
+            contacts: vec!["Jane@acme.test".into()],
+            status: CustomerStatus::Active,
+        }
+    }
+
+    fn domain(name: &str) -> Domain {
+        Domain {
+            name: name.into(),
+            customer: "acme".into(),
+            route: "mail.acme.test:25".parse().unwrap(),
+            tls: TlsPolicy::Require,
+            connections_max: None,
+            copies: None,
+            smtp: mxfleet_cluster::SmtpOptions::default(),
+            recipients: RecipientPolicy::default(),
+            filter: Default::default(),
+        }
+    }
+
+    fn diagnostics(is_authors: bool, domains: usize) -> String {
+        let author = Address::parse("jane@acme.test", false).unwrap();
+        let signature = Signature { result: Finding::Pass, domain: "acme.test".into() };
+        let found = Authentication {
+            by: "mx1.relay.test".into(),
+            checked: Checked::Sender,
+            spf: Finding::SoftFail,
+            dkim: vec![signature],
+            dmarc: None,
+        };
+        let arrival = Arrival {
+            host: "mx1.relay.test",
+            id: "Q1",
+            date: "Mon, 24 Nov 2025 16:00:01 +0000",
+            client: "client.test[192.0.2.7]",
+            mail_from: "jane@acme.test",
+            author: Some(&author),
+            found: Some(&found),
+            is_authors,
+        };
+        let (customer, row) = (acme(), domain("acme.test"));
+        let step = MigrationStep {
+            before: vec!["mx1.relay.test".into()],
+            after: vec!["mx-e.relay.test".into()],
+            notified: Notified::Yes { at_ms: 0 },
+            survey: Survey::Old { at_ms: 0 },
+            ..MigrationStep::default()
+        };
+        let facts = DomainFacts {
+            row: &row,
+            blacklisted: Some(7),
+            frozen_since_ms: Some(0),
+            queue: "12 messages, the oldest 4h old; failing: connection refused".into(),
+        };
+        let facts = CustomerFacts {
+            customer: &customer,
+            names: &["mx1.relay.test".to_owned()],
+            migration: Some((7, &step)),
+            domains: vec![facts; domains.min(DOMAINS_MAX)],
+            domains_in_all: domains,
+            failures: vec!["550 5.1.1 no\r\nsuch user".into()],
+        };
+        text(&arrival, &[facts])
+    }
+
+    #[test]
+    fn diagnostics_describe_author_and_customer() {
+        let text = diagnostics(true, 1);
+        for part in [
+            "as Q1 from client.test[192.0.2.7],\nreturn path <jane@acme.test>",
+            "Author: jane@acme.test, a contact of acme; authenticated. \
+             (SPF softfail, DKIM acme.test pass)\n",
+            "MX names: mx1.relay.test\n",
+            "Migration 7: notified on 1970-01-01T00:00:00Z; its MX records still contain retiring \
+             names\n",
+            "  from mx1.relay.test to mx-e.relay.test\n",
+            "  acme.test: route mail.acme.test:25, TLS require\n",
+            "    queue here: 12 messages, the oldest 4h old; failing: connection refused\n",
+            "    blacklisted recipients: 7; FROZEN since 1970-01-01T00:00:00Z\n",
+            "  550 5.1.1 no  such user\n",
+        ] {
+            assert!(text.contains(part), "{part:?} is not in\n{text}");
+        }
+        assert!(!text.contains(['\r', '\x1b']), "{text:?}");
+    }
+
+    #[test]
+    fn a_forged_author_is_marked_and_the_size_is_limited() {
+        let text = diagnostics(false, 100_000);
+        assert!(text.contains("; NOT authenticated: "), "{text}");
+        assert!(text.contains("  and 99950 more\n"), "{text}");
+        assert!(text.len() < TEXT_BYTES_MAX);
+    }
+}

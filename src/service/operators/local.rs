@@ -1,0 +1,107 @@
+//! Delivers mail to this host's own addresses: bounces to VERP return paths, mail to the operators,
+//! and alerts to the webhook.
+
+use std::sync::Arc;
+
+use futures_util::future::BoxFuture;
+
+use super::alert;
+use super::inbox::{Inbox, defer};
+use super::webhook::NotTaken;
+use crate::base::smtp::{Destination, Enhanced, Reply, Role};
+use crate::delivery::attempt::{LoadedMessage, RecipientResult, Replies, Unavailable};
+use crate::delivery::verdict::Verdict;
+use crate::delivery::worker::{LocalDelivery, QueueManager};
+use crate::reports::bounce::verp::VerpReceiver;
+use crate::spool::EntryId;
+
+/// Implements [`LocalDelivery`].
+pub struct LocalMail {
+    /// Receives mail to role addresses.
+    pub inbox: Arc<Inbox>,
+    /// Receives bounces to return paths.
+    pub verp: Arc<VerpReceiver>,
+}
+
+impl LocalMail {
+    async fn deliver_message(
+        &self,
+        queue: &QueueManager,
+        id: EntryId,
+        message: &LoadedMessage,
+        recipients: &[u32],
+    ) -> Replies {
+        let role = |recipient: u32| {
+            Role::of(&message.envelope.recipients.get(recipient as usize)?.address)
+        };
+        let mut replies = Replies { shows_working_server: true, ..Replies::none(&[]) };
+        let generated = &mut replies.generated;
+        let (roles, others): (Vec<u32>, Vec<u32>) =
+            recipients.iter().partition(|recipient| role(**recipient).is_some());
+        for recipient in others {
+            let verdict = self.verp.receive(id, message, recipient, generated).await;
+            replies.results.push(RecipientResult::new(recipient, verdict));
+        }
+        if !roles.is_empty() {
+            let verdict = self.inbox.forward(queue, id, message, &roles, generated).await;
+            let result = |recipient| RecipientResult::new(recipient, verdict.clone());
+            replies.results.extend(roles.into_iter().map(result));
+        }
+        replies
+    }
+
+    async fn post_alert(
+        &self,
+        message: &LoadedMessage,
+        recipients: &[u32],
+    ) -> Result<Replies, Unavailable> {
+        let verdict = match &self.inbox.webhook {
+            None => defer("this host has no webhook (service.webhook_url_file)"),
+            Some(webhook) => {
+                let mut line = Vec::new();
+                let read = message.read(alert::BYTES_MAX, |piece| line.extend_from_slice(piece));
+                match read.await {
+                    Err(error) => defer(&format!("cannot read the alert: {error}")),
+                    Ok(()) => match webhook.post(line.trim_ascii_end().to_vec()).await {
+                        Ok(status) => {
+                            let text = format!("accepted: {status}");
+                            Verdict::Delivered { reply: Reply::new(250, Enhanced(2, 0, 0), text) }
+                        }
+                        // The webhook works, and rejects this alert or all of them for now.
+                        Err(error @ NotTaken::Refused(_)) => defer(&error.to_string()),
+                        Err(error) => {
+                            let (dsn, text) = (Enhanced(4, 4, 1), error.to_string());
+                            return Err(Unavailable { dsn, text });
+                        }
+                    },
+                }
+            }
+        };
+        Ok(Replies { shows_working_server: true, ..Replies::same(recipients, &verdict) })
+    }
+}
+
+impl LocalDelivery for LocalMail {
+    fn accepts(&self, destination: &Destination) -> bool {
+        match destination {
+            Destination::Webhook => true,
+            Destination::Relayed(domain) => self.inbox.notifier.domains.contains(domain),
+            Destination::Generated(_) => false,
+        }
+    }
+
+    fn deliver<'a>(
+        &'a self,
+        queue: &'a QueueManager,
+        id: EntryId,
+        message: &'a LoadedMessage,
+        recipients: &'a [u32],
+    ) -> BoxFuture<'a, Result<Replies, Unavailable>> {
+        Box::pin(async move {
+            if message.envelope.is_generated() {
+                return self.post_alert(message, recipients).await;
+            }
+            Ok(self.deliver_message(queue, id, message, recipients).await)
+        })
+    }
+}

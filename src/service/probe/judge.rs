@@ -1,0 +1,65 @@
+//! What a server's reply in a test means for mail. Pure.
+
+use crate::base::smtp::Stage;
+use crate::delivery::client::{Answer, Grade, Response};
+use crate::delivery::verdict::{Reason, Verdict};
+
+const NO_POSTMASTER: &str = "there is no postmaster mailbox, which RFC 5321 section 4.5.1 \
+                             requires; mail to other recipients is not affected";
+const UNCLEAR: &str = "this may concern only postmaster; test with a recipient that exists";
+
+/// Grade the response to a test. A server that rejects only `postmaster` accepts other mail, so
+/// `is_postmaster` makes that a warning.
+pub(super) fn judge(response: &Response, is_postmaster: bool) -> (Grade, Option<&'static str>) {
+    if let Answer::Reply(reply) = &response.answer
+        && reply.is_positive()
+    {
+        return (Grade::Good, None);
+    }
+    match Verdict::from(response) {
+        Verdict::Fail { reason, .. } if is_postmaster && response.stage == Stage::Rcpt => {
+            let remark = if reason == Reason::UnknownUser { NO_POSTMASTER } else { UNCLEAR };
+            (Grade::Fair, Some(remark))
+        }
+        // The verdict keeps mail that a server rejects permanently because of us.
+        Verdict::Retry { .. } if !is_temporary(response) => (Grade::Bad, None),
+        Verdict::Retry { .. } => (Grade::Fair, None),
+        Verdict::Fail { .. } => (Grade::Bad, None),
+        Verdict::Delivered { .. } => (Grade::Good, None),
+    }
+}
+
+/// Whether the server itself asks to try again later.
+fn is_temporary(response: &Response) -> bool {
+    matches!(&response.answer, Answer::Reply(reply) if reply.is_transient())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::smtp::{Enhanced, Reply};
+
+    fn grade(code: u16, enhanced: Option<Enhanced>, text: &str, is_postmaster: bool) -> Grade {
+        let reply = Reply { code, enhanced, lines: vec![text.to_owned()] };
+        judge(&Response::reply(Stage::Rcpt, reply), is_postmaster).0
+    }
+
+    #[test]
+    fn a_missing_postmaster_mailbox_is_a_warning() {
+        let unknown = Some(Enhanced(5, 1, 1));
+        assert_eq!(grade(550, unknown, "no such user here", true), Grade::Fair);
+        assert_eq!(grade(550, unknown, "no such user here", false), Grade::Bad);
+        assert_eq!(grade(550, None, "mailbox disabled", true), Grade::Fair);
+        assert_eq!(grade(250, None, "ok", true), Grade::Good);
+    }
+
+    #[test]
+    fn a_server_that_rejects_the_relay_fails_also_for_postmaster() {
+        let blocked = "Service unavailable; client host blocked using our blocklist";
+        assert_eq!(grade(550, Some(Enhanced(5, 7, 1)), blocked, true), Grade::Bad);
+        assert_eq!(grade(554, Some(Enhanced(5, 7, 1)), "Relay access denied", true), Grade::Bad);
+        assert_eq!(grade(450, None, "greylisted, come back later", true), Grade::Fair);
+        let broken = Response::broken(Stage::Rcpt, "lost connection");
+        assert_eq!(judge(&broken, true), (Grade::Bad, None));
+    }
+}

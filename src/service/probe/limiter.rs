@@ -1,0 +1,111 @@
+//! Limits the use of the tools: some tests per minute for each client network, and one at a time
+//! for each domain.
+
+use std::collections::HashSet;
+use std::net::IpAddr;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use crate::base::system::quota::Quota;
+
+/// Tests of one client within [`PERIOD`]. Larger networks may use a multiple.
+const USES_MAX: usize = 6;
+const PERIOD: Duration = Duration::from_mins(1);
+/// Maximum number of remembered client networks. A botnet with more is still limited by
+/// [`DOMAINS_MAX`].
+const NETWORKS_MAX: usize = 30_000;
+/// Maximum number of domains that are tested at the same time.
+const DOMAINS_MAX: usize = 20;
+
+/// Why a visitor has to wait.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum LimitExceeded {
+    /// The visitor or its network has used up its quota.
+    #[error("You have reached the limit of tests. Please try again in a minute.")]
+    Visitor,
+    /// The domain is being tested.
+    #[error("This domain is being tested already. Please wait until that test is complete.")]
+    Domain,
+    /// Too many domains are being tested.
+    #[error("Too many tests are running. Please try again in a minute.")]
+    Everybody,
+}
+
+/// Enforces the limits. Clones share their state.
+#[derive(Debug, Clone)]
+pub struct TestLimiter {
+    uses: Arc<Mutex<Quota>>,
+    domains: Arc<Mutex<HashSet<String>>>,
+}
+
+impl Default for TestLimiter {
+    fn default() -> Self {
+        let uses = Quota::new(USES_MAX, PERIOD, NETWORKS_MAX);
+        Self { uses: Arc::new(Mutex::new(uses)), domains: Arc::default() }
+    }
+}
+
+/// Allows one test, until it is dropped.
+#[derive(Debug)]
+pub struct TestPermit {
+    limiter: TestLimiter,
+    domain: String,
+}
+
+impl TestLimiter {
+    /// Count one use by `visitor`, such as a DNS lookup.
+    pub fn use_once(&self, visitor: IpAddr, now: Instant) -> Result<(), LimitExceeded> {
+        let mut uses = self.uses.lock().unwrap_or_else(PoisonError::into_inner);
+        if uses.take(visitor, now) { Ok(()) } else { Err(LimitExceeded::Visitor) }
+    }
+
+    /// Reserve `domain` for one test.
+    pub fn take(&self, domain: &str) -> Result<TestPermit, LimitExceeded> {
+        let mut domains = self.domains.lock().unwrap_or_else(PoisonError::into_inner);
+        if domains.len() >= DOMAINS_MAX {
+            return Err(LimitExceeded::Everybody);
+        }
+        if !domains.insert(domain.to_owned()) {
+            return Err(LimitExceeded::Domain);
+        }
+        Ok(TestPermit { limiter: self.clone(), domain: domain.to_owned() })
+    }
+}
+
+impl Drop for TestPermit {
+    fn drop(&mut self) {
+        let mut domains = self.limiter.domains.lock().unwrap_or_else(PoisonError::into_inner);
+        domains.remove(&self.domain);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_client_has_six_tests_per_minute() {
+        let (limiter, now) = (TestLimiter::default(), Instant::now());
+        let ip = |text: &str| text.parse::<IpAddr>().unwrap();
+        for _ in 0..6 {
+            assert_eq!(limiter.use_once(ip("192.0.2.1"), now), Ok(()));
+        }
+        assert_eq!(limiter.use_once(ip("192.0.2.1"), now), Err(LimitExceeded::Visitor));
+        assert_eq!(limiter.use_once(ip("192.0.3.1"), now), Ok(()));
+        assert_eq!(limiter.use_once(ip("192.0.2.1"), now + PERIOD), Ok(()));
+        let everywhere = (0..256).map(|n| ip(&format!("2001:db8:0:{n:x}00::1")));
+        assert_eq!(everywhere.filter(|ip| limiter.use_once(*ip, now).is_ok()).count(), 24);
+    }
+
+    #[test]
+    fn a_domain_is_tested_by_one_visitor_at_a_time() {
+        let limiter = TestLimiter::default();
+        let permit = limiter.take("acme.test").unwrap();
+        assert_eq!(limiter.take("acme.test").unwrap_err(), LimitExceeded::Domain);
+        let others: Vec<_> = (1..DOMAINS_MAX).map(|n| limiter.take(&n.to_string())).collect();
+        assert!(others.iter().all(Result::is_ok));
+        assert_eq!(limiter.take("other.test").unwrap_err(), LimitExceeded::Everybody);
+        drop(permit);
+        assert!(limiter.take("acme.test").is_ok());
+    }
+}

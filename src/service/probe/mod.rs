@@ -1,0 +1,253 @@
+//! Tools that test customers' servers from every node.
+//!
+//! **Invariant:** a node tests only servers of configured domains, at addresses that it has
+//! checked. It sends them no message, except one that the customer has asked for
+//! (`test_message.rs`). For everybody except operators the address must be public. Each node
+//! enforces this itself.
+
+mod judge;
+mod limiter;
+mod ping;
+mod report;
+mod reverse_dns;
+mod side_by_side;
+mod test_message;
+#[cfg(test)]
+mod tests;
+mod traceroute;
+
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+
+use mxfleet_cluster::{Cluster, SmtpOptions, TlsPolicy, Topic};
+use tokio::sync::{Semaphore, mpsc};
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+use crate::base::config::Limits;
+use crate::base::resolver::Dns;
+use crate::base::smtp::Address;
+use crate::base::system::public_address::is_public;
+use crate::delivery::client::{Client, ClientError, Hop, Question, Response, Roots};
+use crate::delivery::route::{PROOF_LABEL, RouteFailure, Router};
+use crate::fleet::peers::{QUERY_TIMEOUT, QueryAll, QueryHandler};
+
+pub use limiter::{LimitExceeded, TestLimiter, TestPermit};
+pub use report::{Details, Finding, Report, Requester, ServerReport, TestRequest, Tool};
+pub use side_by_side::SideBySide;
+pub use test_message::{NotTested, Obstacle, TestResult};
+
+/// Time limit for one address of a server. Other nodes wait longer than this for the result.
+const EXAMINATION: Duration = Duration::from_secs(10);
+/// Timeouts of the connection and of each reply.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(6);
+/// Maximum size of a reply.
+const REPLY_BYTES_MAX: usize = 8 * 1024;
+/// Capacity for the findings of one address; there are never more.
+const FINDINGS_MAX: usize = 32;
+/// Maximum number of addresses; deliveries use fewer.
+const ADDRESSES_MAX: usize = 16;
+/// Maximum number of domains that this node tests for visitors at a time, for itself and other
+/// nodes.
+const LOOKS_MAX: usize = 60;
+/// The recipient of tests that name no other.
+const POSTMASTER: &str = "postmaster";
+
+/// Tests servers from every node.
+pub type Probes = QueryAll<Prober>;
+
+/// Tests servers from this node. Clones share their limits.
+#[derive(Clone)]
+pub struct Prober {
+    cluster: Cluster,
+    router: Router,
+    dns: Dns,
+    /// Has short timeouts.
+    client: Arc<Client>,
+    /// Has the timeouts of deliveries.
+    delivery_client: Arc<Client>,
+    allow_loopback: bool,
+    looks: Arc<Semaphore>,
+    /// The limits of visitors.
+    pub limiter: TestLimiter,
+}
+
+/// The test for each address.
+struct Look {
+    request: TestRequest,
+    recipient: Address,
+    tls: TlsPolicy,
+}
+
+/// The services that a prober uses.
+pub struct Parts<'a> {
+    /// The replicated state.
+    pub cluster: Cluster,
+    /// Finds the servers of a domain.
+    pub router: Router,
+    /// The DNS resolver.
+    pub dns: Dns,
+    /// The name of this host.
+    pub hostname: &'a str,
+    /// The configured limits. Those of a test are lower.
+    pub limits: &'a Limits,
+    /// The trusted root certificates.
+    pub roots: &'a Roots,
+    /// Allow servers on loopback addresses.
+    pub allow_loopback: bool,
+}
+
+impl Prober {
+    /// Create a prober.
+    pub fn new(parts: Parts<'_>) -> Result<Self, ClientError> {
+        let delivery_limits = Arc::new(parts.limits.clone());
+        let hostname = || parts.hostname.to_owned();
+        let delivery_client = Client::new(hostname(), delivery_limits, parts.roots)?
+            .with_loop_detector(parts.router.clone());
+        let limits = Limits {
+            connect_timeout: parts.limits.connect_timeout.min(CONNECT_TIMEOUT),
+            reply_timeout: parts.limits.reply_timeout.min(REPLY_TIMEOUT),
+            tls_handshake_timeout: parts.limits.tls_handshake_timeout.min(REPLY_TIMEOUT),
+            reply_bytes_max: parts.limits.reply_bytes_max.min(REPLY_BYTES_MAX),
+            ..parts.limits.clone()
+        };
+        let client = Client::new(hostname(), Arc::new(limits), parts.roots)?
+            .with_loop_detector(parts.router.clone());
+        Ok(Self {
+            cluster: parts.cluster,
+            router: parts.router,
+            dns: parts.dns,
+            client: Arc::new(client),
+            delivery_client: Arc::new(delivery_client),
+            allow_loopback: parts.allow_loopback,
+            looks: Arc::new(Semaphore::new(LOOKS_MAX)),
+            limiter: TestLimiter::default(),
+        })
+    }
+
+    /// Test all servers of a customer's domain at once, until the future is dropped.
+    async fn look(&self, request: TestRequest) -> Result<Report, RouteFailure> {
+        let domain = &request.domain;
+        let servers = self.router.servers(domain).await?.into_iter();
+        let local_part = request.local_part.as_deref().unwrap_or(POSTMASTER);
+        let recipient = Address::parse(&format!("{local_part}@{domain}"), true)
+            .map_err(|_| RouteFailure::NotServed(domain.clone()))?;
+        let tls = self.cluster.view().domains().get(domain).map(|row| row.tls.clone());
+        let tls = tls.unwrap_or(TlsPolicy::Opportunistic);
+        let look = Arc::new(Look { request, recipient, tls });
+        let places = servers.flat_map(|server| match server.addresses {
+            Ok(all) => all.into_iter().map(|at| (server.name.clone(), Ok(at))).collect(),
+            Err(why) => vec![(server.name, Err(why))],
+        });
+        let mut looks = JoinSet::new();
+        for (place, (server, address)) in places.take(ADDRESSES_MAX).enumerate() {
+            let (prober, look) = (self.clone(), Arc::clone(&look));
+            looks.spawn(async move { (place, prober.look_at(server, address, &look).await) });
+        }
+        let mut seen = mxfleet_cluster::results_of(looks).await;
+        seen.sort_by_key(|(place, _)| *place);
+        let mut servers: Vec<_> = seen.into_iter().map(|(_, seen)| seen).collect();
+        report::excuse_unneeded_addresses(&mut servers);
+        Ok(Report { servers })
+    }
+
+    async fn look_at(
+        &self,
+        server: String,
+        address: Result<SocketAddr, RouteFailure>,
+        look: &Look,
+    ) -> ServerReport {
+        let requester = look.request.requester;
+        let address = match address {
+            Ok(address) if self.may_be_seen(address.ip(), requester) => address,
+            // The address belongs to our own network, which visitors must not see.
+            Ok(_) => return ServerReport::nowhere(server, "its address is not public"),
+            Err(why) => return ServerReport::nowhere(server, &why.to_string()),
+        };
+        let smtp = SmtpOptions::default();
+        let hop =
+            Hop { name: server.clone(), address, server: address, tls: look.tls.clone(), smtp };
+        let is_postmaster = look.request.local_part.is_none();
+        let judge = |response: &Response| judge::judge(response, is_postmaster);
+        let question = Question { recipient: &look.recipient, judge: &judge };
+        let findings = match look.request.tool {
+            Tool::Mx => self.examine(&hop, &question).await,
+            Tool::Smtp => {
+                let lines = self.client.transcript(&hop, &question, EXAMINATION).await;
+                lines.into_iter().map(Finding::from).collect()
+            }
+            Tool::Ping => ping::ping(address).await,
+            Tool::Traceroute => {
+                traceroute::trace(address, |ip| self.may_be_seen(ip, requester)).await
+            }
+        };
+        ServerReport { server, address: Some(address), findings }
+    }
+
+    /// Whether visitors may see the address: only if it is public.
+    fn may_be_seen(&self, ip: IpAddr, requester: Requester) -> bool {
+        let ip = ip.to_canonical();
+        requester == Requester::Operator
+            || is_public(ip)
+            || (self.allow_loopback && ip.is_loopback())
+    }
+
+    async fn examine(&self, hop: &Hop, question: &Question<'_>) -> Vec<Finding> {
+        let (sender, mut receiver) = mpsc::channel(FINDINGS_MAX);
+        self.client.examine(hop, question, EXAMINATION, &sender).await;
+        drop(sender);
+        let mut findings = Vec::new();
+        while let Some(finding) = receiver.recv().await {
+            findings.push(finding.into());
+        }
+        findings
+    }
+
+    /// Whether DNS has this code, which proves control of the domain.
+    pub async fn is_proven(&self, domain: &str, code: &str) -> Result<bool, RouteFailure> {
+        let texts = self.dns.texts(&format!("{PROOF_LABEL}.{domain}")).await?;
+        Ok(texts.iter().any(|text| text.trim() == proof(code)))
+    }
+
+    /// Finds the servers of domains, and recognizes the fleet among them.
+    pub fn router(&self) -> &Router {
+        &self.router
+    }
+
+    /// The MX records of a domain: preference and name, in order.
+    pub async fn records(&self, domain: &str) -> Result<Vec<(u16, String)>, RouteFailure> {
+        let mut records = self.dns.exchangers(domain).await?;
+        records.sort();
+        Ok(records)
+    }
+}
+
+impl QueryHandler for Prober {
+    const TOPIC: Topic = Topic::PROBE;
+    type Query = TestRequest;
+    type Answer = Report;
+
+    async fn answer(&self, request: TestRequest) -> Result<Report, String> {
+        let _look = match request.requester {
+            Requester::Operator => None,
+            Requester::Visitor => match self.looks.try_acquire() {
+                Ok(look) => Some(look),
+                Err(_) => {
+                    return Err("too many tests are running; try again in a minute".to_owned());
+                }
+            },
+        };
+        // Nobody waits for the result any more.
+        match timeout(QUERY_TIMEOUT, self.look(request)).await {
+            Ok(looked) => looked.map_err(|error| error.to_string()),
+            Err(_) => Err(format!("timed out after {} seconds", QUERY_TIMEOUT.as_secs())),
+        }
+    }
+}
+
+/// The content of the record that proves control.
+pub fn proof(code: &str) -> String {
+    format!("test={code}")
+}

@@ -1,0 +1,212 @@
+//! The questions of nodes about customers' servers, and the answers.
+
+use std::net::{IpAddr, SocketAddr};
+
+use clap::ValueEnum;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::base::smtp::is_unprintable;
+use crate::delivery::client::{self, Grade, Speaker, Step, TranscriptLine};
+
+/// Maximum length of a finding, part of which may come from a foreign server.
+const TEXT_LENGTH_MAX: usize = 300;
+
+/// A test of servers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ValueEnum, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum Tool {
+    /// Each step of a delivery, with its verdict
+    Mx,
+    /// The SMTP session
+    Smtp,
+    /// ICMP echo, and the time to connect
+    Ping,
+    /// The routers on the path, and whether the port is open
+    Traceroute,
+}
+
+/// Who requests the test.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Requester {
+    /// An operator, who can see all addresses.
+    Operator,
+    /// A visitor of the site.
+    Visitor,
+}
+
+/// A request to test the servers of a customer's domain.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TestRequest {
+    /// The test.
+    pub tool: Tool,
+    /// The domain.
+    pub domain: String,
+    /// The recipient whose mail is tested; otherwise `postmaster`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub local_part: Option<String>,
+    /// Who requests it.
+    pub requester: Requester,
+}
+
+/// The findings of one node.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Report {
+    /// Each address of each server, in order of preference.
+    pub servers: Vec<ServerReport>,
+}
+
+/// The findings for one address of a server.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ServerReport {
+    /// The server's name.
+    pub server: String,
+    /// `None` if it has no address, or none that may be tested.
+    pub address: Option<SocketAddr>,
+    /// The findings in order.
+    pub findings: Vec<Finding>,
+}
+
+/// One finding.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Finding {
+    /// Its grade; `None` if it is only information.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub grade: Option<Grade>,
+    /// A description without control characters. It may come from a foreign server.
+    pub text: String,
+    /// What was tested or measured.
+    #[serde(flatten)]
+    pub details: Details,
+}
+
+/// What was tested or measured. Times are in microseconds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "kind", rename_all = "lowercase")]
+pub enum Details {
+    /// A step of a delivery.
+    Step {
+        /// The step.
+        step: Step,
+    },
+    /// A line of a dialog.
+    Line {
+        /// Its author.
+        by: Speaker,
+    },
+    /// ICMP echoes.
+    Echo {
+        /// Number of requests.
+        sent: u32,
+        /// Number of replies.
+        received: u32,
+        /// The shortest round-trip time.
+        min_us: Option<u64>,
+        /// The mean round-trip time.
+        avg_us: Option<u64>,
+        /// The longest round-trip time.
+        max_us: Option<u64>,
+    },
+    /// A connection to the SMTP port.
+    Port {
+        /// The time to connect.
+        time_us: Option<u64>,
+    },
+    /// A router on the path, or the server at its end.
+    Hop {
+        /// Its distance in hops, from 1.
+        hop: u8,
+        /// Its address, if it answered and may be shown.
+        router: Option<IpAddr>,
+        /// The round-trip time.
+        time_us: Option<u64>,
+    },
+}
+
+impl Tool {
+    /// The name in commands and paths.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Mx => "mx",
+            Self::Smtp => "smtp",
+            Self::Ping => "ping",
+            Self::Traceroute => "traceroute",
+        }
+    }
+}
+
+impl Finding {
+    /// A finding. Long text is cut.
+    pub fn new(details: Details, grade: Option<Grade>, text: &str) -> Self {
+        let plain =
+            text.chars().take(TEXT_LENGTH_MAX).map(|c| if is_unprintable(c) { '?' } else { c });
+        Self { grade, text: plain.collect(), details }
+    }
+}
+
+impl ServerReport {
+    /// A server that cannot be tested.
+    pub(super) fn nowhere(server: String, why: &str) -> Self {
+        let finding = Finding::new(Details::Step { step: Step::Resolve }, Some(Grade::Bad), why);
+        Self { server, address: None, findings: vec![finding] }
+    }
+
+    /// The worst grade.
+    pub fn grade(&self) -> Grade {
+        let grades = self.findings.iter().filter_map(|finding| finding.grade);
+        grades.max().unwrap_or(Grade::Good)
+    }
+}
+
+/// Make it a warning if an address fails while another one of the same server works: deliveries use
+/// that one. A common case is a host without IPv6.
+pub(super) fn excuse_unneeded_addresses(servers: &mut [ServerReport]) {
+    let works = |seen: &&ServerReport| seen.address.is_some() && seen.grade() != Grade::Bad;
+    let working: Vec<String> =
+        servers.iter().filter(works).map(|seen| seen.server.clone()).collect();
+    for seen in servers.iter_mut().filter(|seen| working.contains(&seen.server)) {
+        for grade in seen.findings.iter_mut().filter_map(|finding| finding.grade.as_mut()) {
+            *grade = (*grade).min(Grade::Fair);
+        }
+    }
+}
+
+impl From<client::Finding> for Finding {
+    fn from(found: client::Finding) -> Self {
+        let details = Details::Step { step: found.step };
+        Self { grade: Some(found.grade), text: found.text, details }
+    }
+}
+
+impl From<TranscriptLine> for Finding {
+    fn from(line: TranscriptLine) -> Self {
+        Self::new(Details::Line { by: line.by }, line.grade, &line.line)
+    }
+}
+
+/// Format a time for people.
+pub(super) fn milliseconds(us: u64) -> String {
+    format!("{}.{:02} ms", us / 1000, us % 1000 / 10)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_address_that_fails_is_a_warning_if_its_server_has_a_working_one() {
+        let seen = |server: &str, address: &str, grade| ServerReport {
+            server: server.to_owned(),
+            address: Some(address.parse().unwrap()),
+            findings: vec![Finding::new(Details::Port { time_us: None }, Some(grade), "x")],
+        };
+        let mut servers = [
+            seen("mail", "[2001:db8::1]:25", Grade::Bad),
+            seen("mail", "192.0.2.1:25", Grade::Good),
+            seen("backup", "192.0.2.2:25", Grade::Bad),
+        ];
+        excuse_unneeded_addresses(&mut servers);
+        assert_eq!(servers.map(|seen| seen.grade()), [Grade::Fair, Grade::Good, Grade::Bad]);
+    }
+}

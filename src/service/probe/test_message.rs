@@ -1,0 +1,271 @@
+//! Sends one message to a customer's server, to see whether it accepts relayed mail.
+//!
+//! Most servers reject relayed mail only if SPF fails, which depends on the sender's domain. So the
+//! sender of the test is at a domain whose SPF record allows no server at all: a server that
+//! accepts this message accepts relayed mail from everybody.
+
+use std::time::Duration;
+
+use mxfleet_cluster::{SmtpOptions, State, TlsPolicy, settings};
+use serde::{Deserialize, Serialize};
+use tokio::time::timeout;
+
+use super::{Prober, Requester};
+use crate::base::smtp::{Address, Envelope, Reply, date};
+use crate::base::system::clock::wall_us;
+use crate::base::system::random::random_u64;
+use crate::delivery::client::{Answer, Hop, Outgoing, Response, Text};
+use crate::delivery::verdict::{Class, Grounds, Reason, Scope, Verdict, classify};
+
+/// Time limit for the whole test. Servers may examine a message for long before they reply.
+const TEST: Duration = Duration::from_secs(90);
+/// The SPF record that the sender's domain needs.
+const SPF: &str = "v=spf1 -all";
+
+/// Why a server does not accept a message.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Obstacle {
+    /// SPF or DMARC fails, because we are not a server of the sender's domain.
+    Authentication,
+    /// It rejects our address, for example because of a blocklist.
+    Address,
+    /// It asks us to try again later: greylisting, or a limit.
+    Later,
+    /// The recipient does not exist.
+    Recipient,
+    /// It rejects this message for another reason.
+    Message,
+    /// It cannot be reached, or the connection broke.
+    Connection,
+}
+
+/// The result of a test.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TestResult {
+    /// The envelope sender.
+    pub sender: String,
+    /// The recipient.
+    pub recipient: String,
+    /// The server, as `name[address]:port`, unless none has an address.
+    pub server: Option<String>,
+    /// Its reply, or why there is none. It is not trusted.
+    pub reply: String,
+    /// Why it did not accept the message; `None` if it did.
+    pub obstacle: Option<Obstacle>,
+}
+
+/// Why no message was sent. The text is for people.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct NotTested(pub String);
+
+impl Prober {
+    /// Send a test message to a recipient of a customer's domain. The customer must have agreed.
+    pub async fn send_test_message(
+        &self,
+        recipient: &Address,
+        requester: Requester,
+    ) -> Result<TestResult, NotTested> {
+        let state = self.cluster.view();
+        let sender = self.test_sender(&state).await?;
+        let domain = recipient.domain();
+        let servers = self.router.servers(domain).await;
+        let servers = servers.map_err(|why| NotTested(why.to_string()))?;
+        let options = state.domains().get(domain).map(|row| (row.tls.clone(), row.smtp));
+        let (tls, smtp) = options.unwrap_or((TlsPolicy::Opportunistic, SmtpOptions::default()));
+        let mut result = TestResult {
+            sender: sender.to_string(),
+            recipient: recipient.to_string(),
+            server: None,
+            reply: "no server has an address that can be used".to_owned(),
+            obstacle: Some(Obstacle::Connection),
+        };
+        let service = state.settings().get(settings::site::TITLE);
+        let (envelope, text) = message(service, &sender, recipient);
+        for server in servers {
+            for address in server.addresses.unwrap_or_default() {
+                if !self.may_be_seen(address.ip(), requester) {
+                    continue;
+                }
+                let hop = Hop {
+                    name: server.name.clone(),
+                    address,
+                    server: address,
+                    tls: tls.clone(),
+                    smtp,
+                };
+                let (reply, obstacle) = self.offer(&hop, &envelope, &text).await;
+                result = TestResult { server: Some(hop.relay()), reply, obstacle, ..result };
+                // As in a delivery, the next server is tried only if this one did not answer.
+                if obstacle != Some(Obstacle::Connection) {
+                    return Ok(result);
+                }
+            }
+        }
+        Ok(result)
+    }
+
+    /// The sender, if its domain has the records that the test needs.
+    async fn test_sender(&self, state: &State) -> Result<Address, NotTested> {
+        let Some(domain) = state.settings().get(settings::service::TEST_DOMAIN) else {
+            return Err(NotTested(
+                "there is no sender for test messages; run `mxfleet settings set \
+                 service.test_domain DOMAIN`"
+                    .to_owned(),
+            ));
+        };
+        let texts = self.dns.texts(domain).await.map_err(|why| NotTested(why.to_string()))?;
+        let is_spf = |text: &&String| text.to_ascii_lowercase().starts_with("v=spf1");
+        let records: Vec<&String> = texts.iter().filter(is_spf).collect();
+        let words = |text: &str| text.split_whitespace().collect::<Vec<_>>().join(" ");
+        if !matches!(records[..], [only] if words(only).eq_ignore_ascii_case(SPF)) {
+            let lacks = format!("{domain} needs one SPF record: {domain}. IN TXT \"{SPF}\"");
+            return Err(NotTested(lacks));
+        }
+        let exchangers = self.dns.exchangers(domain).await;
+        if exchangers.map_err(|why| NotTested(why.to_string()))?.is_empty() {
+            return Err(NotTested(format!(
+                "{domain} needs an MX record: servers reject senders whose domain has none"
+            )));
+        }
+        Address::parse(&format!("postmaster@{domain}"), false)
+            .map_err(|_| NotTested(format!("{domain} cannot send mail")))
+    }
+
+    /// Offer the message to one server.
+    async fn offer(
+        &self,
+        hop: &Hop,
+        envelope: &Envelope,
+        text: &str,
+    ) -> (String, Option<Obstacle>) {
+        let delivery = async {
+            let mut connection = match self.delivery_client.connect(hop).await {
+                Ok(connection) => connection,
+                Err(response) => return response,
+            };
+            let outgoing = Outgoing {
+                envelope,
+                recipients: &[0],
+                bytes: text.len() as u64,
+                text: Text::Whole(text.to_owned().into()),
+                broke_over_tls: false,
+            };
+            let response = connection.deliver(outgoing).await.pop();
+            connection.quit().await;
+            let nothing = || Response::broken(crate::base::smtp::Stage::Connect, "no reply");
+            response.unwrap_or_else(nothing)
+        };
+        match timeout(TEST, delivery).await {
+            Ok(response) => (Verdict::from(&response).text(), obstacle(&response)),
+            Err(_) => {
+                let text = format!("no reply within {} seconds", TEST.as_secs());
+                (text, Some(Obstacle::Connection))
+            }
+        }
+    }
+}
+
+/// What the response means; `None` if the message was accepted.
+fn obstacle(response: &Response) -> Option<Obstacle> {
+    Some(match Verdict::from(response) {
+        Verdict::Delivered { .. } => return None,
+        Verdict::Fail { reason: Reason::UnknownUser, .. } => Obstacle::Recipient,
+        Verdict::Fail { .. } => Obstacle::Message,
+        Verdict::Retry { scope: Scope::Authentication, .. } => Obstacle::Authentication,
+        Verdict::Retry { scope: Scope::Relay, .. } => Obstacle::Address,
+        Verdict::Retry { .. } => match &response.answer {
+            Answer::Reply(reply) => temporary(response, reply),
+            _ => Obstacle::Connection,
+        },
+    })
+}
+
+/// Why a server defers the message. Some defer what others reject, with the same words.
+fn temporary(response: &Response, reply: &Reply) -> Obstacle {
+    if !reply.is_transient() {
+        return Obstacle::Address; // a permanent rejection before MAIL
+    }
+    let permanent = Reply { code: reply.code + 100, enhanced: None, lines: reply.lines.clone() };
+    let found = classify(response.stage, &permanent);
+    let text = reply.to_string().to_ascii_lowercase();
+    let is_greylisting =
+        ["greylist", "graylist", "postgrey"].iter().any(|word| text.contains(word));
+    match (found.class, found.grounds) {
+        _ if is_greylisting => Obstacle::Later,
+        (Class::RelayRejected, Some(Grounds::Authentication)) => Obstacle::Authentication,
+        (Class::RelayRejected, _) => Obstacle::Address,
+        _ => Obstacle::Later,
+    }
+}
+
+/// The message, with CRLF.
+fn message(service: &str, sender: &Address, recipient: &Address) -> (Envelope, String) {
+    let envelope = Envelope { mail_from: Some(sender.clone()), ..Envelope::question(recipient) };
+    let (now, id) = (date(wall_us()), random_u64());
+    let domain = sender.domain();
+    let service: String = service.chars().filter(char::is_ascii).collect();
+    let text = format!(
+        "From: <{sender}>\r\nTo: <{recipient}>\r\nSubject: Test message\r\nDate: {now}\r\n\
+         Message-ID: <test-{id:016x}@{domain}>\r\nAuto-Submitted: auto-generated\r\n\
+         MIME-Version: 1.0\r\nContent-Type: text/plain; charset=us-ascii\r\n\r\n\
+         This message was requested to test whether your mail server accepts mail\r\n\
+         that {service} relays to it. It did: there is nothing to do.\r\n\r\n\
+         If you found this message in a junk folder, your server may not trust our\r\n\
+         addresses yet.\r\n"
+    );
+    (envelope, text)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::smtp::{Enhanced, Stage};
+
+    fn at(stage: Stage, code: u16, enhanced: Option<Enhanced>, text: &str) -> Option<Obstacle> {
+        let reply = Reply { code, enhanced, lines: vec![text.to_owned()] };
+        obstacle(&Response::reply(stage, reply))
+    }
+
+    #[test]
+    fn each_reply_names_its_obstacle() {
+        let at_rcpt = |code, text| at(Stage::Rcpt, code, None, text);
+        for (found, expected) in [
+            (at(Stage::FinalDot, 250, None, "queued"), None),
+            (at_rcpt(550, "SPF validation failed"), Some(Obstacle::Authentication)),
+            (
+                at_rcpt(450, "4.7.23 Message rejected due to: SPF fail - not authorized"),
+                Some(Obstacle::Authentication),
+            ),
+            (
+                at_rcpt(554, "Service unavailable; client host blocked using our blocklist"),
+                Some(Obstacle::Address),
+            ),
+            (at(Stage::Banner, 554, None, "no"), Some(Obstacle::Address)),
+            (
+                at_rcpt(450, "Recipient address rejected: Greylisted, see http://postgrey.test"),
+                Some(Obstacle::Later),
+            ),
+            (at_rcpt(451, "try again later"), Some(Obstacle::Later)),
+            (at_rcpt(550, "no such user"), Some(Obstacle::Recipient)),
+            (at(Stage::FinalDot, 554, None, "virus found"), Some(Obstacle::Message)),
+            (obstacle(&Response::broken(Stage::Connect, "refused")), Some(Obstacle::Connection)),
+        ] {
+            assert_eq!(found, expected);
+        }
+    }
+
+    #[test]
+    fn the_message_is_plain_ascii_with_all_required_fields() {
+        let address = |text: &str| Address::parse(text, false).unwrap();
+        let (sender, recipient) = (address("postmaster@test.relay.test"), address("j@acme.test"));
+        let (envelope, text) = message("Relais für alle", &sender, &recipient);
+        assert_eq!(envelope.mail_from, Some(sender));
+        assert!(text.is_ascii() && text.lines().all(|line| line.len() < 78), "{text}");
+        assert!(!text.replace("\r\n", "").contains(['\r', '\n']), "{text}");
+        for field in ["From: <postmaster@test.relay.test>", "To: <j@acme.test>", "Date: "] {
+            assert!(text.contains(field), "{text}");
+        }
+    }
+}

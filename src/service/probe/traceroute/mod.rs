@@ -1,0 +1,155 @@
+//! Finds the routers on the path to a server, with datagrams whose hop limit increases.
+
+mod datagram;
+
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
+
+use tokio::task::JoinSet;
+
+use self::datagram::Answer;
+use super::ping::port;
+use super::report::{Details, Finding, milliseconds};
+use crate::delivery::client::Grade;
+
+/// Maximum number of hops.
+const HOPS_MAX: u8 = 30;
+/// Number of hops that are tested at the same time.
+const WAVE: u8 = 6;
+/// Datagrams for each hop, because routers drop some and limit their replies.
+const TRIES: usize = 2;
+/// Timeout of each reply. If no hop replies, the whole test takes nine seconds.
+const WAIT: Duration = Duration::from_millis(900);
+
+/// The result for one hop.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Hop {
+    number: u8,
+    /// Who replied, the meaning, and the time.
+    reply: Option<(IpAddr, Answer, Duration)>,
+}
+
+/// The path to a server, and whether its SMTP port is open. Routers that are not `shown` appear
+/// without their address.
+pub(super) async fn trace(address: SocketAddr, shown: impl Fn(IpAddr) -> bool) -> Vec<Finding> {
+    let (hops, port) = tokio::join!(hops(address.ip().to_canonical()), port(address));
+    let mut findings = match hops {
+        Ok(hops) => report(&hops, shown),
+        Err(error) => {
+            let details = Details::Hop { hop: 1, router: None, time_us: None };
+            let text = format!("cannot send a datagram: {error}");
+            vec![Finding::new(details, Some(Grade::Fair), &text)]
+        }
+    };
+    findings.push(port);
+    findings
+}
+
+async fn hops(to: IpAddr) -> io::Result<Vec<Hop>> {
+    let mut hops = Vec::new();
+    for first in (1..=HOPS_MAX).step_by(usize::from(WAVE)) {
+        let mut wave = JoinSet::new();
+        for number in first..first + WAVE {
+            wave.spawn(async move { (number, hop(to, number).await) });
+        }
+        let mut found = mxfleet_cluster::results_of(wave).await;
+        found.sort_by_key(|(number, _)| *number);
+        for (number, hop) in found {
+            let hop = match hop {
+                Ok(hop) => hop,
+                Err(error) if hops.is_empty() => return Err(error),
+                // Report the path so far, and that it ends here.
+                Err(_) => Hop { number, reply: None },
+            };
+            hops.push(hop);
+            if hop.reply.is_some_and(|(_, answer, _)| answer != Answer::Passed) {
+                return Ok(hops);
+            }
+        }
+    }
+    Ok(hops)
+}
+
+async fn hop(to: IpAddr, number: u8) -> io::Result<Hop> {
+    for _ in 0..TRIES {
+        if let Some(reply) = datagram::send(to, number, WAIT).await? {
+            return Ok(Hop { number, reply: Some(reply) });
+        }
+    }
+    Ok(Hop { number, reply: None })
+}
+
+/// Several hops without a reply at the end become one finding.
+fn report(hops: &[Hop], shown: impl Fn(IpAddr) -> bool) -> Vec<Finding> {
+    let reply = hops.iter().rposition(|hop| hop.reply.is_some()).map_or(0, |last| last + 1);
+    let mut findings: Vec<Finding> = hops[..reply].iter().map(|hop| row(hop, &shown)).collect();
+    if let Some(silent) = hops.get(reply) {
+        let details = Details::Hop { hop: silent.number, router: None, time_us: None };
+        let text = "no more replies; many networks do not reply to traceroute";
+        findings.push(Finding::new(details, None, text));
+    }
+    findings
+}
+
+fn row(hop: &Hop, shown: &impl Fn(IpAddr) -> bool) -> Finding {
+    let nothing = Details::Hop { hop: hop.number, router: None, time_us: None };
+    let Some((from, answer, after)) = hop.reply else {
+        return Finding::new(nothing, None, "no answer");
+    };
+    let time_us = u64::try_from(after.as_micros()).unwrap_or(u64::MAX);
+    let router = shown(from).then_some(from);
+    let details = Details::Hop { hop: hop.number, router, time_us: Some(time_us) };
+    let who = match router {
+        Some(from) => from.to_string(),
+        None => "a private address".to_owned(),
+    };
+    let took = milliseconds(time_us);
+    match answer {
+        Answer::Passed => Finding::new(details, None, &format!("{who}, {took}")),
+        Answer::Reached => {
+            Finding::new(details, Some(Grade::Good), &format!("{who}, {took}: the server"))
+        }
+        Answer::Refused(why) => {
+            Finding::new(details, Some(Grade::Fair), &format!("{who}, {took}: {why}"))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at(number: u8, reply: Option<(&str, Answer)>) -> Hop {
+        let after = Duration::from_micros(1230);
+        Hop { number, reply: reply.map(|(ip, answer)| (ip.parse().unwrap(), answer, after)) }
+    }
+
+    fn text(hops: &[Hop]) -> Vec<String> {
+        let shown = |ip: IpAddr| !ip.to_string().starts_with("10.");
+        report(hops, shown).into_iter().map(|finding| finding.text).collect()
+    }
+
+    #[test]
+    fn a_path_is_reported_with_gaps() {
+        let way = [
+            at(1, Some(("10.0.0.1", Answer::Passed))),
+            at(2, None),
+            at(3, Some(("192.0.2.7", Answer::Passed))),
+            at(4, Some(("192.0.2.9", Answer::Reached))),
+        ];
+        let expected = [
+            "a private address, 1.23 ms",
+            "no answer",
+            "192.0.2.7, 1.23 ms",
+            "192.0.2.9, 1.23 ms: the server",
+        ];
+        assert_eq!(text(&way), expected);
+        let silent = "no more replies; many networks do not reply to traceroute";
+        let ends = [at(1, Some(("192.0.2.7", Answer::Passed))), at(2, None), at(3, None)];
+        assert_eq!(text(&ends), ["192.0.2.7, 1.23 ms", silent]);
+        assert_eq!(text(&[at(1, None), at(2, None)]), [silent]);
+        let refused = [at(1, Some(("192.0.2.7", Answer::Refused("no route to the host"))))];
+        assert_eq!(text(&refused), ["192.0.2.7, 1.23 ms: no route to the host"]);
+    }
+}

@@ -1,0 +1,112 @@
+//! Deletes records about people: old ones every hour, and those about one address on request.
+
+use std::io;
+use std::time::Duration;
+
+use mxfleet_cluster::{Clock, Cluster, Topic, settings};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use tokio_util::sync::CancellationToken;
+
+use crate::base::system::clock::{millis, timestamp};
+use crate::fleet::peers::QueryHandler;
+use crate::reports::bounce::verp::VerpRecords;
+use crate::reports::trace::{ErasedRecords, Trace};
+use crate::service::operators::Answered;
+
+/// Interval between two deletions of old records.
+const EVERY: Duration = Duration::from_hours(1);
+
+/// All records of a node about people. Clones share their state.
+#[derive(Clone)]
+pub struct Retention {
+    /// Has the setting `trace.retention`.
+    pub cluster: Cluster,
+    /// All mail.
+    pub trace: Trace,
+    /// Senders of mail that was sent with a VERP return path.
+    pub returns: VerpRecords,
+    /// Authors of mail to the operators who got an acknowledgement.
+    pub answered: Answered,
+    /// The fleet's time in milliseconds since 1970, UTC, which decides which records are old.
+    pub clock: Clock,
+}
+
+impl std::fmt::Debug for Retention {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Retention").finish_non_exhaustive()
+    }
+}
+
+/// A request to forget somebody.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Forget {
+    /// The address.
+    pub address: String,
+}
+
+/// Number of records that a node has deleted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Erased {
+    /// In the trace.
+    pub trace: u64,
+    /// Days of the trace that were deleted with all their records, because they were damaged and
+    /// might have named the address.
+    #[serde(default)]
+    pub damaged_days: u64,
+    /// In the records of return paths.
+    pub returns: u64,
+    /// In the records of acknowledgements.
+    pub answered: u64,
+}
+
+impl Retention {
+    /// Delete old records until `stop`.
+    pub async fn run(self, stop: CancellationToken) {
+        let mut every = tokio::time::interval(EVERY);
+        loop {
+            tokio::select! {
+                () = stop.cancelled() => return,
+                _ = every.tick() => {}
+            }
+            let this = self.clone();
+            match tokio::task::spawn_blocking(move || this.expire()).await {
+                Ok(Ok(())) => {}
+                Ok(Err(error)) => tracing::warn!(%error, "cannot delete old records"),
+                Err(error) => tracing::error!(%error, "the deletion of old records failed"),
+            }
+        }
+    }
+
+    fn expire(&self) -> io::Result<()> {
+        let now_ms = (self.clock)();
+        let kept = self.cluster.view().settings().get(settings::trace::RETENTION);
+        let first_ms = now_ms.saturating_sub(millis(kept));
+        self.trace.expire(&timestamp(first_ms).to_string()[.."2010-05-31".len()]);
+        self.returns.expire().and(self.answered.expire(now_ms))
+    }
+
+    fn erase(&self, address: &str) -> io::Result<Erased> {
+        let ErasedRecords { records, damaged_days } = self.trace.erase(address)?;
+        Ok(Erased {
+            trace: records,
+            damaged_days,
+            returns: self.returns.erase(address)?,
+            answered: self.answered.erase(address)?,
+        })
+    }
+}
+
+impl QueryHandler for Retention {
+    const TOPIC: Topic = Topic::FORGET;
+    const INCLUDES_RETIRED: bool = true;
+    type Query = Forget;
+    type Answer = Erased;
+
+    async fn answer(&self, question: Forget) -> Result<Erased, String> {
+        let this = self.clone();
+        let erase = move || this.erase(&question.address);
+        let erased = tokio::task::spawn_blocking(erase).await.map_err(|error| error.to_string())?;
+        erased.map_err(|error| error.to_string())
+    }
+}

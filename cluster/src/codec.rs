@@ -41,7 +41,6 @@ pub(crate) enum Kind {
     Batch = 3,
     /// A call to another node.
     Call = 4,
-    /// Its answer.
     Answer = 5,
     /// The start of a snapshot.
     SnapshotHead = 6,

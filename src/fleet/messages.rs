@@ -22,7 +22,6 @@ pub struct SentMessage {
     pub bytes: u64,
     /// An operator holds it.
     pub held: bool,
-    /// Its envelope.
     pub envelope: Arc<Envelope>,
     /// The state of each recipient.
     pub states: Vec<RecipientState>,

@@ -28,9 +28,7 @@ pub trait QueryHandler: Send + Sync + 'static {
     const TOPIC: Topic;
     /// Whether retired hosts are asked, too: for queries about the past.
     const INCLUDES_RETIRED: bool = false;
-    /// A query.
     type Query: Serialize + DeserializeOwned + Clone + Send + Sync + 'static;
-    /// An answer.
     type Answer: Serialize + DeserializeOwned + Send + 'static;
 
     /// Answer from what this node has, within bounds of its own. An `Err` has the reason in plain
@@ -46,7 +44,6 @@ pub trait QueryHandler: Send + Sync + 'static {
 pub struct PeerReply<T> {
     /// The node's name.
     pub node: String,
-    /// Its answer.
     pub answer: Result<T, QueryError>,
 }
 

@@ -41,7 +41,6 @@ impl std::fmt::Debug for Retention {
 /// A request to forget somebody.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Forget {
-    /// The address.
     pub address: String,
 }
 

@@ -72,7 +72,6 @@ pub enum ReadError {
     /// A read failed, perhaps temporarily.
     #[error("cannot read entry {id}: {source}")]
     Io {
-        /// The entry.
         id: super::EntryId,
         /// The cause.
         source: io::Error,

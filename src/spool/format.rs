@@ -47,7 +47,6 @@ pub(super) struct Cut {
     pub(super) end: u32,
 }
 
-/// The header of a segment.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct SegmentHeader {
     pub(super) segment: u32,
@@ -139,7 +138,6 @@ pub(super) enum Kind {
     Removal = 5,
 }
 
-/// The header of a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct RecordHeader {
     pub(super) kind: Kind,

@@ -61,7 +61,6 @@ enum Slots {
     Many(Box<[Slot]>),
 }
 
-/// One entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Entry {
     /// The position of its `Message` or `Commit` record.

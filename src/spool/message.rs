@@ -22,7 +22,6 @@ const TRIES: usize = 4;
 pub struct Message {
     /// Its queue ID.
     pub id: EntryId,
-    /// Its envelope.
     pub envelope: Arc<Envelope>,
     /// The state of each recipient.
     pub states: Vec<RecipientState>,

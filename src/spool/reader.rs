@@ -7,7 +7,6 @@ use super::record::EntryMeta;
 use super::scan::{Depth, Found, Scan};
 use crate::base::smtp::Envelope;
 
-/// The content of a segment.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct SegmentContent {
     /// Small messages: ID, envelope and text.

@@ -23,9 +23,7 @@ pub enum Fault {
     Stop,
 }
 
-/// `EIO`.
 pub const EIO: i32 = 5;
-/// `ENOSPC`.
 pub const ENOSPC: i32 = 28;
 
 /// The file system. Clones are handles to the same one.

@@ -29,7 +29,6 @@ pub enum StatusUpdate {
     Final {
         /// Index into the envelope's recipients.
         recipient: u32,
-        /// The outcome.
         outcome: Outcome,
         /// The status code of the last reply.
         dsn: Enhanced,
@@ -60,7 +59,6 @@ pub enum StatusUpdate {
     Hold(Hold),
 }
 
-/// The state of a recipient.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct RecipientState {
     /// The outcome; `None` before the end.
@@ -110,7 +108,6 @@ pub struct Queued {
     pub id: EntryId,
     /// Size of its text.
     pub bytes: u64,
-    /// Its envelope.
     pub envelope: Arc<Envelope>,
     /// The text, for delivery from memory; `None` if it is large or the memory is used up.
     pub text: Option<Bytes>,
@@ -123,7 +120,6 @@ pub struct Queued {
 /// A message transferred from another host, without its text.
 #[derive(Debug, Clone)]
 pub struct MessageCopy {
-    /// Its envelope.
     pub envelope: Envelope,
     /// The state of each recipient.
     pub states: Vec<RecipientState>,

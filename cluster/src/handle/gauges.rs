@@ -18,7 +18,6 @@ use crate::raft::{NodeId, Peer, QUORUM_SILENCE_MS_MAX};
 pub struct Gauges {
     /// It knows a leader that a quorum acknowledges.
     pub has_leader: bool,
-    /// It is the leader.
     pub is_leader: bool,
     /// The Raft term.
     pub term: u64,
@@ -45,7 +44,6 @@ pub struct Gauges {
 /// Measurements of another member.
 #[derive(Debug, Clone, PartialEq)]
 pub struct PeerGauges {
-    /// Its name.
     pub name: String,
     /// The number of log entries that it is behind. Only the leader knows.
     pub lag_entries: Option<u64>,

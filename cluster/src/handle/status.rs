@@ -43,7 +43,6 @@ pub struct Status {
 /// A host whose state differs or differed from that of the fleet.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct DifferingHost {
-    /// Its name.
     pub name: String,
     /// Whether it still differs.
     pub difference: Difference,
@@ -52,9 +51,7 @@ pub struct DifferingHost {
 /// A node of the fleet.
 #[derive(Debug, Clone, Serialize)]
 pub struct Member {
-    /// Its name.
     pub name: String,
-    /// Its ID.
     pub id: u64,
     /// The address at which other nodes reach it.
     pub address: String,

@@ -53,7 +53,6 @@ pub enum RecoveryError {
     Io {
         /// The file or folder.
         path: PathBuf,
-        /// The error.
         source: io::Error,
     },
     /// The folder belongs to a node.

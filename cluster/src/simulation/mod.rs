@@ -21,7 +21,6 @@ pub(crate) use runtime::SeededRuntime;
 /// A bug that is injected to check that the simulation detects it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Bug {
-    /// A vote is not synced.
     VoteNotSynced,
     /// An append is reported before it is synced.
     AppendNotSynced,

@@ -246,7 +246,6 @@ impl State {
         commands.filter(|command| future.clone().change(0, command).is_ok()).collect()
     }
 
-    /// The customers.
     pub fn customers(&self) -> &Customers {
         &self.customers
     }
@@ -313,7 +312,6 @@ impl State {
         CertificatesView { state: self }
     }
 
-    /// The migrations.
     pub fn migrations(&self) -> MigrationsView<'_> {
         MigrationsView { state: self }
     }

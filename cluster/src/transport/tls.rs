@@ -25,7 +25,6 @@ use crate::identity::authority::{self, node_of};
 use crate::raft::NodeId;
 use crate::state::{Hash, Standing};
 
-/// Node to node.
 pub(crate) const NODE_PROTOCOL: &[u8] = b"mxfleet/1";
 /// From a host that wants to join.
 pub(crate) const JOIN_PROTOCOL: &[u8] = b"mxfleet-join/1";

@@ -46,7 +46,6 @@ pub struct Config {
     pub delivery: Delivery,
     /// Alerts to the operators.
     pub service: Service,
-    /// Logs.
     pub log: Log,
     /// Limits of memory, disk, time and rates.
     pub limits: Limits,
@@ -129,7 +128,6 @@ pub struct Delivery {
     pub ca_file: Option<PathBuf>,
 }
 
-/// Logs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Log {
     /// Format of all logs.

@@ -57,7 +57,6 @@ const ASSUMED_FOR: Duration = Duration::from_secs(60);
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("lookup of {name} failed: {why}")]
 pub struct LookupError {
-    /// The name.
     pub name: String,
     /// What the name servers did instead.
     pub why: String,

@@ -12,7 +12,6 @@ use super::{Address, AddressError, ReversePath};
 /// Longest argument of EHLO.
 const HELO_BYTES_MAX: usize = 255;
 
-/// One command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Command {
     /// HELO with the client's name.
@@ -21,25 +20,19 @@ pub enum Command {
     Ehlo(String),
     /// MAIL FROM.
     Mail(Mail),
-    /// RCPT TO.
     Rcpt(Rcpt),
-    /// DATA.
     Data,
-    /// BDAT.
     Bdat(Chunk),
     /// BDAT with an invalid size, so that the end of its chunk is unknown.
     BdatBroken,
-    /// RSET.
     Rset,
     /// NOOP, with or without a parameter.
     Noop,
     /// HELP, with or without a parameter.
     Help,
-    /// VRFY.
     Vrfy,
     /// STARTTLS.
     StartTls,
-    /// QUIT.
     Quit,
     /// An SMTP command that we do not support, such as EXPN or AUTH.
     Unsupported,

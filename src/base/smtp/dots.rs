@@ -13,7 +13,6 @@ use memchr::memchr3;
 pub struct Flaws {
     /// A CR without LF, or an LF without CR.
     pub bare_newline: bool,
-    /// A NUL.
     pub nul: bool,
 }
 

@@ -15,25 +15,19 @@ const ORCPT_CHARACTERS_MAX: usize = 500;
 /// RFC 1870 section 6.
 const SIZE_DIGITS_MAX: usize = 20;
 
-/// The parameters of MAIL.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct MailParameters {
     /// SIZE=. A value beyond 64 bits is `u64::MAX`.
     pub size: Option<u64>,
-    /// BODY=.
     pub body: Option<BodyType>,
-    /// SMTPUTF8.
     pub smtputf8: bool,
-    /// RET=.
     pub ret: Option<Ret>,
     /// ENVID=, still encoded; `None` if it is invalid.
     pub envid: Option<String>,
 }
 
-/// The parameters of RCPT.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RcptParameters {
-    /// NOTIFY=.
     pub notify: Option<Notify>,
     /// ORCPT=, still encoded; `None` if it is invalid.
     pub orcpt: Option<String>,

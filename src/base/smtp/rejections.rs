@@ -5,7 +5,6 @@ use super::canned::{self, Canned};
 /// The kind of a rejection in the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RejectionKind {
-    /// Its name.
     pub name: &'static str,
     /// The command that it belongs to, as Postfix would log it; `CONNECT` stands for a whole
     /// connection.

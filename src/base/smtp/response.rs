@@ -21,7 +21,6 @@ pub enum Stage {
     Mail,
     /// RCPT TO, the only stage at which a recipient is rejected as unknown.
     Rcpt,
-    /// DATA.
     Data,
     /// The end of the text.
     FinalDot,

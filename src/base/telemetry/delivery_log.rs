@@ -102,7 +102,6 @@ pub struct Attempt<'a> {
     pub recipient: u32,
     /// `host[ip]:port`; `None` if no server was reached.
     pub relay: Option<&'a str>,
-    /// The delays.
     pub delays: Delays,
     /// The status code.
     pub dsn: Enhanced,

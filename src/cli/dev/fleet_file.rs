@@ -26,7 +26,6 @@ pub(super) struct FleetFile {
     pub(super) customer_server: CustomerServer,
 }
 
-/// One node.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub(super) struct NodeEntry {
     pub(super) name: String,

@@ -15,7 +15,6 @@ const HEADER_BYTES_MAX: usize = 64 * 1024;
 
 /// A message that can be sent.
 pub struct LoadedMessage {
-    /// The envelope.
     pub envelope: Arc<Envelope>,
     /// The state of each recipient when the message was read.
     pub states: Vec<RecipientState>,

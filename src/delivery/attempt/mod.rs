@@ -26,7 +26,6 @@ const EXPIRED: Enhanced = Enhanced(5, 4, 7);
 pub struct Attempt {
     /// The queue ID.
     pub id: EntryId,
-    /// The message.
     pub message: Arc<LoadedMessage>,
     /// The server, as `name[ip]:port`; `None` if none was reached.
     pub relay: Option<Arc<str>>,

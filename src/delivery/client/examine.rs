@@ -32,19 +32,15 @@ pub enum Step {
     Resolve,
     /// The TCP connection.
     Connect,
-    /// The banner.
     Banner,
     /// EHLO.
     Helo,
     /// STARTTLS and the TLS handshake.
     StartTls,
-    /// The certificate.
     Certificate,
     /// MAIL FROM:<>.
     Mail,
-    /// RCPT TO.
     Rcpt,
-    /// QUIT.
     Quit,
 }
 
@@ -52,7 +48,6 @@ pub enum Step {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Grade {
-    /// Good.
     Good,
     /// Mail is delivered, but something could be better.
     Fair,
@@ -63,7 +58,6 @@ pub enum Grade {
 /// The finding of one step.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Finding {
-    /// The step.
     pub step: Step,
     /// Its result.
     pub grade: Grade,

@@ -53,7 +53,6 @@ pub struct Hop {
     pub address: SocketAddr,
     /// The lowest of its addresses, which identifies the server.
     pub server: SocketAddr,
-    /// The TLS policy.
     pub tls: TlsPolicy,
     /// How it is addressed.
     pub smtp: SmtpOptions,
@@ -159,13 +158,11 @@ impl Client {
 /// A message for some of its recipients.
 #[derive(Debug)]
 pub struct Outgoing<'a> {
-    /// Its envelope.
     pub envelope: &'a Envelope,
     /// Indexes into its recipients.
     pub recipients: &'a [u32],
     /// The size to declare.
     pub bytes: u64,
-    /// The text.
     pub text: Text,
     /// TLS may have prevented the last attempt, so plaintext is tried if the domain allows it.
     pub broke_over_tls: bool,

@@ -20,7 +20,6 @@ const LINES_MAX: usize = 80;
 pub enum Speaker {
     /// This node, to the server.
     Node,
-    /// The server.
     Server,
     /// A comment about the connection.
     Note,

@@ -34,7 +34,6 @@ pub(crate) enum WireError {
     /// A network or TLS error.
     #[error("lost connection: {0}")]
     Io(io::Error),
-    /// A timeout.
     #[error("{TIMED_OUT}")]
     Timeout,
     /// The data is not SMTP.

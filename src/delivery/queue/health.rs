@@ -35,7 +35,6 @@ const LINE_BYTES: u64 = 64 << 10;
 /// The result of an attempt for one recipient.
 #[derive(Debug, Clone, Copy)]
 pub struct Observation<'a> {
-    /// The recipient.
     pub recipient: &'a str,
     /// Whether the recipient is valid, as far as the fleet knows.
     pub is_valid: bool,

@@ -20,7 +20,6 @@ const PAGE: usize = 1000;
 /// The queue at a glance.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct QueueSummary {
-    /// Messages.
     pub messages: u64,
     /// Recipients that are still to be delivered.
     pub recipients: u64,

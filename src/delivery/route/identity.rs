@@ -82,7 +82,6 @@ impl HostIdentity {
 /// loop.
 #[derive(Debug, Clone, Copy)]
 pub struct FleetIdentity<'a> {
-    /// This host.
     pub own: &'a HostIdentity,
     /// The names and hosts of the fleet.
     pub fleet: &'a State,

@@ -82,14 +82,12 @@ pub struct FailingSummary {
     pub error: String,
 }
 
-/// The state of a job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum JobState {
     /// It waits for a connection.
     Due,
     /// It waits until this time.
     Waiting(Instant),
-    /// It is held.
     Held,
     /// It is being delivered.
     Running,
@@ -102,21 +100,18 @@ pub struct JobSummary<I> {
     pub id: I,
     /// Where it is delivered.
     pub destination: Destination,
-    /// Its state.
     pub state: JobState,
 }
 
 /// Totals of a schedule.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Counts {
-    /// Jobs.
     pub jobs: usize,
     /// Upper bound for the number of destinations.
     pub destinations: usize,
     /// Destinations that are dead: several probes have failed. One that is suspended while its
     /// server is dead, too, counts twice.
     pub dead: usize,
-    /// Connections.
     pub connections: usize,
 }
 

@@ -56,7 +56,6 @@ impl Class {
 /// A class and the rule that decided it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Classification {
-    /// The class.
     pub class: Class,
     /// What a 5xx is based on, unless it is about an unknown mailbox.
     pub grounds: Option<Grounds>,

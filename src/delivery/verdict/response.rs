@@ -114,7 +114,6 @@ impl Verdict {
 /// What a temporary failure affects, so that other mail is not delayed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Scope {
-    /// This recipient.
     Recipient,
     /// This message, for all its recipients at this server.
     Message,

@@ -94,7 +94,6 @@ pub struct Parts {
     pub connections: Arc<dyn ConnectionShares>,
     /// Have copies of the messages.
     pub holders: Arc<dyn Holders>,
-    /// The delivery log.
     pub log: DeliveryLog,
     /// Limits of the configuration.
     pub limits: Arc<Limits>,
@@ -209,7 +208,6 @@ impl QueueManager {
         self.engine.lock().schedule.jobs.take_active(Instant::now(), wanted)
     }
 
-    /// The spool.
     pub fn spool(&self) -> &Spool {
         &self.engine.parts.spool
     }

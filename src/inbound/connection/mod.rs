@@ -77,7 +77,6 @@ pub struct Parts<I: Intake> {
     pub serving: Serving,
     /// Limits the share of the spool for each customer; `None` does not.
     pub shares: Option<SpoolShares>,
-    /// The delivery log.
     pub log: Option<DeliveryLog>,
 }
 

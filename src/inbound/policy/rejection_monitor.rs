@@ -39,7 +39,6 @@ pub struct RejectionMonitor {
 /// A domain whose rejections have become abnormal, or normal again.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RateChange {
-    /// The domain.
     pub domain: String,
     /// Whether it has become abnormal.
     pub is_abnormal: bool,

@@ -35,7 +35,6 @@ pub enum ClientError {
     /// There is no connection.
     #[error("no node answers at {socket}")]
     Connect {
-        /// The socket.
         socket: PathBuf,
         /// The error of the system.
         source: std::io::Error,

@@ -90,7 +90,6 @@ pub enum ClusterCall {
 pub struct TokenRow {
     /// The host that it is for.
     pub name: String,
-    /// The token.
     pub token: String,
     /// How long it is valid.
     pub life_seconds: u64,

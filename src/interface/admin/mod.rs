@@ -72,7 +72,6 @@ pub struct Admin {
     pub policy: Arc<Policy>,
     /// The filters for senders and clients.
     pub filters: Filters,
-    /// The queue.
     pub deliveries: QueueManager,
     /// The copies of queued mail.
     pub copies: Copies,

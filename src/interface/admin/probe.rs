@@ -43,7 +43,6 @@ pub struct ProbeRow {
     /// `address:port`, if the name has an address.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub address: Option<String>,
-    /// The finding.
     #[serde(flatten)]
     pub finding: Option<Finding>,
 }

@@ -21,7 +21,6 @@ const DESTINATIONS_MAX: usize = 500;
 
 /// Reports the load of this host.
 pub struct LoadHandler {
-    /// The queue.
     pub queue: QueueManager,
 }
 

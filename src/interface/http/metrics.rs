@@ -33,7 +33,6 @@ pub struct Sources {
     pub health: Health,
     /// The fleet.
     pub cluster: Cluster,
-    /// The queue.
     pub deliveries: QueueManager,
     /// Rejections.
     pub policy: Arc<Policy>,

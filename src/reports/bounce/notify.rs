@@ -90,7 +90,6 @@ pub struct Original<'a> {
     /// The queue ID under which notifications are remembered: its own, or that of a DSN that a
     /// server returned for it.
     pub key: EntryId,
-    /// The message.
     pub message: &'a LoadedMessage,
 }
 

@@ -40,7 +40,6 @@ pub struct Facts<'a> {
     pub cause: Cause,
     /// MAIL FROM.
     pub sender: &'a ReversePath,
-    /// The recipient.
     pub recipient: &'a Recipient,
     /// The sender's domain is a name of this host.
     pub is_own: bool,

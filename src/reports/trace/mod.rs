@@ -64,7 +64,6 @@ pub struct Trace {
     dir: PathBuf,
 }
 
-/// Limits of the trace.
 #[derive(Debug, Clone, Copy)]
 pub struct TraceLimits {
     /// Events that wait to be written; more are dropped and counted.

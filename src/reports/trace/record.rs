@@ -117,7 +117,6 @@ pub struct Filter {
 /// A domain of a customer who searches for its own mail.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OwnDomain {
-    /// Its name.
     pub name: String,
     /// Earlier mail belongs to another customer: microseconds since 1970, UTC.
     pub since_us: u64,

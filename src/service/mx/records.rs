@@ -6,7 +6,6 @@ use std::net::IpAddr;
 use data_encoding::HEXLOWER;
 use mxfleet_cluster::{State, settings};
 
-/// The data of a record.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum RecordData {
     /// An address of the host that the name points to.
@@ -22,7 +21,6 @@ pub struct Record {
     pub name: String,
     /// Its time to live, in seconds.
     pub ttl_s: u32,
-    /// Its data.
     pub data: RecordData,
 }
 

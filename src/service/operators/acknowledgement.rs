@@ -70,7 +70,6 @@ pub struct Acknowledgement<'a> {
     pub about: &'a str,
     /// The queue ID of the reply, used for its Message-ID.
     pub id: &'a str,
-    /// This host.
     pub host: &'a str,
     /// The current time in RFC 5322 format.
     pub date: &'a str,

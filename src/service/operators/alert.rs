@@ -11,7 +11,6 @@ pub const BYTES_MAX: usize = 512 * 1024;
 /// Maximum length of the subject.
 const SUBJECT_BYTES_MAX: usize = 500;
 
-/// An alert.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Alert {
     /// Its queue ID. An alert that is repeated because the response was lost has the same one.
@@ -22,17 +21,14 @@ pub struct Alert {
     pub from: String,
     /// Whether SPF or DKIM confirms the author.
     pub authenticated: bool,
-    /// Its subject.
     pub subject: String,
     /// The first KiB of its text.
     pub text: String,
-    /// Its queue ID.
     pub queue_id: String,
     /// The host that received it.
     pub node: String,
     /// The time of arrival: RFC 3339, UTC.
     pub time: String,
-    /// The diagnostics.
     pub diagnostics: String,
 }
 

@@ -16,13 +16,11 @@ pub struct Copy<'a> {
     pub operators: &'a [Address],
     /// The author, if the address can receive a reply.
     pub author: Option<&'a Address>,
-    /// Its subject.
     pub subject: &'a str,
     /// The diagnostics, in lines.
     pub diagnostics: &'a str,
     /// The queue ID of the copy, used for its Message-ID.
     pub id: &'a str,
-    /// This host.
     pub host: &'a str,
     /// The current time in RFC 5322 format.
     pub date: &'a str,

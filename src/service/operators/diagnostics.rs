@@ -59,7 +59,6 @@ pub struct CustomerFacts<'a> {
 /// The state of a domain.
 #[derive(Debug, Clone)]
 pub struct DomainFacts<'a> {
-    /// Its row.
     pub row: &'a Domain,
     /// The number of blacklisted recipients, if available.
     pub blacklisted: Option<u64>,

@@ -18,7 +18,6 @@ const DELIVERED_TO: &str = "Delivered-To";
 pub struct Mail {
     /// The address in the From field; `None` unless there is exactly one.
     pub author: Option<Address>,
-    /// The Subject.
     pub subject: String,
     /// The Message-ID, without brackets.
     pub message_id: Option<String>,

@@ -27,7 +27,6 @@ const REQUEST_V4: u8 = 8;
 const REQUEST_V6: u8 = 128;
 /// Type, code, checksum, identifier, sequence number.
 const HEADER_BYTES: usize = 8;
-/// The payload.
 const PAYLOAD_BYTES: usize = 24;
 
 /// Run both measurements at the same time.

@@ -41,7 +41,6 @@ pub enum Requester {
 pub struct TestRequest {
     /// The test.
     pub tool: Tool,
-    /// The domain.
     pub domain: String,
     /// The recipient whose mail is tested; otherwise `postmaster`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -68,7 +67,6 @@ pub struct ServerReport {
     pub findings: Vec<Finding>,
 }
 
-/// One finding.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Finding {
     /// Its grade; `None` if it is only information.
@@ -86,10 +84,7 @@ pub struct Finding {
 #[serde(tag = "kind", rename_all = "lowercase")]
 pub enum Details {
     /// A step of a delivery.
-    Step {
-        /// The step.
-        step: Step,
-    },
+    Step { step: Step },
     /// A line of a dialog.
     Line {
         /// Its author.

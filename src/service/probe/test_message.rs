@@ -40,12 +40,10 @@ pub enum Obstacle {
     Connection,
 }
 
-/// The result of a test.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TestResult {
     /// The envelope sender.
     pub sender: String,
-    /// The recipient.
     pub recipient: String,
     /// The server, as `name[address]:port`, unless none has an address.
     pub server: Option<String>,

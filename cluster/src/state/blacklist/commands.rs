@@ -23,13 +23,9 @@ pub enum BlacklistCommand {
         events: Vec<RecipientEvent>,
     },
     /// Remove an address from the blacklist by deleting its rejections.
-    Remove {
-        /// The address.
-        address: String,
-    },
+    Remove { address: String },
     /// Never list an address.
     Allow {
-        /// The address.
         address: String,
         /// The reason, for people.
         reason: String,
@@ -37,10 +33,7 @@ pub enum BlacklistCommand {
         until_ms: Option<u64>,
     },
     /// List an address like any other again.
-    Disallow {
-        /// The address.
-        address: String,
-    },
+    Disallow { address: String },
     /// List no new recipients in a domain, until it is unfrozen.
     Freeze {
         /// Lowercase A-label.
@@ -52,10 +45,7 @@ pub enum BlacklistCommand {
         domain: String,
     },
     /// Delete everything recorded about a recipient, on request of that person.
-    Erase {
-        /// The address.
-        address: String,
-    },
+    Erase { address: String },
 }
 
 impl BlacklistCommand {

@@ -46,7 +46,6 @@ pub(crate) struct Signs {
 /// A domain in which no new recipients are listed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FrozenDomain<'a> {
-    /// The domain.
     pub domain: &'a str,
     /// Since when: milliseconds since 1970, UTC.
     pub since_ms: u64,

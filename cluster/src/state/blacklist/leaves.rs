@@ -32,7 +32,6 @@ const SLACK_BYTES: usize = 4 * SEGMENT_BYTES;
 /// Records begin at multiples of this, so that their places are short: some are copied for each
 /// change.
 const ALIGN: usize = 8;
-/// The places of a segment.
 const SEGMENT_PLACES: usize = SEGMENT_BYTES / ALIGN;
 
 /// Where a leaf's record is, counted over all slots in units of [`ALIGN`]. An empty leaf is

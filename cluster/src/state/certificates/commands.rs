@@ -30,21 +30,16 @@ pub enum CertificateCommand {
     KeyInDns {
         /// The certificate's ID.
         name: String,
-        /// Its key.
         key_hash: [u8; 32],
         /// Whether it is.
         is_in_dns: bool,
     },
     /// DNS has no TLSA records of these MX names any more.
-    KeysOutOfDns {
-        /// The names.
-        names: Vec<String>,
-    },
+    KeysOutOfDns { names: Vec<String> },
     /// Use a certificate that was waiting.
     Activate {
         /// Its [`Certificate::id`].
         name: String,
-        /// Its key.
         key_hash: [u8; 32],
     },
 }

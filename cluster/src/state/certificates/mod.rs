@@ -86,7 +86,6 @@ fn cover(names: &[String], name: &str) -> bool {
 /// A certificate whose key senders may not know yet from TLSA records.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NextCertificate {
-    /// The certificate.
     pub certificate: Certificate,
     /// When all senders know its key: milliseconds since 1970, UTC. `None` until all authoritative
     /// servers have the key.

@@ -9,7 +9,6 @@ use crate::state::{CommandError, Outcome, RowKey, State, names};
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum CustomerCommand {
-    /// Add a customer.
     Add(Customer),
     /// Change a customer's name or contacts.
     Set {

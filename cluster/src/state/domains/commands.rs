@@ -24,10 +24,7 @@ pub enum DomainCommand {
         name: String,
     },
     /// Add or replace many domains; all or none.
-    Import {
-        /// The domains.
-        domains: Vec<Domain>,
-    },
+    Import { domains: Vec<Domain> },
     /// Upload a part of an import that is too large for one command. Nothing changes until
     /// `Commit`.
     Stage {
@@ -35,12 +32,10 @@ pub enum DomainCommand {
         import: u128,
         /// Counted from 0, without gaps.
         part: u32,
-        /// The domains.
         domains: Vec<Domain>,
     },
     /// Import the staged domains; all or none.
     Commit {
-        /// The import.
         import: u128,
         /// The number of its parts.
         parts: u32,

@@ -55,7 +55,6 @@ pub struct Domain {
 /// New values for a [`Domain`]; `None` keeps the old one.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct DomainChange {
-    /// Its customer.
     pub customer: Option<String>,
     /// Where its mail goes.
     pub route: Option<Route>,

@@ -60,7 +60,6 @@ impl fmt::Display for Verify {
 pub struct RecipientChange {
     /// Whether the blacklist is off.
     pub blacklist_off: Option<bool>,
-    /// The threshold.
     pub threshold: Option<Option<u64>>,
     /// The window, in milliseconds.
     pub window_ms: Option<Option<u64>>,

@@ -13,7 +13,6 @@ use crate::state::{CommandError, Outcome, State};
 pub enum ClusterCommand {
     /// Start a new fleet with its first host.
     Bootstrap {
-        /// The host.
         host: NewHost,
         /// A secret of the fleet that keys its hash tables.
         seed: u64,
@@ -31,7 +30,6 @@ pub enum ClusterCommand {
     Join {
         /// SHA-256 of the secret in the token.
         token: [u8; 32],
-        /// The host.
         host: NewHost,
     },
     /// Update a host's address and version, which it reports at its start.

@@ -63,7 +63,6 @@ impl Drain {
 /// A name that a drain moved away from a host.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MovedName {
-    /// The name.
     pub name: String,
     /// Whether it pointed to the host; otherwise it was to do so at a later date.
     pub was_here: bool,

@@ -38,7 +38,6 @@ pub enum IncidentCommand {
     },
     /// Change how mail for domains waits.
     SetWaiting {
-        /// The domains.
         domains: Vec<String>,
         /// What changes.
         change: WaitingChange,

@@ -36,7 +36,6 @@ const REPORT_LIFETIME_MS: u64 = 30 * 60_000;
 pub enum ProblemKind {
     /// It does not answer, or closes every connection.
     Down,
-    /// It rejects this relay.
     RejectsRelay,
     /// It accepts no recipient, although some are valid.
     RejectsRecipients,

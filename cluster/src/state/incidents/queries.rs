@@ -48,7 +48,6 @@ impl Cause {
 /// A fault of a customer's server that keeps its mail waiting.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Incident<'a> {
-    /// The domain.
     pub domain: &'a str,
     /// The ID of its customer.
     pub customer: &'a str,
@@ -89,7 +88,6 @@ impl<'a> IncidentsView<'a> {
         rows.filter_map(|(domain, row)| self.incident(domain, row, &faulty, now_ms)).collect()
     }
 
-    /// The incident of a domain.
     pub fn of_domain(self, domain: &str, now_ms: u64) -> Option<Incident<'a>> {
         let (domain, row) = self.state.incidents.domains.get_key_value(domain)?;
         self.incident(domain, row, &self.faulty_hosts(now_ms), now_ms)

@@ -19,7 +19,6 @@ const LIFETIME_MS_MAX: u64 = 30 * DAY_MS;
 pub struct MaintenanceWindow {
     /// Its start: milliseconds since 1970, UTC.
     pub starts_ms: u64,
-    /// Its end.
     pub ends_ms: u64,
 }
 

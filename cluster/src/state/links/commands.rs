@@ -34,7 +34,6 @@ pub enum LinkCommand {
     SetWaiting {
         /// SHA-256 of the link's secret.
         hash: [u8; 32],
-        /// The domains.
         domains: Vec<String>,
         /// What changes.
         change: WaitingChange,
@@ -43,7 +42,6 @@ pub enum LinkCommand {
     SetSender {
         /// SHA-256 of the link's secret.
         hash: [u8; 32],
-        /// The domains.
         domains: Vec<String>,
         /// An address, a domain or a network.
         sender: String,

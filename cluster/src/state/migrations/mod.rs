@@ -131,7 +131,6 @@ pub enum Survey {
 /// What the DNS records of a customer contain.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SurveyRow {
-    /// The customer.
     pub customer: String,
     /// What its MX records contain.
     pub survey: Survey,

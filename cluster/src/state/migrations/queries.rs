@@ -9,7 +9,6 @@ use crate::state::{CustomerStatus, State};
 /// How long the result of a survey counts if later ones get no answer.
 const SURVEY_MS_MAX: u64 = 3 * 86_400_000;
 
-/// The migrations.
 #[derive(Debug, Clone, Copy)]
 pub struct MigrationsView<'a> {
     pub(in crate::state) state: &'a State,

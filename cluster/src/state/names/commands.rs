@@ -39,38 +39,28 @@ pub enum NameCommand {
         rehome: bool,
     },
     /// Cancel a move that is planned or under way.
-    CancelMove {
-        /// The name.
-        name: String,
-    },
+    CancelMove { name: String },
     /// Remove a name from DNS at a date, unless customers still use it then.
     Retire {
-        /// The name.
         name: String,
         /// The date: milliseconds since 1970, UTC.
         at_ms: u64,
     },
     /// Keep a name that was to be retired.
-    CancelRetire {
-        /// The name.
-        name: String,
-    },
+    CancelRetire { name: String },
     /// Remove a name from DNS for good.
     Remove {
-        /// The name.
         name: String,
         /// Remove it even before its date and while customers use it.
         force: bool,
     },
     /// All authoritative servers answer this for a name.
     Observed {
-        /// The name.
         name: String,
         /// The ID of the host; `None` if the name is not in DNS.
         host: Option<u64>,
         /// The TTL, in seconds.
         ttl_s: u32,
-        /// The addresses.
         addresses: Vec<IpAddr>,
     },
     /// Why DNS cannot be updated. Names that are not listed have no problem.

@@ -51,7 +51,6 @@ impl Days {
     }
 }
 
-/// The traffic of one customer.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(crate) struct CustomerTraffic {
     all: Days,

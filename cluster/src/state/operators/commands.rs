@@ -11,9 +11,7 @@ use crate::state::{Outcome, State};
 pub enum OperatorCommand {
     /// Add an operator.
     Add {
-        /// The name.
         name: String,
-        /// The role.
         role: OperatorRole,
         /// SHA-256 of the token.
         token: [u8; 32],
@@ -21,10 +19,7 @@ pub enum OperatorCommand {
         expires_ms: Option<u64>,
     },
     /// Remove an operator, and revoke its token.
-    Remove {
-        /// The name.
-        name: String,
-    },
+    Remove { name: String },
     /// Add a change that is not replicated, such as one of queued mail, to the audit log.
     Record {
         /// The change, as a command line.

@@ -36,7 +36,6 @@ pub enum OperatorRole {
 pub struct Operator {
     /// Its name in the audit log.
     pub name: String,
-    /// Its role.
     pub role: OperatorRole,
     /// SHA-256 of its token.
     pub(crate) token: Hash,

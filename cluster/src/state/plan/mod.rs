@@ -30,7 +30,6 @@ pub struct Fleet {
 /// A host, as the planner sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FleetHost {
-    /// Its name.
     pub name: String,
     /// Whether names may point to it.
     pub usable: bool,

@@ -19,22 +19,16 @@ pub enum RecipientsCommand {
     },
     /// Replace the domain's list with the staged one. All other recipients are rejected.
     Commit {
-        /// The domain.
         domain: String,
-        /// The upload.
         upload: u128,
         /// The number of its parts.
         parts: u32,
     },
     /// Remove the domain's list.
-    Remove {
-        /// The domain.
-        domain: String,
-    },
+    Remove { domain: String },
     /// Add entries to the domain's list and remove others. The outcome is the number of entries
     /// that changed.
     Change {
-        /// The domain.
         domain: String,
         /// As in `Stage`.
         add: Vec<String>,

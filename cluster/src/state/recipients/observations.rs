@@ -17,14 +17,12 @@ const OBSERVATIONS_MAX: usize = 5_000;
 pub enum RecipientObservation {
     /// The server accepted mail for an address without rejections.
     Accepted {
-        /// The address.
         address: String,
         /// When: milliseconds since 1970, UTC.
         at_ms: u64,
     },
     /// The server answered a callout.
     Answered {
-        /// The address.
         address: String,
         /// Whether it accepts the recipient; `None` if its reply is inconclusive.
         is_known: Option<bool>,

@@ -10,7 +10,6 @@ use crate::state::{Outcome, State};
 pub enum ReturnPathCommand {
     /// Whether mail for a domain leaves with a VERP return path.
     Set {
-        /// The domain.
         domain: String,
         /// Whether it does.
         verp: bool,

@@ -8,7 +8,6 @@ use crate::state::State;
 pub struct ConfiguredFilters {
     /// Rspamd or a milter, which read the text.
     pub text: bool,
-    /// DNS lists.
     pub dns_lists: bool,
     /// SPF, DKIM and DMARC for all mail.
     pub authentication: bool,

@@ -214,7 +214,6 @@ impl Value for Option<SocketAddr> {
 pub struct Rate {
     /// Maximum number of events.
     pub count: u64,
-    /// The period.
     pub period: Duration,
 }
 

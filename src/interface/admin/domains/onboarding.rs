@@ -15,7 +15,6 @@ use crate::service::probe::{NotTested, Requester, TestResult};
 /// What the administrators of a domain need to allow our mail.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OnboardingRow {
-    /// The domain.
     pub domain: String,
     /// The addresses to allow.
     #[serde(flatten)]

@@ -72,7 +72,6 @@ impl std::fmt::Debug for KeyPem {
     }
 }
 
-/// A certificate.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CertificateRow {
     /// The names that it is valid for; the first one identifies it.

@@ -26,7 +26,6 @@ const LIST_BYTES_MAX: usize = 1 << 20;
 
 /// Answers other hosts about the queue of this one.
 pub struct QueueHandler {
-    /// The queue.
     pub queue: QueueManager,
     /// Notifies the holders of copies of changes.
     pub copies: Copies,
@@ -35,7 +34,6 @@ pub struct QueueHandler {
 /// A call from another host.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct QueueQuery {
-    /// The call.
     #[serde(flatten)]
     call: QueueCall,
     /// Who made it, for the log.

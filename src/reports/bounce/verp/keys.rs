@@ -20,7 +20,6 @@ const ACTOR: &str = "node";
 /// A key that is ready to sign and verify return paths.
 #[derive(Debug, Clone)]
 pub struct SigningKey {
-    /// Its number.
     pub(super) number: u32,
     pub(super) hmac: hmac::Key,
 }

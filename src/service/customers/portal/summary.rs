@@ -56,9 +56,7 @@ impl MailSummary {
 /// Mail waiting for one domain.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Waiting {
-    /// The domain.
     pub domain: String,
-    /// Messages.
     pub messages: usize,
     /// Age of the oldest one that is neither held nor being delivered.
     pub oldest_seconds: Option<u64>,

@@ -70,7 +70,6 @@ pub(super) fn message_id() -> u16 {
     u16::from_le_bytes([low, high])
 }
 
-/// Read these sets.
 pub(super) async fn read_sets(
     server: SocketAddr,
     sets: impl Iterator<Item = &SetName>,

@@ -130,6 +130,10 @@ impl Wire {
             match timeout_at(until, self.socket.read_buf(&mut self.inbox)).await {
                 Ok(Ok(0)) => break WireError::Closed,
                 Ok(Ok(_)) => self.is_unacknowledged = true,
+                // Many servers close without ending TLS, which the library reports at length.
+                Ok(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => {
+                    break WireError::Closed;
+                }
                 Ok(Err(error)) => break WireError::Io(error),
                 Err(_) => break WireError::Timeout,
             }

@@ -1,14 +1,23 @@
 //! Wall time. Durations and deadlines use `Instant`, which never goes backwards.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use jiff::Timestamp;
 
 /// Microseconds since 1970, UTC; 0 if the clock is before that.
 pub fn wall_us() -> u64 {
+    #[cfg(test)]
+    if let Some(simulated_us) = super::simulated::wall_us() {
+        return simulated_us;
+    }
     #[expect(clippy::disallowed_methods, reason = "the one place that asks for wall time")]
     let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     micros(since_epoch)
+}
+
+/// The monotonic time. Unlike `Instant::now`, it follows tokio's clock, which tests can advance.
+pub fn now() -> Instant {
+    tokio::time::Instant::now().into_std()
 }
 
 /// A duration in whole microseconds.

@@ -12,6 +12,8 @@ pub mod queue_clock;
 pub mod quota;
 pub mod random;
 pub mod secret;
+#[cfg(test)]
+pub mod simulated;
 pub mod supervisor;
 pub mod text_file;
 

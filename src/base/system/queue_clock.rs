@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 
-use super::clock::{micros, wall_us};
+use super::clock::{self, micros, wall_us};
 
 /// Up to this difference, the wall clock is followed without a jump, so that a restart counts.
 const DIFFERENCE_MAX: Duration = Duration::from_mins(1);
@@ -89,7 +89,7 @@ impl QueueClock {
         let mut timeline = saved.unwrap_or_default();
         timeline.now_us = timeline.now_us.max(newest_us);
         timeline.advance(Duration::ZERO, wall_us());
-        Self { path: path.to_owned(), state: Mutex::new((timeline, Instant::now())) }
+        Self { path: path.to_owned(), state: Mutex::new((timeline, clock::now())) }
     }
 
     /// The current time. Call this at least every few seconds, so that a change of the wall clock
@@ -126,7 +126,7 @@ impl QueueClock {
 
     fn advanced(&self) -> MutexGuard<'_, (Timeline, Instant)> {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
-        let now = Instant::now();
+        let now = clock::now();
         let elapsed = now.saturating_duration_since(state.1);
         state.0.advance(elapsed, wall_us());
         state.1 = now;

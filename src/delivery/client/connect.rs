@@ -1,7 +1,7 @@
 //! Opens a connection: TCP, banner, EHLO, STARTTLS.
 
 use std::net::{IpAddr, SocketAddr};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use mxfleet_cluster::Extension::{Ehlo, StartTls};
 use mxfleet_cluster::{Extensions, TlsPolicy};
@@ -16,6 +16,7 @@ use super::wire::Wire;
 use super::workarounds::Workarounds;
 use super::{Client, Hop};
 use crate::base::smtp::{Answer, Enhanced, Reply, Response, Stage};
+use crate::base::system::clock;
 use crate::base::telemetry::metrics::METRICS;
 
 /// The pause that shows that a server with late replies has sent all of them.
@@ -87,7 +88,7 @@ pub(super) const IGNORE: Observer<'static> = &|_| ();
 impl Client {
     /// What helped with this server before, perhaps for a domain with another TLS policy.
     pub(super) fn known_workarounds(&self, hop: &Hop) -> Workarounds {
-        let known = self.known.get(hop, Instant::now()).map(|(known, _)| known).unwrap_or_default();
+        let known = self.known.get(hop, clock::now()).map(|(known, _)| known).unwrap_or_default();
         if hop.tls == TlsPolicy::Opportunistic { known } else { known.with(Ehlo) }
     }
 
@@ -123,7 +124,7 @@ impl Client {
                     // Some servers allow one connection, and notice late that the last one ended.
                     let is_new = client.is_none() && workarounds != self.known_workarounds(hop);
                     if response.stage <= Stage::Banner && is_new {
-                        self.known.suppose(hop, workarounds, Instant::now());
+                        self.known.suppose(hop, workarounds, clock::now());
                     }
                     return Err(no_ehlo.unwrap_or(response));
                 }

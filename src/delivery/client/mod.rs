@@ -25,7 +25,7 @@ mod tests;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -36,6 +36,7 @@ use crate::base::config::Limits;
 use crate::base::resolver::Dns;
 use crate::base::smtp::Envelope;
 pub use crate::base::smtp::{Answer, Response, Stage};
+use crate::base::system::clock;
 use crate::base::telemetry::metrics::METRICS;
 pub use connection::{Connection, broke_over_tls};
 pub use examine::{Finding, Grade, Question, Step};
@@ -150,7 +151,7 @@ impl Client {
 
     /// What this node has learned about a server, and how long it will use that.
     pub fn known(&self, hop: &Hop) -> Option<(Workarounds, Duration)> {
-        let now = Instant::now();
+        let now = clock::now();
         self.known.get(hop, now).map(|(found, until)| (found, until - now))
     }
 }

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use mxfleet_cluster::{Finding, ProblemKind, ServerProblem, State};
 
 use super::health::{Observation, ServerHealth, classify_temporary};
-use crate::base::system::clock::{millis, wall_ms};
+use crate::base::system::clock::{self, millis, wall_ms};
 use crate::delivery::schedule::{self, Fault};
 use crate::delivery::verdict::Class;
 use crate::delivery::worker::{QueueManager, Rejection};
@@ -43,7 +43,7 @@ impl ServerMonitor {
     /// Domains to which a delivery is in progress without any result for `after`. Timeouts are much
     /// longer than people want to wait.
     pub fn silent(&self, queue: &QueueManager, after: Duration) -> Vec<String> {
-        let now = Instant::now();
+        let now = clock::now();
         let domains: HashSet<String> = queue.schedule(|schedule| {
             let running = schedule::summary(schedule).filter(|row| row.running > 0);
             running.filter_map(|row| row.destination.relayed_domain().map(str::to_owned)).collect()
@@ -112,7 +112,7 @@ pub fn findings(
 /// The servers with queued mail that do not answer or reject this relay.
 fn problems(queue: &QueueManager, now_ms: u64) -> Vec<(String, ServerProblem)> {
     let rejecting = queue.rejecting_servers();
-    let now = Instant::now();
+    let now = clock::now();
     queue.schedule(|schedule| {
         let queued = schedule::summary(schedule).filter(|row| row.messages > 0);
         let problem = queued.filter_map(|row| {

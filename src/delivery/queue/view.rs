@@ -7,7 +7,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::base::smtp::Destination;
-use crate::base::system::clock::timestamp;
+use crate::base::system::clock::{self, timestamp};
 use crate::base::system::queue_clock::Timeline;
 use crate::base::telemetry::metrics::METRICS;
 use crate::delivery::schedule::{self, Census, DestinationSummary, JobState, ServerSummary};
@@ -200,7 +200,7 @@ impl QueueManager {
 
     /// The destinations that are wanted, those with the most messages first.
     pub fn destinations(&self, is_wanted: impl Fn(&Destination) -> bool) -> Vec<DestinationView> {
-        let (now, timeline) = (Instant::now(), self.timeline());
+        let (now, timeline) = (clock::now(), self.timeline());
         let after = self.limits().stalled_after;
         let mut found: Vec<DestinationView> = self.schedule(|schedule| {
             let wanted =
@@ -223,7 +223,7 @@ impl QueueManager {
         let (stats, timeline) = (self.spool().stats(), self.timeline());
         let after = self.limits().stalled_after;
         let destinations =
-            self.schedule(|schedule| schedule::census(schedule, Instant::now(), after));
+            self.schedule(|schedule| schedule::census(schedule, clock::now(), after));
         QueueGauges {
             recipients: stats.recipients,
             oldest_seconds: stats
@@ -327,7 +327,7 @@ fn recipient(queue: &QueueManager, message: &Message, index: usize) -> Option<Re
         address: recipient.address.to_string(),
         state: name.into(),
         attempts: state.attempts,
-        due_seconds: due.map(|due| until(due, Instant::now())),
+        due_seconds: due.map(|due| until(due, clock::now())),
         dsn: state.dsn.map(|dsn| dsn.to_string()),
         last_reply: state.last_reply.clone().or(error.filter(|_| state.outcome.is_none())),
     })

@@ -6,7 +6,7 @@
 
 use std::collections::HashSet;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use mxfleet_cluster::settings;
 use tokio_util::sync::CancellationToken;
@@ -15,7 +15,7 @@ use super::Engine;
 use super::delivery::LoadError;
 use super::interface::{DelayReport, Delayed};
 use super::state::Job;
-use crate::base::system::clock::wall_us;
+use crate::base::system::clock::{self, wall_us};
 use crate::delivery::attempt::Attempt;
 use crate::spool::EntryId;
 
@@ -116,7 +116,7 @@ impl DelaySearch {
         };
         let id = job.ticket.id;
         let attempt = Attempt::without_server(id, message, engine.parts.clock.age(id.micros()));
-        let wait = job.ticket.due.saturating_duration_since(Instant::now());
+        let wait = job.ticket.due.saturating_duration_since(clock::now());
         let due_us = wall_us().saturating_add(u64::try_from(wait.as_micros()).unwrap_or(u64::MAX));
         let late = Delayed { recipients: job.ticket.recipients.as_slice(), due_us, error };
         let report = engine.parts.results.report_delay(&attempt, late).await;

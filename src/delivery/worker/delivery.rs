@@ -17,7 +17,7 @@ use super::servers::{Open, Servers, Tried};
 use super::state::{Job, Next};
 use super::transfer::mark;
 use super::{Clearance, Engine};
-use crate::base::system::clock::micros;
+use crate::base::system::clock::{self, micros};
 use crate::base::telemetry::delivery_log::Delays;
 use crate::delivery::attempt::{
     self, Attempt, LoadedMessage, NextStep, Progress, Replies, ReturnPaths, Unavailable,
@@ -169,7 +169,7 @@ impl Engine {
         if !self.announce(permit, &job, &message).await {
             return drop(self.skip(permit, job, &LoadError::Unannounced, None));
         }
-        let (began, id) = (Instant::now(), job.ticket.id);
+        let (began, id) = (clock::now(), job.ticket.id);
         let queue = super::QueueManager { engine: Arc::clone(self) };
         let recipients = job.ticket.recipients.as_slice();
         let relay = Some(LOCAL_RELAY.into());
@@ -272,7 +272,7 @@ impl Engine {
             Ok(message) => message,
             Err(error) => return drop(self.skip(permit, job, &error, None)),
         };
-        let attempt = self.attempt_of(&job, message, relay, Instant::now());
+        let attempt = self.attempt_of(&job, message, relay, clock::now());
         let verdict =
             Verdict::Retry { dsn: why.dsn, text: why.text.clone(), scope: Scope::Destination };
         let recipients = job.ticket.recipients.as_slice();
@@ -298,7 +298,7 @@ impl Engine {
         let reason = Reason::Unroutable;
         let replies =
             Replies::same(job.ticket.recipients.as_slice(), &Verdict::Fail { reason, dsn, text });
-        let attempt = self.attempt_of(&job, message, None, Instant::now());
+        let attempt = self.attempt_of(&job, message, None, clock::now());
         self.finish(permit, job, attempt, replies, None).await;
     }
 
@@ -316,7 +316,7 @@ impl Engine {
             due_us: 0,
             queued_us: between(job.ticket.due, job.started),
             connect_us: between(job.started, began),
-            transmit_us: between(began, Instant::now()),
+            transmit_us: between(began, clock::now()),
         };
         let total_us = micros(self.parts.clock.age(id.micros()));
         delays.due_us = total_us.saturating_sub(delays.total_us());

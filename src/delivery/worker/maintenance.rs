@@ -1,14 +1,14 @@
 //! Mail for servers whose customer has announced maintenance waits until it ends.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use mxfleet_cluster::Cluster;
 
 use super::Engine;
 use super::state::Job;
 use crate::base::smtp::{Destination, Enhanced};
-use crate::base::system::clock::{timestamp, wall_ms};
+use crate::base::system::clock::{self, timestamp, wall_ms};
 use crate::delivery::attempt::Replies;
 use crate::delivery::schedule::{Cause, Permit, Recipients, Rest};
 use crate::delivery::verdict::{Scope, Verdict};
@@ -40,7 +40,7 @@ impl Engine {
             Ok(message) => message,
             Err(error) => return drop(self.skip(permit, job, &error, None)),
         };
-        let attempt = self.attempt_of(&job, message, None, Instant::now());
+        let attempt = self.attempt_of(&job, message, None, clock::now());
         let text = format!("the customer announced maintenance until {}", timestamp(ends_ms));
         let why = Verdict::Retry { dsn: NOT_ACCEPTING, text, scope: Scope::Destination };
         let recipients = job.ticket.recipients.as_slice();

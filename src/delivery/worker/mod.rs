@@ -40,7 +40,7 @@ use tokio_util::task::TaskTracker;
 
 use crate::base::config::Limits;
 use crate::base::smtp::{Destination, Enhanced};
-use crate::base::system::clock::micros;
+use crate::base::system::clock::{self, micros};
 use crate::base::system::queue_clock::{QueueClock, Timeline};
 use crate::base::system::random::random_u64;
 use crate::base::telemetry::attempts;
@@ -132,7 +132,7 @@ impl QueueManager {
             probe_pause_max: limits.probe_pause_max,
         };
         let reports_max = limits.results_waiting_max.clamp(1, Semaphore::MAX_PERMITS);
-        let schedule = Schedule::new(&bounds, Instant::now(), random_u64());
+        let schedule = Schedule::new(&bounds, clock::now(), random_u64());
         let engine = Engine {
             parts,
             state: Mutex::new(QueueState::new(schedule)),
@@ -163,7 +163,7 @@ impl QueueManager {
         let mut known = engine.parts.cluster.view();
         let mut reread = tokio::time::interval(REREAD_PAUSE);
         loop {
-            let alarm = engine.lock().arm().unwrap_or_else(|| Instant::now() + REREAD_PAUSE);
+            let alarm = engine.lock().arm().unwrap_or_else(|| clock::now() + REREAD_PAUSE);
             tokio::select! {
                 () = stop.cancelled() => break,
                 () = tokio::time::sleep_until(alarm.into()) => engine.update(|_, _| ()),
@@ -205,7 +205,7 @@ impl QueueManager {
     /// The messages that were being delivered at any time since the last call, and those that are
     /// probably next, at the destinations that are `wanted`.
     pub fn take_active(&self, wanted: impl Fn(&Destination) -> bool) -> HashSet<EntryId> {
-        self.engine.lock().schedule.jobs.take_active(Instant::now(), wanted)
+        self.engine.lock().schedule.jobs.take_active(clock::now(), wanted)
     }
 
     pub fn spool(&self) -> &Spool {
@@ -313,7 +313,7 @@ impl Engine {
     /// Change the state under the lock, then start the deliveries that this made possible.
     fn update<R>(self: &Arc<Self>, change: impl FnOnce(&mut QueueState, Instant) -> R) -> R {
         let mut state = self.lock();
-        let now = Instant::now();
+        let now = clock::now();
         let result = change(&mut state, now);
         let starts = state.starts(now);
         let must_arm = state.must_arm();

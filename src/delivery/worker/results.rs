@@ -13,7 +13,7 @@ use super::Engine;
 use super::interface::Reported;
 use super::state::{Job, Next, QueueState};
 use crate::base::smtp::Destination;
-use crate::base::system::clock::wall_us;
+use crate::base::system::clock::{self, wall_us};
 use crate::base::telemetry::attempts;
 use crate::base::telemetry::delivery_log::{self, Status};
 use crate::delivery::attempt::{Attempt, LoadedMessage, RecipientResult, Replies, expired};
@@ -202,7 +202,7 @@ impl Engine {
         let is_due = !untried.is_empty()
             && (has_progress || !done.is_empty())
             && !deferred.iter().any(|result| result.is_unconfirmed());
-        let due = if is_due { Instant::now() } else { retry.due };
+        let due = if is_due { clock::now() } else { retry.due };
         untried.extend(deferred.iter().map(|result| result.recipient));
         untried.sort_unstable();
         let remaining = Recipients::new(&untried).map(|recipients| Rest {
@@ -295,7 +295,7 @@ impl Engine {
         let pause = unconfirmed_pause(&attempt.message, results, pause);
         let pause_us = u64::try_from(pause.as_micros()).unwrap_or(u64::MAX);
         let due_us = wall_us().saturating_add(pause_us);
-        Retry { cause: Cause::Message, attempts, due: Instant::now() + pause, due_us }
+        Retry { cause: Cause::Message, attempts, due: clock::now() + pause, due_us }
     }
 
     /// Log and count a result.

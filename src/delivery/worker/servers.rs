@@ -9,6 +9,7 @@ use mxfleet_cluster::Extension;
 
 use super::Engine;
 use crate::base::smtp::Origin;
+use crate::base::system::clock;
 use crate::delivery::attempt::Unavailable;
 use crate::delivery::client::{Connection, Hop, Response, Stage};
 use crate::delivery::schedule::{self, Addressing, Permit};
@@ -90,7 +91,7 @@ fn record_unavailable(
 /// An address has answered, or is down.
 fn note_connected(engine: &Engine, permit: &Permit, hop: &Hop, is_up: bool) {
     let mut state = engine.lock();
-    state.addresses.connected(hop.address, is_up, Instant::now());
+    state.addresses.connected(hop.address, is_up, clock::now());
     state.schedule.record_greeting(permit); // it waits for none any more
 }
 
@@ -153,19 +154,13 @@ impl Servers {
             let server = untried[chosen?];
             let hop = &self.hops[server];
             let relay: Arc<str> = hop.relay().into();
-            engine.lock().addresses.connecting(hop.address, Instant::now());
+            engine.lock().addresses.connecting(hop.address, clock::now());
             let connected = engine.parts.client.connect(hop).await;
             let is_up = !connected.as_ref().is_err_and(|response| is_down(hop, response));
             note_connected(engine, permit, hop, is_up);
             match connected {
                 Ok(connection) => {
-                    return Some(Open {
-                        server,
-                        connection,
-                        relay,
-                        since: Instant::now(),
-                        sent: 0,
-                    });
+                    return Some(Open { server, connection, relay, since: clock::now(), sent: 0 });
                 }
                 // The router knows the address now, and leaves it out of the next route.
                 Err(response) if response.is_loop() => {
@@ -197,7 +192,7 @@ impl Servers {
     fn untried(&self, engine: &Engine, tried: &Tried) -> Vec<usize> {
         let mut untried: Vec<usize> =
             (0..self.hops.len()).filter(|server| !tried.servers.contains(server)).collect();
-        let (mut state, now) = (engine.lock(), Instant::now());
+        let (mut state, now) = (engine.lock(), clock::now());
         let is_same = |one: &usize, next: &usize| self.hops[*one].server == self.hops[*next].server;
         for addresses in untried.chunk_by_mut(is_same) {
             addresses.sort_by_cached_key(|at| state.addresses.rank(self.hops[*at].address, now));

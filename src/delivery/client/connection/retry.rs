@@ -1,12 +1,11 @@
 //! Tries again in other ways if a server does not work as it announces.
 
-use std::time::Instant;
-
 use mxfleet_cluster::Extension::{Dsn, Pipelining, StartTls};
 use mxfleet_cluster::TlsPolicy;
 
 use super::Connection;
 use crate::base::smtp::{Answer, Enhanced, Reply, Response, Stage};
+use crate::base::system::clock;
 use crate::delivery::client::Text;
 use crate::delivery::client::commands::{self, Request};
 use crate::delivery::client::connect::IGNORE;
@@ -271,7 +270,7 @@ impl Connection {
             if self.workarounds == Workarounds::default() {
                 return self.client.known.forget(&self.hop);
             }
-            self.client.known.learn(&self.hop, self.workarounds, Instant::now());
+            self.client.known.learn(&self.hop, self.workarounds, clock::now());
             let relay = self.relay();
             tracing::info!(relay, "this server needs workarounds: {}", self.workarounds);
         }

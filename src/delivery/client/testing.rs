@@ -7,6 +7,9 @@ use std::time::Duration;
 
 use mxfleet_cluster::{SmtpOptions, TlsPolicy};
 use openssl::ssl::{Ssl, SslContext};
+use rcgen::{CertificateParams, KeyPair};
+use rustls::ServerConfig;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
@@ -69,6 +72,25 @@ impl From<TlsAcceptor> for Acceptor {
     fn from(acceptor: TlsAcceptor) -> Self {
         Self::Modern(acceptor)
     }
+}
+
+pub(crate) fn self_signed(name: &str) -> TlsAcceptor {
+    let key = KeyPair::generate().unwrap();
+    let certificate =
+        CertificateParams::new(vec![name.to_owned()]).unwrap().self_signed(&key).unwrap();
+    acceptor(certificate.der().clone(), &key)
+}
+
+pub(crate) fn acceptor(certificate: CertificateDer<'static>, key: &KeyPair) -> TlsAcceptor {
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let key = PrivateKeyDer::try_from(key.serialize_der()).unwrap();
+    let config = ServerConfig::builder_with_provider(provider)
+        .with_safe_default_protocol_versions()
+        .unwrap()
+        .with_no_client_auth()
+        .with_single_cert(vec![certificate], key)
+        .unwrap();
+    TlsAcceptor::from(Arc::new(config))
 }
 
 impl Acceptor {

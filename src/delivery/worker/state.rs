@@ -196,6 +196,11 @@ impl QueueState {
         idle.into_iter().filter(|connection| self.stop_waiting(*connection)).count()
     }
 
+    #[cfg(test)]
+    pub(super) fn idle_connections(&self) -> usize {
+        self.idle.len()
+    }
+
     /// When the main loop must wake up, which it will do.
     pub(super) fn arm(&mut self) -> Option<Instant> {
         self.armed = self.schedule.next_wake();

@@ -12,15 +12,15 @@ use openssl::rsa::Rsa;
 use openssl::ssl::{SslContextBuilder, SslMethod, SslVersion};
 use openssl::x509::{X509, X509NameBuilder};
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
-use rustls::ServerConfig;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tempfile::NamedTempFile;
 use tokio_rustls::TlsAcceptor;
 
 use crate::base::config::Limits;
 use crate::base::smtp::Answer;
 use crate::base::smtp::envelope::{Envelope, Notify};
-use crate::delivery::client::testing::{Acceptor, Server, client_with, envelope, outgoing, short};
+use crate::delivery::client::testing::{
+    Acceptor, Server, acceptor, client_with, envelope, outgoing, self_signed, short,
+};
 use crate::delivery::client::{ClientError, Outgoing, Roots, broke_over_tls};
 use crate::delivery::verdict::Verdict;
 
@@ -51,25 +51,6 @@ impl Authority {
         let certificate = params.signed_by(&key, &self.issuer).unwrap();
         acceptor(certificate.der().clone(), &key)
     }
-}
-
-fn self_signed(name: &str) -> TlsAcceptor {
-    let key = KeyPair::generate().unwrap();
-    let certificate =
-        CertificateParams::new(vec![name.to_owned()]).unwrap().self_signed(&key).unwrap();
-    acceptor(certificate.der().clone(), &key)
-}
-
-fn acceptor(certificate: CertificateDer<'static>, key: &KeyPair) -> TlsAcceptor {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let key = PrivateKeyDer::try_from(key.serialize_der()).unwrap();
-    let config = ServerConfig::builder_with_provider(provider)
-        .with_safe_default_protocol_versions()
-        .unwrap()
-        .with_no_client_auth()
-        .with_single_cert(vec![certificate], key)
-        .unwrap();
-    TlsAcceptor::from(Arc::new(config))
 }
 
 const OFFER: &str = "> 220 mx\n< EHLO\n> 250-mx\n> 250-STARTTLS\n> 250 PIPELINING\n";

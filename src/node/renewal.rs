@@ -2,13 +2,13 @@
 //!
 //! The contents are compared, because links and bind mounts hide when a file was replaced.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use ring::digest::{Context, SHA256};
 use tokio_util::sync::CancellationToken;
 
-use crate::base::system::lock;
 use crate::inbound::connection::{CertificateFiles, TlsError, TlsIdentity};
 
 /// How often the files are read. A change is used when they have been the same twice, so that a
@@ -29,7 +29,7 @@ impl Renewal {
 
     /// Use and watch these files from now on, unless one is invalid.
     pub(super) fn replace(&self, files: Vec<CertificateFiles>) -> Result<(), TlsError> {
-        let mut watched = lock(&self.files);
+        let mut watched = self.files.lock();
         self.tls.replace(TlsIdentity::read(&files)?);
         *watched = files;
         Ok(())
@@ -39,7 +39,7 @@ impl Renewal {
     pub(super) async fn run(self, stop: CancellationToken) -> anyhow::Result<()> {
         let (mut seen, mut used) = (None, None);
         while stop.run_until_cancelled(tokio::time::sleep(CHECK_EVERY)).await.is_some() {
-            let files = lock(&self.files).clone();
+            let files = self.files.lock().clone();
             let read = tokio::task::spawn_blocking(move || (digest(&files), files));
             let Some(read) = stop.run_until_cancelled(read).await else { break };
             let (found, files) = read?;
@@ -53,7 +53,7 @@ impl Renewal {
 
     /// The first time is no renewal, unless the files have changed since the node started.
     fn load(&self, files: &[CertificateFiles], is_renewal: bool) {
-        let watched = lock(&self.files);
+        let watched = self.files.lock();
         if *watched != files {
             return; // a reload has loaded other files
         }

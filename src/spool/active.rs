@@ -63,7 +63,7 @@ impl Active {
             return Err(error);
         }
         let end = SEGMENT_HEADER_BYTES;
-        let mut index = shared.index();
+        let mut index = shared.index.lock();
         let segment = Segment { salt: header.salt, end, ..Segment::default() };
         index.segments.insert(header.segment, segment);
         for cut in &header.cuts {
@@ -167,7 +167,7 @@ impl Active {
     pub(super) fn seal(self, shared: &Shared, suspect: bool) {
         // This only releases space; recovery stops at the same place anyway.
         let _ = self.file.truncate(u64::from(self.synced));
-        if let Some(segment) = shared.index().segments.get_mut(self.segment) {
+        if let Some(segment) = shared.index.lock().segments.get_mut(self.segment) {
             segment.end = self.synced;
             segment.sealed = true;
             segment.suspect = suspect;

@@ -24,7 +24,7 @@ const RECORD_BYTES: u64 = 256;
 
 /// Copy all needed records out of segment `number`. Returns whether it can be removed.
 pub(super) fn compact(shared: &Arc<Shared>, number: u32) -> io::Result<bool> {
-    let found = shared.index().segments.get(number).cloned();
+    let found = shared.index.lock().segments.get(number).cloned();
     let Some(segment) = found else { return Ok(true) };
     let file = shared.open_segment(number)?;
     let mut scan = Scan::new(file, segment.salt, u64::from(segment.end), Depth::Meta);
@@ -46,7 +46,7 @@ pub(super) fn compact(shared: &Arc<Shared>, number: u32) -> io::Result<bool> {
         }
     }
     run.settle();
-    let mut index = shared.index();
+    let mut index = shared.index.lock();
     let Some(segment) = index.segments.get_mut(number) else { return Ok(true) };
     if run.failed {
         return Ok(false);
@@ -87,14 +87,15 @@ impl<'a> Run<'a> {
         let id = header.id;
         match header.kind {
             Kind::Message | Kind::Commit => {
-                if self.shared.index().get(id).is_some_and(|entry| entry.home == here) {
+                if self.shared.index.lock().get(id).is_some_and(|entry| entry.home == here) {
                     self.entry(id)?;
                 }
             }
             Kind::Chunk => {
                 let of_entry = self
                     .shared
-                    .index()
+                    .index
+                    .lock()
                     .parts(id)
                     .iter()
                     .any(|part| part.segment == self.number && part.offset == at);
@@ -105,14 +106,14 @@ impl<'a> Run<'a> {
             Kind::Update if !header.ends => {
                 if let Some((_, update)) = record::decode_update_meta(&meta) {
                     let item = UpdateItem::from(&update);
-                    if self.shared.index().needs_update(id, item, here) {
+                    if self.shared.index.lock().needs_update(id, item, here) {
                         self.send(CopyOf::Update { id, update, from: here }, RECORD_BYTES);
                     }
                 }
             }
             Kind::Update | Kind::Removal => {
                 let home = super::codec::Input(&meta).u32().unwrap_or_default();
-                let exists = self.shared.index().segments.get(home).is_some();
+                let exists = self.shared.index.lock().segments.get(home).is_some();
                 if exists && home != self.number {
                     // The writer rejects it while a newer copy with the same ID is in the queue.
                     self.send(CopyOf::Ending { kind: header.kind, id, meta, home }, RECORD_BYTES);
@@ -124,7 +125,8 @@ impl<'a> Run<'a> {
 
     /// Handle a record with a valid header and a damaged body.
     fn damaged(&mut self, here: Location, header: &RecordHeader) -> io::Result<()> {
-        let is_home = self.shared.index().get(header.id).is_some_and(|entry| entry.home == here);
+        let is_home =
+            self.shared.index.lock().get(header.id).is_some_and(|entry| entry.home == here);
         if is_home {
             quarantine::set_aside(self.shared, header.id)?;
         } else if matches!(header.kind, Kind::Update | Kind::Removal) {

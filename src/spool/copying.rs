@@ -53,7 +53,7 @@ impl Writer {
     fn ready(&mut self, what: &CopyOf) -> Result<Ready, bool> {
         match what {
             CopyOf::Entry { id, snapshot, hold, updates, envelope, text, parts, from } => {
-                let index = self.shared.index();
+                let index = self.shared.index.lock();
                 let same = index.get(*id) == Some(snapshot) && index.hold_of(*id) == *hold;
                 drop(index);
                 let moving = parts.iter().filter(|part| part.segment == *from).count();
@@ -72,7 +72,7 @@ impl Writer {
                 Ok(Ready { header, meta: bytes, moved, parts: meta.parts })
             }
             CopyOf::Update { id, update, from } => {
-                let index = self.shared.index();
+                let index = self.shared.index.lock();
                 let needed = index.needs_update(*id, UpdateItem::from(update), *from);
                 let home = index.get(*id).filter(|_| needed).map(|entry| entry.home.segment);
                 drop(index);
@@ -94,12 +94,12 @@ impl Writer {
     fn has(&self, id: EntryId) -> bool {
         let coming =
             |record: &Unsynced| matches!(record, Unsynced::Commit { id: of, .. } if *of == id);
-        self.shared.index().get(id).is_some() || self.unsynced.iter().any(coming)
+        self.shared.index.lock().get(id).is_some() || self.unsynced.iter().any(coming)
     }
 
     /// Update the index after a copy was synced.
     pub(super) fn copied(&mut self, copy: CopyOf, moved: &[Part], parts: &[Part], at: Location) {
-        let mut index = self.shared.index();
+        let mut index = self.shared.index.lock();
         match copy {
             CopyOf::Entry { id, snapshot, hold, .. } => {
                 if index.rehome(id, &snapshot, at, parts) {

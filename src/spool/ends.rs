@@ -40,12 +40,12 @@ impl Spool {
     /// The messages that have ended since the last call. The first call also returns those whose
     /// end is in the last two segments, because a crash may have interrupted their caller.
     pub fn take_ended(&self) -> Vec<EntryId> {
-        self.handle.shared.index().ends.take()
+        self.handle.shared.index.lock().ends.take()
     }
 
     /// Wait until [`Spool::take_ended`] probably has something to return. For one caller.
     pub async fn ended(&self) {
-        let first = Arc::clone(&self.handle.shared.index().ends.first);
+        let first = Arc::clone(&self.handle.shared.index.lock().ends.first);
         first.notified().await;
     }
 }

@@ -53,7 +53,7 @@ impl Writer {
                     self.redo.push(Redo::Again { id, change, from: at, home, ends });
                 }
                 Unsynced::Commit { ref parts, .. } | Unsynced::Copy { moved: ref parts, .. } => {
-                    discard_draft(&mut self.shared.index(), parts);
+                    discard_draft(&mut self.shared.index.lock(), parts);
                     waiting.push(record);
                 }
                 record => waiting.push(record),
@@ -143,7 +143,7 @@ impl Writer {
                 }
                 (Ok(_), Redo::New { id, change }) => self.change(id, change),
                 (Ok(at), Redo::Again { id, change, from, home, ends }) => {
-                    let mut index = self.shared.index();
+                    let mut index = self.shared.index.lock();
                     match &change {
                         EntryChange::Update(update) if !ends => {
                             index.move_update(id, UpdateItem::from(update), from, at);

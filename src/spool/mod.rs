@@ -52,9 +52,10 @@ mod tests;
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 pub use draft::Draft;
@@ -147,7 +148,7 @@ impl Spool {
     fn start(&self, name: &str, run: impl FnOnce() + Send + 'static) -> Result<(), OpenError> {
         let thread = thread::Builder::new().name(name.to_owned()).spawn(run);
         let thread = thread.map_err(OpenError::Thread)?;
-        self.handle.threads.lock().unwrap_or_else(PoisonError::into_inner).push(thread);
+        self.handle.threads.lock().push(thread);
         Ok(())
     }
 
@@ -191,12 +192,12 @@ impl Spool {
     pub fn stats(&self) -> Stats {
         let shared = &self.handle.shared;
         let quarantined = shared.quarantined.load(std::sync::atomic::Ordering::Relaxed);
-        Stats { quarantined, ..shared.index().stats() }
+        Stats { quarantined, ..shared.index.lock().stats() }
     }
 
     /// All entries, oldest first.
     pub fn ids(&self) -> Vec<EntryId> {
-        self.handle.shared.index().ids()
+        self.handle.shared.index.lock().ids()
     }
 
     /// Wait until everything recorded so far is on stable storage.
@@ -221,10 +222,10 @@ impl Spool {
         let shared = &self.handle.shared;
         shared.upkeep.stop();
         let threads = &self.handle.threads;
-        let threads = std::mem::take(&mut *threads.lock().unwrap_or_else(PoisonError::into_inner));
+        let threads = std::mem::take(&mut *threads.lock());
         let join = move || threads.into_iter().for_each(|thread| drop(thread.join()));
         let _ = tokio::task::spawn_blocking(join).await;
-        drop(shared.lock.lock().unwrap_or_else(PoisonError::into_inner).take());
+        drop(shared.lock.lock().take());
         closed
     }
 

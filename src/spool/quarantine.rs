@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
-use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
 
 use super::EntryId;
@@ -20,7 +19,7 @@ pub(super) const PLACE_BYTES_MAX: u32 = 1024 * 1024;
 /// Copy the remains of a damaged entry to the quarantine and remove it from the queue.
 pub(super) fn set_aside(shared: &Shared, id: EntryId) -> io::Result<()> {
     let (home, size, parts) = {
-        let index = shared.index();
+        let index = shared.index.lock();
         let Some(entry) = index.get(id) else { return Ok(()) };
         (entry.home, entry.bytes(), index.parts(id).to_vec())
     };
@@ -40,7 +39,7 @@ pub(super) fn set_aside(shared: &Shared, id: EntryId) -> io::Result<()> {
     METRICS.spool_quarantined_records_total.inc();
     tracing::error!(%id, ?segments, offset = home.offset,
         "entry is damaged on disk; it was set aside in the quarantine");
-    shared.damaged.lock().unwrap_or_else(PoisonError::into_inner).insert(id);
+    shared.damaged.lock().insert(id);
     let change = EntryChange::Removal(RemovalReason::Quarantined);
     shared.queue.push(Request::Change { id, change });
     Ok(())
@@ -48,7 +47,7 @@ pub(super) fn set_aside(shared: &Shared, id: EntryId) -> io::Result<()> {
 
 /// The bytes of a record; `guess` bytes if its header is damaged.
 fn raw(shared: &Shared, at: Location, guess: u32) -> io::Result<Vec<u8>> {
-    let salt = shared.index().segments.get(at.segment).map_or(0, |segment| segment.salt);
+    let salt = shared.index.lock().segments.get(at.segment).map_or(0, |segment| segment.salt);
     let file = match shared.open_segment(at.segment) {
         // The missing file is the damage.
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),

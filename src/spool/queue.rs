@@ -5,10 +5,11 @@
 //! received; see [`Queue::take`].
 
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, mpsc};
+use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use parking_lot::{Condvar, Mutex, MutexGuard};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
 use super::error::SpoolError;
@@ -188,7 +189,7 @@ impl Queue {
     pub(super) fn push(&self, request: Request) {
         let commit = matches!(request, Request::Commit(_));
         let urgent = matches!(request, Request::Flush(_) | Request::Close(_));
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if state.closed {
             return;
         }
@@ -226,17 +227,17 @@ impl Queue {
         deadline: Option<Instant>,
     ) {
         taken.clear();
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         while state.requests.is_empty() {
             let now = Instant::now();
             let left = deadline.map(|deadline| deadline.saturating_duration_since(now));
             if left.is_some_and(|left| left.is_zero()) {
                 return;
             }
-            state = self.sleep(state, 1, left);
+            self.sleep(&mut state, 1, left);
         }
         if state.commits > 0 && pace.is_fast() {
-            state = self.linger(state, pace.is_crowded());
+            self.linger(&mut state, pace.is_crowded());
         }
         pace.record_round(state.commits, Instant::now());
         state.commits = 0;
@@ -244,11 +245,7 @@ impl Queue {
     }
 
     /// Wait for commits that are expected soon.
-    fn linger<'a>(
-        &'a self,
-        mut state: MutexGuard<'a, State>,
-        crowded: bool,
-    ) -> MutexGuard<'a, State> {
+    fn linger(&self, state: &mut MutexGuard<'_, State>, crowded: bool) {
         let start = Instant::now();
         loop {
             let before = state.commits;
@@ -256,49 +253,36 @@ impl Queue {
             let begun = self.drafts.load(Ordering::Relaxed);
             let all_here = before >= begun;
             if before >= COMMITS_ENOUGH || (all_here && !crowded) || start.elapsed() >= LINGER_MAX {
-                return state;
+                return;
             }
             let (enough, pause) =
                 if all_here { (before + 1, GRACE) } else { (begun.min(COMMITS_ENOUGH), GAP) };
-            state = self.sleep(state, enough.max(2), Some(pause));
+            self.sleep(state, enough.max(2), Some(pause));
             if state.commits == before
                 && (!all_here || self.drafts.load(Ordering::Relaxed) <= begun)
             {
-                return state;
+                return;
             }
         }
     }
 
-    fn sleep<'a>(
-        &self,
-        mut state: MutexGuard<'a, State>,
-        wake_at: usize,
-        timeout: Option<Duration>,
-    ) -> MutexGuard<'a, State> {
+    fn sleep(&self, state: &mut MutexGuard<'_, State>, wake_at: usize, timeout: Option<Duration>) {
         state.wake_at = wake_at;
-        let mut state = match timeout {
-            Some(timeout) => {
-                let woken = self.wake.wait_timeout(state, timeout);
-                woken.unwrap_or_else(PoisonError::into_inner).0
-            }
-            None => self.wake.wait(state).unwrap_or_else(PoisonError::into_inner),
-        };
+        match timeout {
+            Some(timeout) => _ = self.wake.wait_for(state, timeout),
+            None => self.wake.wait(state),
+        }
         state.wake_at = 0;
-        state
     }
 
     /// Reject new requests and drop the waiting ones.
     pub(super) fn close(&self) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.closed = true;
         let dropped = std::mem::take(&mut state.requests);
         drop(state);
         drop(dropped);
         self.room.close();
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -47,7 +47,7 @@ pub(super) struct Snapshot {
 
 impl Snapshot {
     pub(super) fn of(shared: &Shared, id: EntryId) -> Option<Self> {
-        let index = shared.index();
+        let index = shared.index.lock();
         let entry = index.get(id)?.clone();
         Some(Self { id, entry, hold: index.hold_of(id) })
     }
@@ -92,7 +92,7 @@ impl<'a> Reader<'a> {
         if let Some(open) = self.files.get(&number) {
             return Ok(open.clone());
         }
-        let salt = self.shared.index().segments.get(number).map(|segment| segment.salt);
+        let salt = self.shared.index.lock().segments.get(number).map(|segment| segment.salt);
         let salt = salt.ok_or(Fault::Gone)?;
         let open = OpenSegment { file: self.shared.open_segment(number)?, salt };
         self.files.insert(number, open.clone());
@@ -140,7 +140,7 @@ impl<'a> Reader<'a> {
 
     /// Whether an update is lost. In the active segment it may just not be written yet.
     fn is_lost(&self, at: Location, fault: &Fault) -> bool {
-        let index = self.shared.index();
+        let index = self.shared.index.lock();
         let sealed = index.segments.get(at.segment).is_some_and(|segment| segment.sealed);
         matches!(fault, Fault::Damaged) && sealed
     }

@@ -37,7 +37,7 @@ impl Recovered {
         report: RecoveryReport,
         writers: BTreeSet<u16>,
     ) -> Self {
-        let segments = shared.index().segments.iter().map(|(number, _)| number).collect();
+        let segments = shared.index.lock().segments.iter().map(|(number, _)| number).collect();
         Self {
             shared: Arc::clone(shared),
             report,
@@ -62,12 +62,12 @@ impl Recovered {
     /// Continue with the next segment. Returns `false` after the last one.
     fn next_segment(&mut self) -> bool {
         let Some(number) = self.segments.pop_front() else { return false };
-        let salt = self.shared.index().segments.get(number).map(|segment| segment.salt);
+        let salt = self.shared.index.lock().segments.get(number).map(|segment| segment.salt);
         // Without a salt, the segment was removed because all its entries have ended.
         let Some(salt) = salt else { return true };
         match stored_sidecar(self.shared.fs.as_ref(), &self.shared.dir, number, salt) {
             Some(sidecar) => self.current = Some((sidecar, 0)),
-            None => self.one_by_one = self.shared.index().ids_in(number).into(),
+            None => self.one_by_one = self.shared.index.lock().ids_in(number).into(),
         }
         true
     }
@@ -75,7 +75,7 @@ impl Recovered {
     /// The entry of an item, unless it has ended or a newer copy exists.
     fn entry(&self, segment: u32, item: Item) -> Option<RecoveredEntry> {
         let What::Entry(found) = item.what else { return None };
-        let index = self.shared.index();
+        let index = self.shared.index.lock();
         let home = Location { segment, offset: item.at };
         let entry = index.get(item.id).filter(|entry| entry.home == home)?;
         Some(RecoveredEntry {

@@ -5,8 +5,10 @@ use std::collections::HashSet;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
+
+use parking_lot::{Condvar, Mutex};
 
 use super::fresh::FreshCache;
 use super::fs::{SpoolFile, SpoolFs};
@@ -17,7 +19,6 @@ use super::replica::Replica;
 use super::space::Space;
 use super::{EntryId, SpoolConfig};
 use crate::base::config::Limits;
-use crate::base::system::lock;
 use crate::base::telemetry::metrics::METRICS;
 
 /// Offsets have 32 bits, and the last record may exceed the size.
@@ -43,7 +44,7 @@ pub(super) struct Shared {
     pub(super) upkeep: Bell,
     /// An iterator over the recovered entries exists, so they must not be moved.
     pub(super) handing_out: AtomicBool,
-    index: Mutex<Index>,
+    pub(super) index: Mutex<Index>,
     writable: AtomicBool,
     /// The lock of the directory, released by [`super::Spool::close`].
     pub(super) lock: Mutex<Option<Box<dyn Any + Send + Sync>>>,
@@ -79,19 +80,14 @@ impl Shared {
         }
     }
 
-    /// Lock the index. Must not be held during I/O.
-    pub(super) fn index(&self) -> MutexGuard<'_, Index> {
-        self.index.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Note that a message is being stored, until the result is dropped.
     pub(super) fn storing(self: &Arc<Self>, id: EntryId) -> Storing {
-        lock(&self.storing).insert(id);
+        self.storing.lock().insert(id);
         Storing { shared: Arc::clone(self), id, is_stored: false }
     }
 
     pub(super) fn is_storing(&self, id: EntryId) -> bool {
-        lock(&self.storing).contains(&id)
+        self.storing.lock().contains(&id)
     }
 
     pub(super) fn is_writable(&self) -> bool {
@@ -141,9 +137,9 @@ pub(super) struct Storing {
 impl Drop for Storing {
     fn drop(&mut self) {
         if !self.is_stored {
-            self.shared.index().ends.add(self.id);
+            self.shared.index.lock().ends.add(self.id);
         }
-        lock(&self.shared.storing).remove(&self.id);
+        self.shared.storing.lock().remove(&self.id);
     }
 }
 
@@ -203,26 +199,24 @@ impl Bell {
     }
 
     pub(super) fn is_stopped(&self) -> bool {
-        self.rung.lock().unwrap_or_else(PoisonError::into_inner).stop
+        self.rung.lock().stop
     }
 
     /// Wait for work until the timeout. Returns `false` if the thread must end.
     pub(super) fn wait(&self, timeout: Duration) -> bool {
-        let rung = self.rung.lock().unwrap_or_else(PoisonError::into_inner);
-        let waited = self.wake.wait_timeout_while(rung, timeout, |r| !r.work && !r.stop);
-        let (mut rung, _) = waited.unwrap_or_else(PoisonError::into_inner);
+        let mut rung = self.rung.lock();
+        self.wake.wait_while_for(&mut rung, |rung| !rung.work && !rung.stop, timeout);
         rung.work = false;
         !rung.stop
     }
 
     /// Sleep, but wake when the thread must end.
     pub(super) fn pause(&self, timeout: Duration) {
-        let rung = self.rung.lock().unwrap_or_else(PoisonError::into_inner);
-        drop(self.wake.wait_timeout_while(rung, timeout, |rung| !rung.stop));
+        self.wake.wait_while_for(&mut self.rung.lock(), |rung| !rung.stop, timeout);
     }
 
     fn change(&self, change: impl FnOnce(&mut Rung)) {
-        change(&mut self.rung.lock().unwrap_or_else(PoisonError::into_inner));
+        change(&mut self.rung.lock());
         self.wake.notify_all();
     }
 }

@@ -8,7 +8,9 @@ use std::any::Any;
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::{Mutex, MutexGuard};
 
 use super::fs::{SpoolFile, SpoolFs};
 
@@ -93,7 +95,7 @@ impl SimFs {
     /// The machine loses power: this file system stops, and the answer is what is on the disk
     /// afterwards. `seed` decides which unsynced changes are.
     pub fn crash(&self, seed: u64) -> Self {
-        let mut disk = self.disk();
+        let mut disk = self.0.lock();
         disk.stopped = true;
         let mut random = Random(seed);
         let mut after = Disk { next_file: disk.next_file, ..Disk::default() };
@@ -128,7 +130,7 @@ impl SimFs {
 
     /// The process is killed: this handle stops, the kernel keeps everything, for now.
     pub fn kill(&self) -> Self {
-        let mut disk = self.disk();
+        let mut disk = self.0.lock();
         disk.stopped = true;
         Self(Arc::new(Mutex::new(Disk {
             files: disk.files.clone(),
@@ -142,60 +144,60 @@ impl SimFs {
 
     /// Let the `nth` call from now on (1 is the next) have a fault.
     pub fn fail_nth(&self, nth: u64, fault: Fault) {
-        let mut disk = self.disk();
+        let mut disk = self.0.lock();
         let call = disk.calls + nth;
         disk.faults.insert(call, fault);
     }
 
     /// Let no call fail that has not yet.
     pub fn clear_faults(&self) {
-        self.disk().faults.clear();
+        self.0.lock().faults.clear();
     }
 
     /// Let every sync fail with this error, or none.
     pub fn fail_syncs(&self, errno: Option<i32>) {
-        self.disk().sync_error = errno;
+        self.0.lock().sync_error = errno;
     }
 
     /// Set the size of the disk.
     pub fn set_capacity(&self, size: Option<u64>) {
-        self.disk().capacity = size;
+        self.0.lock().capacity = size;
     }
 
     /// Calls so far.
     pub fn calls(&self) -> u64 {
-        self.disk().calls
+        self.0.lock().calls
     }
 
     /// Whether the machine has stopped.
     pub fn is_stopped(&self) -> bool {
-        self.disk().stopped
+        self.0.lock().stopped
     }
 
     /// Syncs of files so far.
     pub fn syncs(&self) -> u64 {
-        self.disk().syncs
+        self.0.lock().syncs
     }
 
     /// Syncs of files whose sync had failed before, which prove nothing.
     pub fn vain_syncs(&self) -> u64 {
-        self.disk().vain_syncs
+        self.0.lock().vain_syncs
     }
 
     /// The names that there are.
     pub fn names(&self) -> Vec<PathBuf> {
-        self.disk().names.keys().cloned().collect()
+        self.0.lock().names.keys().cloned().collect()
     }
 
     /// The content of a file.
     pub fn content(&self, path: &Path) -> Option<Vec<u8>> {
-        let disk = self.disk();
+        let disk = self.0.lock();
         Some(disk.files.get(disk.names.get(path)?)?.now.clone())
     }
 
     /// Change the content of a file durably, without a call.
     pub fn damage(&self, path: &Path, change: impl FnOnce(&mut Vec<u8>)) {
-        let mut disk = self.disk();
+        let mut disk = self.0.lock();
         let number = disk.names.get(path).copied();
         if let Some(file) = number.and_then(|number| disk.files.get_mut(&number)) {
             change(&mut file.now);
@@ -205,13 +207,9 @@ impl SimFs {
         }
     }
 
-    fn disk(&self) -> MutexGuard<'_, Disk> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Count a call, and return its fault.
     fn call(&self) -> Result<MutexGuard<'_, Disk>, (MutexGuard<'_, Disk>, Fault)> {
-        let mut disk = self.disk();
+        let mut disk = self.0.lock();
         disk.calls += 1;
         let call = disk.calls;
         match disk.faults.remove(&call) {
@@ -361,7 +359,7 @@ struct Lock(SimFs);
 
 impl Drop for Lock {
     fn drop(&mut self) {
-        self.0.disk().locked = false;
+        self.0.0.lock().locked = false;
     }
 }
 

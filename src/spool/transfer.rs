@@ -3,8 +3,6 @@
 //! A copy keeps its ID, its envelope and the state of each recipient. It stays on hold until this
 //! host becomes its owner.
 
-use std::sync::PoisonError;
-
 use super::index::Entry;
 use super::queue::Request;
 use super::record::{EntryChange, RemovalReason};
@@ -21,7 +19,7 @@ impl Spool {
         }
         shared.space.check(bytes)?;
         // Another host has it, so it is not lost any more.
-        shared.damaged.lock().unwrap_or_else(PoisonError::into_inner).remove(&id);
+        shared.damaged.lock().remove(&id);
         Ok(Draft::new(shared, id, None))
     }
 
@@ -35,7 +33,7 @@ impl Spool {
 
     /// Why an entry is not delivered at the moment; `None` if there is none with this ID.
     pub fn hold_of(&self, id: EntryId) -> Option<Hold> {
-        self.handle.shared.index().get(id).map(Entry::hold)
+        self.handle.shared.index.lock().get(id).map(Entry::hold)
     }
 
     /// Whether a new message is being stored and copied. Its client has no reply yet.
@@ -51,7 +49,7 @@ impl Spool {
 
     /// The number of an entry's recipients without an outcome; 0 if there is no such entry.
     pub fn open_recipients(&self, id: EntryId) -> u64 {
-        self.handle.shared.index().get(id).map_or(0, Entry::pending)
+        self.handle.shared.index.lock().get(id).map_or(0, Entry::pending)
     }
 
     /// Change the hold of an entry. Durable after [`Spool::flush`].
@@ -67,7 +65,7 @@ impl Spool {
 
     /// The entries with such a hold, oldest first.
     pub fn with_hold(&self, is_wanted: impl Fn(Hold) -> bool) -> Vec<(EntryId, Hold)> {
-        self.handle.shared.index().with_hold(is_wanted)
+        self.handle.shared.index.lock().with_hold(is_wanted)
     }
 
     /// Record the present state of a copy, if it still is one. `owner`: the host that it must
@@ -94,7 +92,7 @@ impl Spool {
 
     /// Whether an entry was damaged on the disk, so that it left the queue without a result.
     pub fn is_damaged(&self, id: EntryId) -> bool {
-        self.handle.shared.damaged.lock().unwrap_or_else(PoisonError::into_inner).contains(&id)
+        self.handle.shared.damaged.lock().contains(&id)
     }
 
     /// Number of messages being received from clients or other hosts.

@@ -37,9 +37,9 @@ pub(super) fn run(shared: &Arc<Shared>) {
 
 /// Do one task. Returns `false` if there is none.
 pub(super) fn step(shared: &Arc<Shared>) -> io::Result<bool> {
-    let done = shared.index().segments.done();
+    let done = shared.index.lock().segments.done();
     if let Some(number) = done {
-        let is_newest = || shared.index().segments.newest() == Some(number);
+        let is_newest = || shared.index.lock().segments.newest() == Some(number);
         // The newest segment keeps the latest ID. Without a successor, the next start would take
         // the spool for a new one.
         if is_newest() {
@@ -51,7 +51,7 @@ pub(super) fn step(shared: &Arc<Shared>) -> io::Result<bool> {
         remove(shared, number)?;
         return Ok(true);
     }
-    let bare = shared.index().segments.without_sidecar();
+    let bare = shared.index.lock().segments.without_sidecar();
     if let Some(number) = bare {
         write_sidecar(shared, number)?;
         return Ok(true);
@@ -61,16 +61,16 @@ pub(super) fn step(shared: &Arc<Shared>) -> io::Result<bool> {
     }
     let now_us = wall_us();
     let age_us = micros(shared.limits.delivered_text_retention);
-    let overdue = shared.index().segments.overdue(now_us, age_us);
+    let overdue = shared.index.lock().segments.overdue(now_us, age_us);
     let overdue = match overdue {
         Some((number, false)) => return Ok(seal(shared, number)),
         overdue => overdue.map(|(number, _)| number),
     };
-    let wasteful = shared.index().segments.wasteful(shared.limits.compact_live_percent);
+    let wasteful = shared.index.lock().segments.wasteful(shared.limits.compact_live_percent);
     let Some(number) = wasteful.or(overdue) else { return Ok(false) };
     let compacted = compact::compact(shared, number);
     if !matches!(compacted, Ok(true)) {
-        shared.index().segments.postpone(number, now_us);
+        shared.index.lock().segments.postpone(number, now_us);
     }
     compacted
 }
@@ -89,7 +89,7 @@ fn remove(shared: &Shared, number: u32) -> io::Result<()> {
     ignore_missing(removed)?;
     ignore_missing(shared.fs.remove(&shared.sidecar_path(number)))?;
     shared.fs.sync_dir(&shared.dir)?;
-    shared.index().segments.remove(number);
+    shared.index.lock().segments.remove(number);
     shared.space.forget();
     Ok(())
 }
@@ -105,7 +105,7 @@ fn ignore_missing(removed: io::Result<()>) -> io::Result<()> {
 /// the segment itself.
 fn write_sidecar(shared: &Shared, number: u32) -> io::Result<()> {
     let (salt, end) = {
-        let mut index = shared.index();
+        let mut index = shared.index.lock();
         let Some(segment) = index.segments.get_mut(number) else { return Ok(()) };
         // It is tried once. Without a sidecar, the next start only takes longer.
         segment.has_sidecar = true;
@@ -131,7 +131,7 @@ fn write_sidecar(shared: &Shared, number: u32) -> io::Result<()> {
 
 /// Update the metrics.
 pub(super) fn publish(shared: &Shared) {
-    let stats = shared.index().stats();
+    let stats = shared.index.lock().stats();
     let quarantined = shared.quarantined.load(Ordering::Relaxed);
     let states = [
         ("queued", stats.messages - stats.held),

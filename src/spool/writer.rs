@@ -201,7 +201,7 @@ impl Writer {
         }
         let at = self.put(&header, &[], text);
         let part = Part { segment: at.segment, offset: at.offset, size: header.text_bytes };
-        let mut index = self.shared.index();
+        let mut index = self.shared.index.lock();
         index.segments.keep(part.segment, u64::from(part.size));
         if let Some(segment) = index.segments.get_mut(part.segment) {
             segment.drafts += 1;
@@ -223,7 +223,7 @@ impl Writer {
         }
         let parts = self.drafts.remove(&id).unwrap_or_default();
         if parts.len() != chunks {
-            discard_draft(&mut self.shared.index(), &parts);
+            discard_draft(&mut self.shared.index.lock(), &parts);
             let _ = answer.send(Err(SpoolError::Incomplete));
             return;
         }
@@ -245,7 +245,7 @@ impl Writer {
     /// Discard the chunks of an uncommitted message.
     pub(super) fn give_up(&mut self, id: EntryId) {
         if let Some(parts) = self.drafts.remove(&id) {
-            discard_draft(&mut self.shared.index(), &parts);
+            discard_draft(&mut self.shared.index.lock(), &parts);
         }
     }
 
@@ -261,7 +261,7 @@ impl Writer {
             }
             return;
         }
-        if self.shared.index().get(id).is_none() {
+        if self.shared.index.lock().get(id).is_none() {
             return;
         }
         let Ok(at) = self.place(record::change_bytes(&change)) else {
@@ -271,11 +271,12 @@ impl Writer {
         let applied = match &change {
             EntryChange::Update(update) => self
                 .shared
-                .index()
+                .index
+                .lock()
                 .apply(id, UpdateItem::from(update), at)
                 .map(|applied| (applied.home, applied.ends)),
             EntryChange::Removal(_) => {
-                self.shared.index().finish(id, at.segment).map(|home| (home, true))
+                self.shared.index.lock().finish(id, at.segment).map(|home| (home, true))
             }
         };
         if let Some((home, ends)) = applied {
@@ -284,7 +285,7 @@ impl Writer {
     }
 
     fn change_copy(&mut self, id: EntryId, owner: Option<u16>, change: EntryChange) {
-        let hold = self.shared.index().get(id).map(Entry::hold);
+        let hold = self.shared.index.lock().get(id).map(Entry::hold);
         let is_copy = hold.and_then(Hold::owner).is_some_and(|of| owner.is_none_or(|o| o == of));
         if let EntryChange::Update(StatusUpdate::Hold(new)) = &change
             && hold == Some(*new)
@@ -344,7 +345,7 @@ impl Writer {
             return false;
         }
         let (number, end) = (active.segment, active.end());
-        if let Some(segment) = self.shared.index().segments.get_mut(number) {
+        if let Some(segment) = self.shared.index.lock().segments.get_mut(number) {
             segment.end = end;
         }
         for record in &mut self.unsynced {
@@ -364,7 +365,7 @@ impl Writer {
             match record {
                 Unsynced::Commit { id, entry, parts, answer } => {
                     self.drafts.remove(&id);
-                    let mut index = self.shared.index();
+                    let mut index = self.shared.index.lock();
                     // In this order, the segment always has live bytes.
                     index.insert(id, entry, &parts);
                     release_draft(&mut index, &parts);
@@ -381,7 +382,7 @@ impl Writer {
         }
         // Changes that must be written again are not durable yet.
         if self.redo.is_empty() {
-            self.shared.index().segments.synced();
+            self.shared.index.lock().segments.synced();
         }
         // Only now can these callers remove the segments that the sync has made obsolete.
         for answer in copies {

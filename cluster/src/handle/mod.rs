@@ -15,9 +15,10 @@ pub(crate) mod token;
 
 use std::io;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::events::{Event, Proposed};
@@ -133,7 +134,7 @@ impl Cluster {
                 answer
             }
             Mode::Detached(memory) => {
-                let _changing = memory.changing.lock().unwrap_or_else(PoisonError::into_inner);
+                let _changing = memory.changing.lock();
                 let mut state = State::clone(&self.view());
                 let outcome = state.apply(state.applied_index() + 1, &request);
                 self.shared.view.publish(state);

@@ -4,8 +4,8 @@
 //! There are several during a replacement of the CA, see `upkeep/ca_rotation.rs`.
 
 use std::io;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use parking_lot::Mutex;
 use rustls::pki_types::CertificateDer;
 
 use crate::identity::Home;
@@ -40,12 +40,8 @@ impl Keyring {
         Self { home, ring: Mutex::new(Ring { certificate, keys }) }
     }
 
-    fn ring(&self) -> MutexGuard<'_, Ring> {
-        self.ring.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(crate) fn certificate(&self) -> CertificateDer<'static> {
-        self.ring().certificate.clone()
+        self.ring.lock().certificate.clone()
     }
 
     /// The certificate of the fleet's current CA. This host may still use an older one.
@@ -55,18 +51,18 @@ impl Keyring {
     }
 
     pub(crate) fn keys(&self) -> Vec<String> {
-        self.ring().keys.clone()
+        self.ring.lock().keys.clone()
     }
 
     /// The CA with this certificate; `None` if this host does not have its key.
     pub(crate) fn authority(&self, certificate: &CertificateDer<'_>) -> Option<Authority> {
-        let ring = self.ring();
+        let ring = self.ring.lock();
         Authority::load(certificate, ring.key_of(certificate)?).ok()
     }
 
     /// Store more keys, the newest first. If there are too many, old ones that are not in use go.
     pub(crate) fn add(&self, new: &[String]) -> io::Result<()> {
-        let mut ring = self.ring();
+        let mut ring = self.ring.lock();
         let mut keys = new.to_vec();
         keys.extend(ring.keys.iter().filter(|key| !new.contains(key)).cloned());
         let in_use = keys.iter().position(|key| authority::belongs(&ring.certificate, key));
@@ -81,7 +77,7 @@ impl Keyring {
 
     /// Use another CA certificate.
     pub(crate) fn set_certificate(&self, certificate: CertificateDer<'static>) -> io::Result<()> {
-        let mut ring = self.ring();
+        let mut ring = self.ring.lock();
         self.home.set_authority(&certificate)?;
         ring.certificate = certificate;
         Ok(())
@@ -89,7 +85,7 @@ impl Keyring {
 
     /// The keys for replicated secrets: the current one, and all others.
     pub(crate) fn vault_keys(&self) -> (Option<VaultKey>, Vec<VaultKey>) {
-        let ring = self.ring();
+        let ring = self.ring.lock();
         let in_use = ring.key_of(&ring.certificate);
         let others = ring.keys.iter().filter(|key| Some(*key) != in_use);
         let derive = |key: &String| vault::derive(key);

@@ -1,7 +1,6 @@
 //! Makes Raft's membership match the hosts table: the leader takes one step at a time.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::PoisonError;
 use std::time::Duration;
 
 use openraft::ChangeMembers;
@@ -57,7 +56,7 @@ pub(crate) async fn step(cluster: &Cluster) {
 /// How long this node has been the leader; `None` if it is not.
 fn leader_for_ms(node: &Node) -> Option<u64> {
     let leads = node.is_leader();
-    let mut since = node.leader_since.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut since = node.leader_since.lock();
     *since = leads.then(|| since.unwrap_or_else(Instant::now));
     since.map(|since| u64::try_from(since.elapsed().as_millis()).unwrap_or(u64::MAX))
 }
@@ -102,7 +101,7 @@ async fn take(
         Step::TransferLeadership => {
             let transferred = leadership::transfer(&node.forwarder.proposer).await;
             // If it failed, this node leads for a while before the next attempt.
-            *node.leader_since.lock().unwrap_or_else(PoisonError::into_inner) = None;
+            *node.leader_since.lock() = None;
             transferred
         }
         Step::AddLearner(id) => {

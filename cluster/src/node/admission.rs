@@ -10,9 +10,10 @@
 //! A peer that is unknown may try again. Only a removed host is refused for good.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use arc_swap::ArcSwap;
+use parking_lot::Mutex;
 
 use crate::identity::hosts::HostList;
 use crate::raft::NodeId;
@@ -45,7 +46,7 @@ impl Admission {
 
     /// Accept a Raft member that may not be in the table yet.
     pub(crate) fn add_member(&self, node: NodeId, key: Hash) {
-        self.members.lock().unwrap_or_else(PoisonError::into_inner).insert(node, key);
+        self.members.lock().insert(node, key);
     }
 
     /// The newest list, from this node's table or another host.
@@ -66,7 +67,7 @@ impl Roster for Admission {
         if standing != Standing::Unknown {
             return standing;
         }
-        match self.members.lock().unwrap_or_else(PoisonError::into_inner).get(&node) {
+        match self.members.lock().get(&node) {
             Some(member) if member == key => Standing::Member,
             Some(_) => Standing::OtherKey,
             None => Standing::Unknown,

@@ -1,7 +1,6 @@
 //! What a node does so that the leader can compare states and replace those that differ.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
@@ -15,22 +14,12 @@ use crate::transport::wire::{Answer, StateReport};
 /// How long a node waits for the entry at which its state is compared.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What the leader knows about its comparisons.
-#[derive(Debug, Default)]
-pub(crate) struct Comparisons(Mutex<Findings>);
-
-/// The results of comparisons, and when the next one is due.
+/// The results of the leader's comparisons, and when the next one is due.
 #[derive(Debug, Default)]
 pub(crate) struct Findings {
     pub(crate) differences: BTreeMap<NodeId, Difference>,
     /// The earliest time of the next comparison, and the usual one. `None` means at once.
     pub(crate) next: Option<(Instant, Instant)>,
-}
-
-impl Comparisons {
-    pub(crate) fn lock(&self) -> MutexGuard<'_, Findings> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 /// The digest of this node's state at a log index.

@@ -3,8 +3,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use parking_lot::Mutex;
+
 use crate::node::admission::Admission;
-use crate::node::differences::Comparisons;
+use crate::node::differences::Findings;
 use crate::raft::view::View;
 use crate::raft::{NodeId, Raft};
 use crate::transport::wire::{Answer, Ask, Call, Progress};
@@ -18,7 +20,7 @@ pub(crate) struct Network {
     pub(crate) transport: Arc<dyn Transport>,
     pub(crate) view: Arc<View>,
     pub(crate) admission: Arc<Admission>,
-    pub(crate) comparisons: Arc<Comparisons>,
+    pub(crate) comparisons: Arc<Mutex<Findings>>,
 }
 
 impl Network {

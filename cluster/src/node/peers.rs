@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 
 use crate::raft::NodeId;
 use crate::transport::Rest;
@@ -69,13 +70,13 @@ impl Peers {
     }
 
     fn handler(&self, topic: Topic) -> Option<Arc<dyn PeerHandler>> {
-        let handlers = self.handlers.lock().unwrap_or_else(PoisonError::into_inner);
+        let handlers = self.handlers.lock();
         handlers.get(&topic).and_then(Weak::upgrade)
     }
 
     /// Add the handler of a topic. Returns false if there is one already.
     pub(crate) fn add(&self, topic: Topic, handler: Weak<dyn PeerHandler>) -> bool {
-        let mut handlers = self.handlers.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut handlers = self.handlers.lock();
         let is_taken = handlers.get(&topic).is_some_and(|known| known.strong_count() > 0);
         if !is_taken {
             handlers.insert(topic, handler);

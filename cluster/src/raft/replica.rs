@@ -4,9 +4,10 @@
 //! same way. A reverted disk or a bug breaks that. A host that is found to differ applies nothing
 //! more, until a snapshot of the leader has replaced its state (`upkeep/comparison`).
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -43,7 +44,7 @@ struct Inner {
 impl Replica {
     /// The entry `id` was applied, and has led to `state`.
     pub(super) fn applied(&self, id: Option<LogId>, state: &State) {
-        let mut inner = self.lock();
+        let mut inner = self.0.lock();
         inner.applied = id;
         let index = state.applied_index();
         let due = inner.waiting.extract_if(.., |(at, to)| *at <= index || to.is_closed());
@@ -54,7 +55,7 @@ impl Replica {
 
     /// A snapshot of the leader up to the entry `id` has replaced the state.
     pub(super) fn installed(&self, id: Option<LogId>) {
-        let mut inner = self.lock();
+        let mut inner = self.0.lock();
         inner.applied = id;
         if std::mem::take(&mut inner.differs) {
             inner.replaced = Some(Instant::now());
@@ -65,18 +66,18 @@ impl Replica {
     /// Receives the state at a log index when that is applied; fails if the index is passed.
     pub(super) fn expect(&self, index: u64) -> oneshot::Receiver<Arc<State>> {
         let (to, state) = oneshot::channel();
-        self.lock().waiting.push((index, to));
+        self.0.lock().waiting.push((index, to));
         state
     }
 
     /// Whether a log with these entries lacks the last one that this host has applied.
     pub(crate) fn is_contradicted_by(&self, entries: &[LogId]) -> bool {
-        self.lock().is_contradicted_by(entries)
+        self.0.lock().is_contradicted_by(entries)
     }
 
     /// The log of the leader has these entries. Returns whether this host differs for that reason.
     pub(crate) fn compare_log(&self, entries: &[LogId]) -> bool {
-        let mut inner = self.lock();
+        let mut inner = self.0.lock();
         let is_contradicted = inner.is_contradicted_by(entries);
         if is_contradicted && !std::mem::replace(&mut inner.differs, true) {
             tracing::error!(
@@ -90,7 +91,7 @@ impl Replica {
 
     /// The leader has found another digest on this host.
     pub(crate) fn stop_applying(&self) {
-        if !std::mem::replace(&mut self.lock().differs, true) {
+        if !std::mem::replace(&mut self.0.lock().differs, true) {
             tracing::error!(
                 "the state of this host differs from the leader's; it will be replaced"
             );
@@ -99,21 +100,17 @@ impl Replica {
 
     /// This host is the leader, which always applies its log. It is compared with the others again.
     pub(crate) fn resume(&self) {
-        self.lock().differs = false;
+        self.0.lock().differs = false;
     }
 
     pub(crate) fn difference(&self) -> Option<Difference> {
-        let inner = self.lock();
+        let inner = self.0.lock();
         let is_recent = inner.replaced.is_some_and(|at| at.elapsed() < REPORTED_FOR);
         inner.differs.then_some(Difference::Differs).or(is_recent.then_some(Difference::Replaced))
     }
 
     pub(crate) fn differs(&self) -> bool {
-        self.lock().differs
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().differs
     }
 }
 

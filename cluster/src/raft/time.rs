@@ -6,10 +6,11 @@
 //! trusted after an hour: the host may have been down that long.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::raft::NodeId;
@@ -63,7 +64,7 @@ impl Default for FleetTime {
 impl FleetTime {
     /// Start with a time that has certainly passed; 0 if none is known.
     pub(crate) fn start(&self, ms: u64) {
-        self.lock().is_known = ms > 0;
+        self.clocks.lock().is_known = ms > 0;
         self.set(ms);
     }
 
@@ -74,32 +75,32 @@ impl FleetTime {
 
     /// The local clock, unless other hosts agree that it is wrong.
     pub(crate) fn correct(&self, local_ms: u64) -> u64 {
-        let is_wrong = self.lock().is_confirmed && self.differs_from(local_ms);
+        let is_wrong = self.clocks.lock().is_confirmed && self.differs_from(local_ms);
         if is_wrong { self.now_ms() } else { local_ms }
     }
 
     /// Whether a leader of `voters` voters knows the time. One that has just started has only its
     /// own clock, until the others have reported theirs.
     pub(crate) fn is_agreed(&self, voters: usize) -> bool {
-        voters <= 1 || self.lock().is_confirmed
+        voters <= 1 || self.clocks.lock().is_confirmed
     }
 
     /// Use the time that the leader reports.
     pub(crate) fn update_from_leader(&self, leader_ms: u64, local_ms: u64) {
         self.set(leader_ms);
-        let mut clocks = self.lock();
+        let mut clocks = self.clocks.lock();
         (clocks.is_known, clocks.is_confirmed) = (true, true);
         self.compare(&mut clocks, local_ms);
     }
 
     /// On the leader: record the clock of another host.
     pub(crate) fn report(&self, node: NodeId, theirs_ms: u64) {
-        self.lock().others.insert(node, (theirs_ms, Instant::now()));
+        self.clocks.lock().others.insert(node, (theirs_ms, Instant::now()));
     }
 
     /// On the leader of `voters` voters: compute the agreed time.
     pub(crate) fn update_as_leader(&self, local_ms: u64, voters: usize) {
-        let mut clocks = self.lock();
+        let mut clocks = self.clocks.lock();
         clocks.others.retain(|_, (_, reported)| reported.elapsed() < REPORT_LIFETIME);
         if clocks.others.is_empty() {
             if voters <= 1 {
@@ -173,10 +174,6 @@ impl FleetTime {
 
     fn set(&self, ms: u64) {
         self.started_ms.store(ms.saturating_sub(ms_since(self.started)), Ordering::Relaxed);
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Clocks> {
-        self.clocks.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

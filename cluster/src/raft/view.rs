@@ -1,10 +1,11 @@
 //! The applied state, as all readers on this node see it.
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
@@ -105,7 +106,7 @@ impl View {
 
     /// The digest of a state of this node; the last one is cached.
     pub(crate) async fn digest(&self, state: Arc<State>) -> std::io::Result<Digest> {
-        let cache = || self.digest.lock().unwrap_or_else(PoisonError::into_inner);
+        let cache = || self.digest.lock();
         let index = state.applied_index();
         if let Some(known) = cache().filter(|known| known.index == index) {
             return Ok(known);
@@ -123,12 +124,12 @@ impl View {
 
     /// A snapshot was started.
     pub(crate) fn snapshot_started(&self) {
-        *self.saved.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
+        *self.saved.lock() = Instant::now();
     }
 
     /// The time since the last snapshot was started.
     pub(crate) fn since_snapshot(&self) -> Duration {
-        self.saved.lock().unwrap_or_else(PoisonError::into_inner).elapsed()
+        self.saved.lock().elapsed()
     }
 
     /// The state includes everything that was committed until `at`.

@@ -1,7 +1,9 @@
 //! A disk that may be full, and that loses unsynced writes in a crash, from a random one on.
 
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use super::Bug;
 use super::runtime::{below, between, chance, disks_fill};
@@ -73,13 +75,9 @@ impl SimDisk {
         Self { inner: Arc::default(), bug }
     }
 
-    fn inner(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Crash the machine. Returns a disk with what is left; the old one fails all calls.
     pub(super) fn crash(&self) -> Self {
-        let mut inner = self.inner();
+        let mut inner = self.inner.lock();
         inner.dead = true;
         let kept = usize::try_from(below(inner.pending.len() as u64 + 1)).unwrap();
         let durable = std::mem::take(&mut inner.durable);
@@ -101,16 +99,16 @@ impl SimDisk {
 
     /// Fill the disk, or free its space.
     pub(super) fn set_full(&self, full: bool) {
-        self.inner().full = full;
+        self.inner.lock().full = full;
     }
 
     /// The node runs: from now on, writes take time to become durable.
     pub(super) fn started(&self) {
-        self.inner().started = true;
+        self.inner.lock().started = true;
     }
 
     fn write(&self, write: Write) -> io::Result<()> {
-        let mut inner = self.inner();
+        let mut inner = self.inner.lock();
         if inner.dead {
             return Err(io::Error::other("the machine is off"));
         }
@@ -140,11 +138,11 @@ impl SimDisk {
 
 impl LogDisk for SimDisk {
     fn read(&self, from: u64, to: u64, bytes_max: usize) -> io::Result<Entries> {
-        self.inner().seen.read(from, to, bytes_max)
+        self.inner.lock().seen.read(from, to, bytes_max)
     }
 
     fn last(&self) -> io::Result<Option<(u64, Vec<u8>)>> {
-        self.inner().seen.last()
+        self.inner.lock().seen.last()
     }
 
     fn append(&self, entries: &[(u64, Vec<u8>)]) -> io::Result<()> {
@@ -160,7 +158,7 @@ impl LogDisk for SimDisk {
     }
 
     fn meta(&self, key: MetaKey) -> io::Result<Option<Vec<u8>>> {
-        self.inner().seen.meta(key)
+        self.inner.lock().seen.meta(key)
     }
 
     fn set_meta(&self, key: MetaKey, value: &[u8]) -> io::Result<()> {
@@ -169,7 +167,7 @@ impl LogDisk for SimDisk {
 
     fn barrier(&self, done: Done) {
         let (end, last_is_vote) = {
-            let mut inner = self.inner();
+            let mut inner = self.inner.lock();
             if !inner.started {
                 inner.settle(usize::MAX);
                 drop(inner);
@@ -184,7 +182,7 @@ impl LogDisk for SimDisk {
         let disk = self.clone();
         tokio::spawn(async move {
             tokio::time::sleep(between(100, 4000)).await;
-            let mut inner = disk.inner();
+            let mut inner = disk.inner.lock();
             if inner.dead {
                 drop(inner);
                 return done(Err(io::Error::other("the machine is off")));

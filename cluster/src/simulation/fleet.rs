@@ -1,13 +1,14 @@
 //! Simulated nodes that are started, crashed, partitioned and checked.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::Bug;
 use super::disk::SimDisk;
-use super::network::{SimTransport, World, lock};
+use super::network::{SimTransport, World};
 use super::runtime::{below, disks_fill};
 use crate::identity::Home;
 use crate::identity::hosts::HostList;
@@ -87,7 +88,7 @@ impl Fleet {
         let log = LogStore::open(Arc::new(disk.clone()) as Arc<dyn LogDisk>, None)
             .map_err(|error| error.to_string())?;
         disk.started();
-        let promised = lock(&self.world).promised.get(&id).copied();
+        let promised = self.world.lock().promised.get(&id).copied();
         let kept = log.stored_vote().map_err(|error| error.to_string())?;
         let kept = kept.map(|vote| (vote.leader_id().term, vote.leader_id().node_id));
         if kept < promised {
@@ -134,7 +135,7 @@ impl Fleet {
             peers: Arc::default(),
             asked_hosts: tokio::sync::Mutex::default(),
         };
-        lock(&self.world).handlers.insert(id, (incarnation, Arc::new(service)));
+        self.world.lock().handlers.insert(id, (incarnation, Arc::new(service)));
         self.nodes.insert(id, Node { raft, view, forwarder, disk, applied: 0, compared: 0 });
         Ok(())
     }
@@ -142,7 +143,7 @@ impl Fleet {
     /// Crash a node: it sends and writes nothing more.
     pub(super) fn crash(&mut self, id: NodeId) {
         let Some(node) = self.nodes.remove(&id) else { return };
-        lock(&self.world).handlers.remove(&id);
+        self.world.lock().handlers.remove(&id);
         self.off.insert(id, node.disk.crash());
         tokio::spawn(async move { node.raft.shutdown().await });
     }
@@ -162,7 +163,7 @@ impl Fleet {
 
     pub(super) fn heal(&self) {
         self.ids().into_iter().for_each(|id| self.set_full(id, false));
-        let mut world = lock(&self.world);
+        let mut world = self.world.lock();
         world.cut.clear();
         world.loss_percent = 0;
         world.slow = false;

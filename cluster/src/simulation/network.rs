@@ -1,10 +1,11 @@
 //! A network with delays, losses and partitions.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::raft::AppendEntriesResponse;
+use parking_lot::Mutex;
 use tokio::time::sleep;
 
 use super::Bug;
@@ -49,20 +50,16 @@ pub(super) struct SimTransport {
     pub(super) incarnation: u64,
 }
 
-pub(super) fn lock(world: &Mutex<World>) -> MutexGuard<'_, World> {
-    world.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl SimTransport {
     fn is_alive(&self) -> bool {
-        let world = lock(&self.world);
+        let world = self.world.lock();
         world.handlers.get(&self.node).is_some_and(|(now, _)| *now == self.incarnation)
     }
 
     /// Deliver a message from one node to another. If it is lost, the connection times out.
     async fn deliver(&self, from: NodeId, to: NodeId) -> Result<(), CallError> {
         let (lost, delay) = {
-            let world = lock(&self.world);
+            let world = self.world.lock();
             let lost = world.cut.contains(&(from, to)) || chance(world.loss_percent);
             (lost, if world.slow { between(5_000, 90_000) } else { between(100, 3_000) })
         };
@@ -75,7 +72,7 @@ impl SimTransport {
     }
 
     fn bug(&self) -> Option<Bug> {
-        lock(&self.world).bug
+        self.world.lock().bug
     }
 
     /// Apply the injected bugs to a call in transit.
@@ -115,7 +112,7 @@ impl Transport for SimTransport {
                 return Err(CallError::Unreachable("the machine is off".to_owned()));
             }
             self.deliver(self.node, to).await?;
-            let handler = lock(&self.world).handlers.get(&to).map(|(_, h)| Arc::clone(h));
+            let handler = self.world.lock().handlers.get(&to).map(|(_, h)| Arc::clone(h));
             let Some(handler) = handler else {
                 return Err(CallError::Unreachable("nobody is there".to_owned()));
             };
@@ -131,7 +128,7 @@ impl Transport for SimTransport {
             let propose = matches!(call.ask, Ask::Propose(_));
             let vote = call.vote().copied();
             if let Some(vote) = &vote {
-                lock(&self.world).promise(from, vote);
+                self.world.lock().promise(from, vote);
             }
             // The callee continues if the caller gives up, as over a real network.
             let work =
@@ -147,7 +144,7 @@ impl Transport for SimTransport {
                 _ => false,
             };
             if let Some(vote) = vote.filter(|_| agreed) {
-                lock(&self.world).promise(to, &vote);
+                self.world.lock().promise(to, &vote);
             }
             if propose && self.bug() == Some(Bug::RefusedApplied) && chance(20) {
                 return Ok(Answer::Refused("no".to_owned()));

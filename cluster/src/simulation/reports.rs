@@ -1,9 +1,10 @@
 //! Nodes that report rejections, one batch at a time, with retries until a batch is applied.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::timeout;
 
 use super::Bug;
@@ -85,7 +86,7 @@ impl Reports {
     pub(super) fn send(&self, node: NodeId, forwarder: Forwarder, more: bool) {
         let outbox = Arc::clone(&self.outboxes[&node]);
         let request = {
-            let mut outbox = outbox.lock().unwrap();
+            let mut outbox = outbox.lock();
             let request = match outbox.batch.clone() {
                 _ if outbox.is_sent => return,
                 Some(batch) => batch,
@@ -99,7 +100,7 @@ impl Reports {
         tokio::spawn(async move {
             // A node that crashes does not answer.
             let outcome = timeout(Duration::from_secs(8), forwarder.propose(request)).await;
-            let mut outbox = outbox.lock().unwrap();
+            let mut outbox = outbox.lock();
             outbox.is_sent = false;
             if matches!(outcome, Ok(Ok(Ok(_)))) {
                 outbox.batch = None;
@@ -111,14 +112,14 @@ impl Reports {
 
     /// Whether all batches are applied.
     pub(super) fn are_applied(&self) -> bool {
-        self.outboxes.values().all(|outbox| outbox.lock().unwrap().batch.is_none())
+        self.outboxes.values().all(|outbox| outbox.lock().batch.is_none())
     }
 
     /// Check that each rejection was counted exactly once.
     pub(super) fn check(&self, state: &State) -> Result<usize, String> {
         let mut reported = 0;
         for outbox in self.outboxes.values() {
-            for address in &outbox.lock().unwrap().addresses {
+            for address in &outbox.lock().addresses {
                 let entry = state.blacklist().entry(address, AT_MS);
                 let counted = entry.map_or(0, |entry| entry.rejections_ms.len());
                 if counted != 1 {

@@ -2,15 +2,15 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Bug;
 use super::fleet::Fleet;
-use super::network::lock;
 use super::reports::Reports;
 use super::runtime::{self, below, between, chance, disks_fill, next};
 use crate::node::propose::{Forwarder, ProposeError};
@@ -65,12 +65,12 @@ async fn client(id: String, forwarder: Forwarder, history: History, trace: Arc<M
         Ok(Err(_)) | Err(_) => Outcome::Unknown,
         Ok(Ok(_)) => Outcome::Impossible,
     };
-    history.lock().unwrap().insert(id.clone(), outcome);
-    writeln!(trace.lock().unwrap(), "{id} {outcome:?}").unwrap();
+    history.lock().insert(id.clone(), outcome);
+    writeln!(trace.lock(), "{id} {outcome:?}").unwrap();
 }
 
 fn inject_fault(fleet: &Fleet, ids: &[u64]) -> String {
-    let mut world = lock(&fleet.world);
+    let mut world = fleet.world.lock();
     let pick = || ids[usize::try_from(below(ids.len() as u64)).unwrap()];
     match below(5) {
         0 => {
@@ -110,7 +110,7 @@ async fn run(size: u64, bug: Option<Bug>) -> Result<String, String> {
     let begun = Instant::now();
     let note = |what: &str| {
         let at = begun.elapsed().as_micros();
-        writeln!(trace.lock().unwrap(), "{at} {what}").unwrap();
+        writeln!(trace.lock(), "{at} {what}").unwrap();
     };
     let (mut written, mut moments) = (0_u64, 0_u64);
     while begun.elapsed() < faults {
@@ -161,7 +161,7 @@ async fn run(size: u64, bug: Option<Bug>) -> Result<String, String> {
     }
     note("all faults end");
     verify(&mut fleet, &history, &reports, &trace).await?;
-    let trace = trace.lock().unwrap().clone();
+    let trace = trace.lock().clone();
     Ok(trace)
 }
 
@@ -198,7 +198,7 @@ async fn verify(
         return Err("a fleet without faults does not apply changes".to_owned());
     }
     let state = fleet.nodes[&1].view.state();
-    for (id, outcome) in history.lock().unwrap().iter() {
+    for (id, outcome) in history.lock().iter() {
         match (outcome, state.customers().get(id).is_some()) {
             (Outcome::Impossible, _) => return Err(format!("{id} is new but was refused")),
             (Outcome::Done, false) => return Err(format!("{id} was acknowledged but is lost")),
@@ -208,11 +208,10 @@ async fn verify(
     }
     let reported = reports.check(&state)?;
     let digest = crate::raft::snapshot::digest(&state).map_err(|error| error.to_string())?;
-    let outcomes: Vec<Outcome> = history.lock().unwrap().values().copied().collect();
+    let outcomes: Vec<Outcome> = history.lock().values().copied().collect();
     let (done, all) =
         (outcomes.iter().filter(|outcome| **outcome == Outcome::Done).count(), outcomes.len());
-    writeln!(trace.lock().unwrap(), "{done} of {all} done, {reported} reported, {digest:02x?}")
-        .unwrap();
+    writeln!(trace.lock(), "{done} of {all} done, {reported} reported, {digest:02x?}").unwrap();
     Ok(())
 }
 
@@ -245,11 +244,11 @@ fn in_parallel(
     let run = || {
         loop {
             let seed = next.fetch_add(1, Ordering::Relaxed);
-            if seed >= seeds.end || !failed.lock().unwrap().is_empty() {
+            if seed >= seeds.end || !failed.lock().is_empty() {
                 return;
             }
             if let Err(error) = work(seed) {
-                failed.lock().unwrap().insert(seed, error);
+                failed.lock().insert(seed, error);
             }
         }
     };
@@ -257,7 +256,7 @@ fn in_parallel(
         let threads = std::thread::available_parallelism().map_or(1, usize::from);
         (0..threads).for_each(|_| drop(scope.spawn(run)));
     });
-    failed.into_inner().unwrap().pop_first()
+    failed.into_inner().pop_first()
 }
 
 #[test]
@@ -354,13 +353,13 @@ fn a_node_with_an_old_hosts_table_accepts_new_hosts() {
         join(2).await;
         join(3).await;
         fleet.nodes[&3].view.reached(forwarder.view.state().applied_index()).await;
-        lock(&fleet.world).cut.extend([(1, 3), (3, 1), (2, 3), (3, 2)]);
+        fleet.world.lock().cut.extend([(1, 3), (3, 1), (2, 3), (3, 2)]);
         join(4).await;
         join(5).await;
         change(Command::Cluster(ClusterCommand::Remove { name: "mx5".to_owned(), force: true }))
             .await;
 
-        let partitioned = Arc::clone(&lock(&fleet.world).handlers[&3].1);
+        let partitioned = Arc::clone(&fleet.world.lock().handlers[&3].1);
         assert_eq!(
             partitioned.confirm(4, [4; 32]).await,
             Standing::Unknown,

@@ -4,9 +4,10 @@
 //! other's process ([`Processes`]).
 
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use quinn::{Connection, ConnectionError, ReadToEndError, RecvStream, SendStream};
 use tokio::sync::SetOnce;
 use tokio::time::{Instant, timeout};
@@ -99,12 +100,12 @@ impl Greeter {
 
     /// Where to call a host whose address in the hosts table is `listed`.
     pub(super) fn addresses_of(&self, node: NodeId, listed: &str) -> Vec<NodeAddress> {
-        self.addresses().of(node, listed)
+        self.addresses.lock().of(node, listed)
     }
 
     /// Whether a host has greeted from this address.
     pub(super) fn knows(&self, ip: IpAddr) -> bool {
-        self.addresses().has(ip)
+        self.addresses.lock().has(ip)
     }
 
     async fn exchange(
@@ -142,7 +143,7 @@ impl Greeter {
     }
 
     async fn send(&self, mut stream: SendStream) -> Result<(), GreetingError> {
-        let own = |node| (node, self.addresses().own(node));
+        let own = |node| (node, self.addresses.lock().own(node));
         let hello = Hello {
             process: self.process,
             uptime_ms: self.uptime_ms(),
@@ -178,7 +179,7 @@ impl Greeter {
             Admitted::CloneOf(at) => return Err(self.refuse(node, &new, &at.to_string())),
             Admitted::Ended => return Err(closed("its process has ended")),
         }
-        let mut addresses = self.addresses();
+        let mut addresses = self.addresses.lock();
         addresses.saw(node, &hello.advertised, new.address);
         for (peer, seen) in
             hello.peers.iter().filter(|(peer, _)| *peer != node && *peer != self.node)
@@ -203,10 +204,6 @@ impl Greeter {
 
     fn uptime_ms(&self) -> u64 {
         u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX)
-    }
-
-    fn addresses(&self) -> MutexGuard<'_, Addresses> {
-        self.addresses.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use quinn::congestion::CubicConfig;
 use quinn::{ClosedStream, Connection, IdleTimeout, SendStream, TransportConfig, VarInt};
 use tokio::io::AsyncReadExt as _;
@@ -78,7 +79,7 @@ impl Links {
     }
 
     fn link(&self, to: NodeId) -> Arc<Link> {
-        let mut links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut links = self.links.lock();
         Arc::clone(links.entry(to).or_insert_with(|| {
             let slot = Mutex::new((String::new(), Slot::Down));
             Arc::new(Link { slot, answered: AtomicU64::new(0) })
@@ -95,7 +96,7 @@ impl Links {
     }
 
     pub(super) fn silent_ms(&self, node: NodeId) -> Option<u64> {
-        let links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
+        let links = self.links.lock();
         let answered = links.get(&node)?.answered.load(Ordering::Relaxed).checked_sub(1)?;
         Some(self.now_ms().saturating_sub(answered))
     }
@@ -117,10 +118,10 @@ impl Links {
     }
 
     fn established(&self, node: NodeId) -> Option<Connection> {
-        let links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
+        let links = self.links.lock();
         let link = Arc::clone(links.get(&node)?);
         drop(links);
-        match &link.slot.lock().unwrap_or_else(PoisonError::into_inner).1 {
+        match &link.slot.lock().1 {
             Slot::Up(connection) if connection.close_reason().is_none() => Some(connection.clone()),
             _ => None,
         }
@@ -171,7 +172,7 @@ impl Links {
             return Err(CallError::Unreachable("the fleet refuses this process".to_owned()));
         }
         let mut connecting = {
-            let mut guard = link.slot.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut guard = link.slot.lock();
             let (known, slot) = &mut *guard;
             match slot {
                 Slot::Up(connection) if connection.close_reason().is_none() => {
@@ -202,7 +203,7 @@ impl Links {
         let (dialer, greeter) = (self.dialer.clone(), Arc::clone(&self.greeter));
         async move {
             let result = open(&dialer, &greeter, to, &address).await;
-            let mut guard = link.slot.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut guard = link.slot.lock();
             if guard.0 == address {
                 guard.1 = result.clone().map_or(Slot::Down, Slot::Up);
             }

@@ -8,9 +8,9 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use quinn::{Connection, VarInt};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -84,12 +84,12 @@ impl Processes {
     /// The hosts with which there is a connection.
     pub(super) fn connected(&self) -> Vec<NodeId> {
         let is_connected = |process: &Process| process.connections.iter().any(is_open);
-        self.lock().iter().filter(|(_, known)| is_connected(known)).map(|(id, _)| *id).collect()
+        self.0.lock().iter().filter(|(_, known)| is_connected(known)).map(|(id, _)| *id).collect()
     }
 
     /// Record `new`, or return the other process that its host has.
     fn add(&self, node: NodeId, new: &Process) -> Option<Process> {
-        let mut all = self.lock();
+        let mut all = self.0.lock();
         let known = all.entry(node).or_insert_with(|| Process { connections: vec![], ..*new });
         known.connections.retain(is_open);
         if known.id != new.id {
@@ -102,14 +102,10 @@ impl Processes {
 
     /// Put `new` in place of the process `id`, if that is still the one of its host.
     fn replace(&self, node: NodeId, id: u128, new: &Process) -> Option<Process> {
-        let mut all = self.lock();
+        let mut all = self.0.lock();
         let known = all.get_mut(&node).filter(|known| known.id == id)?;
         let displaced = (new.started_ms < known.started_ms).then_some(id);
         Some(std::mem::replace(known, Process { displaced, ..new.clone() }))
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, Process>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

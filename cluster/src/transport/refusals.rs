@@ -2,9 +2,9 @@
 
 use std::fmt::Display;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::codec::CodecError;
@@ -140,7 +140,7 @@ impl Refusals {
     /// Count a refused peer, and log it unless one was logged in the last minute.
     pub(super) fn record(&self, peer: impl Display, violation: &Violation) {
         self.count(violation.reason);
-        let mut log = self.log.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut log = self.log.lock();
         log.unlogged += 1;
         if log.last.is_some_and(|last| last.elapsed() < LOG_EVERY) {
             return;
@@ -153,7 +153,7 @@ impl Refusals {
 
     /// Once a minute: log a summary of the refusals that were not logged.
     pub(super) fn log_summary(&self) {
-        let mut log = self.log.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut log = self.log.lock();
         let more = std::mem::take(&mut log.unlogged);
         if more == 0 {
             return;
@@ -190,7 +190,7 @@ mod tests {
         }
         let counts: Vec<_> = refusals.counts().map(|(_, count)| count).collect();
         assert_eq!(counts, (1..=14).collect::<Vec<_>>());
-        let unlogged = || refusals.log.lock().unwrap().unlogged;
+        let unlogged = || refusals.log.lock().unlogged;
         assert_eq!(unlogged(), 104, "the first of 105 was logged");
         refusals.log_summary();
         assert_eq!(unlogged(), 0);

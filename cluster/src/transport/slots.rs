@@ -5,8 +5,9 @@
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 /// A limited number of slots.
@@ -36,7 +37,7 @@ impl Slots {
 
     pub(super) fn enter(self: &Arc<Self>, address: IpAddr) -> Slot {
         let displaced = CancellationToken::new();
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         let number = inner.next;
         inner.next += 1;
         inner.taken.insert(number, (network(address), displaced.clone()));
@@ -52,11 +53,7 @@ impl Slots {
 
     /// The number of slots in use.
     pub(super) fn count(&self) -> usize {
-        self.lock().taken.len()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.lock().taken.len()
     }
 }
 
@@ -81,7 +78,7 @@ impl Slot {
 
 impl Drop for Slot {
     fn drop(&mut self) {
-        self.slots.lock().taken.remove(&self.number);
+        self.slots.inner.lock().taken.remove(&self.number);
     }
 }
 

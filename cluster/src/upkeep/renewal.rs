@@ -4,7 +4,6 @@
 //! belongs to the fleet of its token.
 
 use std::io;
-use std::sync::PoisonError;
 
 use rcgen::KeyPair;
 use rustls::pki_types::PrivateKeyDer;
@@ -18,7 +17,7 @@ use crate::node::Node;
 pub(crate) fn renew(cluster: &Cluster) -> bool {
     let Ok(node) = cluster.node() else { return false };
     let now_ms = (node.config.clock)();
-    let certified_ms = *node.certified_ms.lock().unwrap_or_else(PoisonError::into_inner);
+    let certified_ms = *node.certified_ms.lock();
     let ends_ms = certified_ms.saturating_add(NODE_LIFE_MS);
     if now_ms.saturating_add(RENEW_BEFORE_MS) < ends_ms {
         return false;
@@ -44,7 +43,7 @@ pub(crate) fn renew(cluster: &Cluster) -> bool {
 /// Sign a certificate for this node, and use it from now on.
 pub(crate) fn certify(node: &Node, ca: &Authority, now_ms: u64) -> io::Result<()> {
     // Locked until the files are written, because a new CA may arrive during a renewal.
-    let mut certified_ms = node.certified_ms.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut certified_ms = node.certified_ms.lock();
     let key = KeyPair::from_pem(&node.home.node_key_pem()?).map_err(io::Error::other)?;
     let csr = authority::request(&key).map_err(io::Error::other)?;
     let certificate = ca.sign(&csr, node.id(), now_ms).map_err(io::Error::other)?;

@@ -1,6 +1,5 @@
 //! When to take a snapshot of the replicated state, and how much log to keep.
 
-use std::sync::PoisonError;
 use std::time::Duration;
 
 use crate::handle::Cluster;
@@ -41,7 +40,7 @@ async fn purge(node: &Node) {
         (index(metrics.snapshot), index(metrics.purged))
     };
     let before = {
-        let mut saved = node.saved.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut saved = node.saved.lock();
         if newest > saved[1] {
             *saved = [saved[1], newest];
         }

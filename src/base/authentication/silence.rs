@@ -3,11 +3,12 @@
 //! A sender can make its own lookups slow, so a timeout only starts a test. The name servers are
 //! down if they reply neither to the test nor to any other query, and only until the next reply.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
+
 use crate::base::resolver::Dns;
-use crate::base::system::lock;
 
 /// The time between the starts of two tests, which is longer than a test.
 const TEST_EVERY: Duration = Duration::from_secs(2);
@@ -32,7 +33,7 @@ impl Silence {
 
     /// Whether the name servers are down. Then they are tested again in the background.
     pub(super) fn lasts(&self) -> bool {
-        let lasts = lock(&self.state).failed_after == Some(self.dns.replies());
+        let lasts = self.state.lock().failed_after == Some(self.dns.replies());
         if lasts {
             self.suspect();
         }
@@ -46,7 +47,7 @@ impl Silence {
 
     /// A lookup has taken too long.
     pub(super) fn suspect(&self) {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         if state.tested.is_none_or(|tested| tested.elapsed() >= TEST_EVERY) {
             state.tested = Some(Instant::now());
             tokio::spawn(self.clone().test());
@@ -58,7 +59,7 @@ impl Silence {
         if self.dns.responds().await || self.dns.replies() != before {
             return;
         }
-        if lock(&self.state).failed_after.replace(before) != Some(before) {
+        if self.state.lock().failed_after.replace(before) != Some(before) {
             tracing::warn!(
                 "the DNS servers do not answer; SPF, DKIM and DMARC report temperror until they do"
             );

@@ -3,18 +3,18 @@
 
 use std::fmt;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use hickory_proto::op::Query;
+use parking_lot::Mutex;
 use tokio::task::JoinSet;
 
 use super::exchange::{self, Fault};
 use super::system;
 use super::watched::Watched;
 use super::wire::Response;
-use crate::base::system::lock;
 
 /// Queries to each server, since datagrams get lost.
 const ROUNDS: u32 = 3;
@@ -51,12 +51,12 @@ impl Servers {
     }
 
     pub(super) fn configure(&self, servers: &[SocketAddr]) {
-        *lock(&self.configured) = Arc::new(servers.to_vec());
+        *self.configured.lock() = Arc::new(servers.to_vec());
     }
 
     /// The current servers in their configured order.
     pub(super) fn list(&self) -> Arc<Vec<SocketAddr>> {
-        let configured = lock(&self.configured);
+        let configured = self.configured.lock();
         if configured.is_empty() { self.system.get() } else { Arc::clone(&configured) }
     }
 
@@ -66,7 +66,7 @@ impl Servers {
 
     fn in_order(&self) -> Vec<SocketAddr> {
         let mut servers = self.list().to_vec();
-        if let Some((first, _)) = lock(&self.preferred).filter(|(_, until)| Instant::now() < *until)
+        if let Some((first, _)) = self.preferred.lock().filter(|(_, until)| Instant::now() < *until)
         {
             servers.sort_by_key(|server| *server != first);
         }
@@ -109,7 +109,7 @@ impl Servers {
                     Some(Ok((server, Ok(answer)))) => {
                         if servers.first() != Some(&server) {
                             let until = Instant::now() + PREFERRED_FOR;
-                            *lock(&self.preferred) = Some((server, until));
+                            *self.preferred.lock() = Some((server, until));
                         }
                         return Ok(answer);
                     }

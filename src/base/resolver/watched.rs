@@ -2,8 +2,10 @@
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
+
+use parking_lot::Mutex;
 
 /// How often a file is checked for changes.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
@@ -32,7 +34,7 @@ impl<T> Watched<T> {
 
     /// The current content.
     pub(super) fn get(&self) -> Arc<T> {
-        let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.last.lock();
         let fresh = last.as_ref().filter(|last| last.checked.elapsed() < CHECK_EVERY);
         if let Some(fresh) = fresh {
             return Arc::clone(&fresh.content);

@@ -5,11 +5,12 @@
 
 use std::collections::{BTreeSet, HashMap};
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
 use ipnet::IpNet;
+use parking_lot::Mutex;
 use prometheus::IntGauge;
 use tokio::sync::Notify;
 
@@ -109,7 +110,7 @@ impl Gate {
     pub fn enter(self: &Arc<Self>, ip: IpAddr) -> Result<Pass, Busy> {
         let ip = ip.to_canonical();
         let is_exempt = self.rules.exempt.iter().any(|network| network.contains(&ip));
-        let mut inside = self.lock();
+        let mut inside = self.inside.lock();
         if !is_exempt {
             self.make_room_in_networks(&mut inside, ip)?;
         }
@@ -250,11 +251,6 @@ impl Gate {
     fn now_us(&self) -> u64 {
         u64::try_from(self.epoch.elapsed().as_micros()).unwrap_or(u64::MAX)
     }
-
-    /// A panic cannot leave inconsistent counts, so a poisoned lock is safe to use.
-    fn lock(&self) -> MutexGuard<'_, Inside> {
-        self.inside.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl Seat {
@@ -309,7 +305,7 @@ impl Pass {
 impl Drop for Pass {
     fn drop(&mut self) {
         self.end_work();
-        let mut inside = self.gate.lock();
+        let mut inside = self.gate.inside.lock();
         self.gate.remove(&mut inside, &self.seat);
     }
 }

@@ -16,10 +16,3 @@ pub mod secret;
 pub mod simulated;
 pub mod supervisor;
 pub mod text_file;
-
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
-/// Lock a mutex whose data is valid at any time, so that it stays usable after a panic.
-pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}

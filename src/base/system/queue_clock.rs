@@ -9,9 +9,9 @@
 use std::fs::File;
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 
 use super::clock::{self, micros, wall_us};
@@ -125,7 +125,7 @@ impl QueueClock {
     }
 
     fn advanced(&self) -> MutexGuard<'_, (Timeline, Instant)> {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         let now = clock::now();
         let elapsed = now.saturating_duration_since(state.1);
         state.0.advance(elapsed, wall_us());

@@ -7,14 +7,15 @@ use std::os::unix::fs::{
     FileTypeExt as _, MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _,
 };
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{self, Receiver, SyncSender};
-use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use parking_lot::{Condvar, Mutex};
+
 use super::metrics::METRICS;
-use crate::base::system::lock;
 
 /// The file names senders and recipients, so only the node's user and group may read it.
 const MODE: u32 = 0o640;
@@ -126,7 +127,7 @@ impl LineWriter {
 
     /// Go on at another target, behind what is being written.
     pub(super) fn replace(&self, target: Target) {
-        *lock(&self.shared.next) = Some(target);
+        *self.shared.next.lock() = Some(target);
         // If the channel is full, the thread is awake and will check for a new target.
         let _ = self.items.try_send(Item::Wake);
     }
@@ -134,9 +135,8 @@ impl LineWriter {
     /// Wait until all lines are written. Returns the number of unwritten lines after the timeout.
     pub(super) fn flush(&self, within: Duration) -> u64 {
         let sent = self.shared.sent.load(Ordering::Relaxed);
-        let done = lock(&self.shared.done);
-        let waited = self.shared.done_changed.wait_timeout_while(done, within, |done| *done < sent);
-        let (done, _) = waited.unwrap_or_else(PoisonError::into_inner);
+        let mut done = self.shared.done.lock();
+        self.shared.done_changed.wait_while_for(&mut done, |done| *done < sent, within);
         sent.saturating_sub(*done)
     }
 }
@@ -168,7 +168,7 @@ fn write_lines(items: &Receiver<Item>, shared: &Shared, output: &mut Output<'_>)
             }
         }
         output.write();
-        *lock(&shared.done) += lines;
+        *shared.done.lock() += lines;
         shared.done_changed.notify_all();
         // The wake-up may have found a full channel.
         output.follow();
@@ -221,7 +221,7 @@ impl<'a> Output<'a> {
 
     /// Switch to the next target, if there is one.
     fn follow(&mut self) {
-        let next = lock(&self.shared.next).take();
+        let next = self.shared.next.lock().take();
         if let Some(next) = next {
             self.write();
             self.switch(next);

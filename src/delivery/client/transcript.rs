@@ -1,8 +1,8 @@
 //! Records a dialog with a server line by line, without sending a message.
 
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
@@ -59,7 +59,7 @@ impl Client {
                 dialog.add(Speaker::Note, &text, Some(Grade::Bad));
             }
         }
-        dialog.lines.into_inner().unwrap_or_else(PoisonError::into_inner)
+        dialog.lines.into_inner()
     }
 
     async fn talk(
@@ -118,7 +118,7 @@ impl Dialog {
     }
 
     fn add(&self, by: Speaker, line: &str, grade: Option<Grade>) {
-        let mut lines = self.lines.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut lines = self.lines.lock();
         if lines.len() < LINES_MAX || grade.is_some() {
             lines.push(TranscriptLine { by, line: line.to_owned(), grade });
         }
@@ -126,7 +126,7 @@ impl Dialog {
 
     /// Replace the grade of the last reply.
     fn judge(&self, (grade, remark): (Grade, Option<&'static str>)) {
-        let mut lines = self.lines.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut lines = self.lines.lock();
         if let Some(last) = lines.last_mut() {
             last.grade = Some(grade);
         }

@@ -6,10 +6,10 @@
 use std::collections::HashMap;
 use std::fmt;
 use std::net::SocketAddr;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use mxfleet_cluster::{Extension, Extensions};
+use parking_lot::{Mutex, MutexGuard};
 
 use super::Hop;
 use crate::base::smtp::{Answer, Enhanced, Reply, Response, Stage};
@@ -112,7 +112,7 @@ impl Known {
     }
 
     fn lock(&self) -> MutexGuard<'_, HashMap<(String, SocketAddr), (Workarounds, Instant)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

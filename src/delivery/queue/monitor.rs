@@ -1,10 +1,11 @@
 //! The customers' servers that this host has problems with.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use mxfleet_cluster::{Finding, ProblemKind, ServerProblem, State};
+use parking_lot::{Mutex, MutexGuard};
 
 use super::health::{Observation, ServerHealth, classify_temporary};
 use crate::base::system::clock::{self, millis, wall_ms};
@@ -28,7 +29,7 @@ pub struct ServerMonitor {
 
 impl ServerMonitor {
     fn lock(&self) -> MutexGuard<'_, HashMap<String, ServerHealth>> {
-        self.servers.lock().unwrap_or_else(PoisonError::into_inner)
+        self.servers.lock()
     }
 
     /// Record the result of an attempt for one recipient of a customer's domain.
@@ -49,7 +50,7 @@ impl ServerMonitor {
             running.filter_map(|row| row.destination.relayed_domain().map(str::to_owned)).collect()
         });
         let servers = self.lock();
-        let mut running = self.running.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut running = self.running.lock();
         running.retain(|domain, _| domains.contains(domain));
         let is_silent = |domain: &String| {
             let last_ms = servers.get(domain).map_or(0, |health| health.last_ms);

@@ -3,8 +3,10 @@
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Instant;
+
+use parking_lot::Mutex;
 
 /// Maximum number of addresses. A fleet has a few; strangers can imitate any number.
 const ALIASES_MAX: usize = 1000;
@@ -19,7 +21,7 @@ pub struct Aliases(Arc<Mutex<HashMap<SocketAddr, Instant>>>);
 impl Aliases {
     /// Add an address. If there are too many, the oldest one is forgotten.
     pub(super) fn insert(&self, address: SocketAddr, until: Instant) {
-        let mut aliases = self.lock();
+        let mut aliases = self.0.lock();
         if aliases.len() >= ALIASES_MAX
             && let Some((&oldest, _)) = aliases.iter().min_by_key(|(_, until)| **until)
         {
@@ -29,11 +31,7 @@ impl Aliases {
     }
 
     pub(super) fn contains(&self, address: SocketAddr, now: Instant) -> bool {
-        self.lock().get(&address).is_some_and(|until| now < *until)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, HashMap<SocketAddr, Instant>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().get(&address).is_some_and(|until| now < *until)
     }
 }
 
@@ -50,7 +48,7 @@ mod tests {
         for port in 1..=2000 {
             aliases.insert(at(port), now + Duration::from_secs(port.into()));
         }
-        assert_eq!(aliases.lock().len(), ALIASES_MAX);
+        assert_eq!(aliases.0.lock().len(), ALIASES_MAX);
         assert!(aliases.contains(at(2000), now) && !aliases.contains(at(1000), now));
         assert!(!aliases.contains(at(2000), now + Duration::from_secs(2000)));
     }

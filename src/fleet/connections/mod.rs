@@ -9,10 +9,10 @@ mod share;
 mod tests;
 
 use std::net::SocketAddr;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use mxfleet_cluster::{CONNECTION_REPORTS_MAX, Cluster, Command};
+use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use crate::base::system::clock::wall_ms;
@@ -61,7 +61,7 @@ impl FleetConnections {
     async fn adapt(&self, host: u64, queue: &QueueManager) {
         let step = || {
             let loads = queue.schedule(|schedule| schedule::loads(schedule, Instant::now()));
-            self.lock().step(&self.cluster.view(), host, &loads, Instant::now())
+            self.shares.lock().step(&self.cluster.view(), host, &loads, Instant::now())
         };
         let mut step_result = step();
         if step_result.is_lowered {
@@ -76,16 +76,12 @@ impl FleetConnections {
             }
         }
     }
-
-    fn lock(&self) -> MutexGuard<'_, HostShares> {
-        self.shares.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl ConnectionShares for FleetConnections {
     fn share(&self, server: SocketAddr, limit: u32) -> u32 {
         let Some(host) = self.cluster.node_id() else { return limit };
         let share = self.cluster.view().connections().share(server, host, limit);
-        self.lock().allowed(server, &share, self.cluster.is_current())
+        self.shares.lock().allowed(server, &share, self.cluster.is_current())
     }
 }

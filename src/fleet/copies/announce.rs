@@ -11,7 +11,7 @@ use futures_util::future::BoxFuture;
 use tokio::time::timeout;
 
 use super::ledger::Announcement;
-use super::{Copies, Inner, lock, restart};
+use super::{Copies, Inner, restart};
 use crate::base::smtp::Destination;
 use crate::delivery::worker::{Clearance, Doubt, Holders};
 use crate::spool::EntryId;
@@ -28,17 +28,17 @@ impl Holders for Copies {
             if announcement == Announcement::Unanswered && inner.is_sole_owner() {
                 // A holder that knows of the delivery corrects those that do not.
                 let (silent, holders) = {
-                    let ledger = lock(&inner.ledger);
+                    let ledger = inner.ledger.lock();
                     (ledger.silent(), ledger.holders(id))
                 };
                 if holders.iter().all(|holder| silent.contains(holder)) {
-                    lock(&inner.sending).add(id, to, Instant::now());
+                    inner.sending.lock().add(id, to, Instant::now());
                     inner.copy_stored(id).await;
                 }
             }
             let clearance = clearance(inner, id, announcement);
             if clearance != Clearance::Wait {
-                lock(&inner.sending).add(id, to, Instant::now());
+                inner.sending.lock().add(id, to, Instant::now());
                 if inner.restart.is_recorded(to) {
                     restart::record_unreachable(inner, false).await;
                 }
@@ -48,14 +48,14 @@ impl Holders for Copies {
     }
 
     fn unreachable(&self, destination: &Destination) {
-        lock(&self.inner.sending).add_unreachable(destination, Instant::now());
+        self.inner.sending.lock().add_unreachable(destination, Instant::now());
     }
 }
 
 /// Returns when the holders know that a message is being delivered, or do not answer.
 async fn inform_holders(inner: &Inner, id: EntryId) -> Announcement {
     let is_older = inner.restart.is_older(id);
-    let announcement = || lock(&inner.ledger).announce(id, is_older, Instant::now());
+    let announcement = || inner.ledger.lock().announce(id, is_older, Instant::now());
     if announcement() == Announcement::Confirmed {
         return Announcement::Confirmed;
     }
@@ -70,7 +70,7 @@ async fn inform_holders(inner: &Inner, id: EntryId) -> Announcement {
         }
     };
     timeout(PATIENCE, answer).await.unwrap_or_else(|_| {
-        lock(&inner.ledger).stop_awaiting(id);
+        inner.ledger.lock().stop_awaiting(id);
         match announcement() {
             Announcement::Awaited => Announcement::Unverified,
             answer => answer,
@@ -94,7 +94,7 @@ fn clearance(inner: &Inner, id: EntryId, announcement: Announcement) -> Clearanc
     if inner.is_sole_owner() {
         return Clearance::Send;
     }
-    match lock(&inner.marked_in_isolation).as_mut().map(|marked| marked.insert(id)) {
+    match inner.marked_in_isolation.lock().as_mut().map(|marked| marked.insert(id)) {
         Some(true) => Clearance::Mark(Doubt::Unanswered),
         None if is_unanswered => Clearance::Wait,
         Some(false) | None => Clearance::Send,

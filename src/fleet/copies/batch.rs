@@ -10,7 +10,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
 use super::messages::{Call, Copied, Reply};
-use super::{Inner, lock, read};
+use super::{Inner, read};
 use crate::fleet::messages::{PIECES, SentMessage, send_text};
 use crate::spool::{EntryId, Message};
 
@@ -83,7 +83,7 @@ impl Inner {
     ) -> Result<(), NotStored> {
         let (result, stored) = oneshot::channel();
         let is_sending = {
-            let mut outgoing = lock(&self.outgoing);
+            let mut outgoing = self.outgoing.lock();
             let outgoing = outgoing.entry(holder).or_default();
             outgoing.pending.push(Pending { message, is_at_rest, source, result });
             std::mem::replace(&mut outgoing.is_sending, true)
@@ -100,7 +100,7 @@ impl Inner {
         tokio::task::yield_now().await;
         loop {
             let (batch, is_last, call) = {
-                let mut outgoing = lock(&self.outgoing);
+                let mut outgoing = self.outgoing.lock();
                 let outgoing = outgoing.entry(holder).or_default();
                 let batch = next_batch(&mut outgoing.pending);
                 outgoing.is_sending = !batch.is_empty();

@@ -13,7 +13,7 @@ use tokio::time::{sleep, timeout};
 
 use super::batch::timeout_of;
 use super::messages::Call;
-use super::{Inner, lock, read};
+use super::{Inner, read};
 
 /// A host that takes longer for a small message is avoided, so that it does not delay all mail.
 pub(super) const SLOW: Duration = Duration::from_millis(500);
@@ -57,7 +57,7 @@ impl Inner {
         if state.losses().epoch(self.node).is_some() {
             return None; // the copy would be taken over at once
         }
-        let avoided = lock(&self.avoided);
+        let avoided = self.avoided.lock();
         let own_zone = state.hosts().get(self.node).and_then(|host| host.zone.as_ref());
         let others = state.hosts().iter().filter(|host| {
             let is_lost = state.losses().epoch(host.id).is_some();
@@ -73,14 +73,14 @@ impl Inner {
         let mut equal: Vec<u64> =
             usable.iter().filter(|h| class(h) == best).map(|h| h.id).collect();
         equal.sort_unstable_by_key(|id| (*id < self.node, *id));
-        lock(&self.fitness).best(&equal)
+        self.fitness.lock().best(&equal)
     }
 
     /// A host has failed to store a copy in time.
     pub(super) fn avoid(&self, holder: u64, fault: Fault, why: &str) {
         let (since, process) = (Instant::now(), process_of(self, holder));
         let avoided = Avoided { fault, since, process, is_being_tested: false };
-        if lock(&self.avoided).insert(holder, avoided).is_none() {
+        if self.avoided.lock().insert(holder, avoided).is_none() {
             let host = self.name_of(holder);
             tracing::warn!(
                 "host {host} did not store a copy of a message, and is avoided until it passes a \
@@ -91,7 +91,7 @@ impl Inner {
 }
 
 fn process_of(inner: &Inner, host: u64) -> Option<u64> {
-    lock(&inner.listed).get(&host).map(|listing| listing.process)
+    inner.listed.lock().get(&host).map(|listing| listing.process)
 }
 
 /// Test the hosts that are avoided. No test waits for that of another host.
@@ -100,11 +100,11 @@ pub(super) async fn test_avoided(inner: &Arc<Inner>) {
     loop {
         sleep(TEST_EVERY).await;
         while tests.try_join_next().is_some() {}
-        if lock(&inner.avoided).is_empty() {
+        if inner.avoided.lock().is_empty() {
             continue;
         }
         let (state, next) = (inner.cluster.view(), inner.choose_holder(&[], CopyRule::Prefer));
-        let mut avoided = lock(&inner.avoided);
+        let mut avoided = inner.avoided.lock();
         let has_other = next.is_some_and(|next| !avoided.contains_key(&next));
         avoided.retain(|host, _| state.hosts().get(*host).is_some());
         for (host, avoided) in avoided.iter_mut().filter(|(_, one)| !one.is_being_tested) {
@@ -131,11 +131,11 @@ async fn test(inner: Arc<Inner>, holder: u64) {
         }
     };
     let Some(fault) = fault else {
-        lock(&inner.avoided).remove(&holder);
+        inner.avoided.lock().remove(&holder);
         inner.review.notify_one();
         return tracing::info!("host {} can store copies again", inner.name_of(holder));
     };
-    if let Some(avoided) = lock(&inner.avoided).get_mut(&holder) {
+    if let Some(avoided) = inner.avoided.lock().get_mut(&holder) {
         (avoided.fault, avoided.is_being_tested) = (fault, false);
     }
 }

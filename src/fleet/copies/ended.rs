@@ -10,10 +10,10 @@ use std::io;
 use std::ops::Range;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::Mutex;
+
+use parking_lot::Mutex;
 
 use super::entries::{self, BYTES, Entry};
-use crate::base::system::lock;
 use crate::base::telemetry::metrics::METRICS;
 use crate::spool::EntryId;
 
@@ -58,7 +58,7 @@ impl Ended {
 
     /// Add the ends that `take` returns. No search runs between the two steps.
     pub(super) fn add(&self, take: impl FnOnce() -> Vec<EntryId>) -> Vec<EntryId> {
-        let mut unwritten = lock(&self.unwritten);
+        let mut unwritten = self.unwritten.lock();
         let ids = take();
         if unwritten.len() < UNWRITTEN_MAX {
             unwritten.extend(&ids);
@@ -69,10 +69,10 @@ impl Ended {
     /// Write the new ends to stable storage. Blocks.
     pub(super) fn write(&self) -> io::Result<()> {
         self.with_files(|files| {
-            let ids = lock(&self.unwritten).clone();
+            let ids = self.unwritten.lock().clone();
             if !ids.is_empty() {
                 self.append(files, &ids)?;
-                lock(&self.unwritten).drain(..ids.len());
+                self.unwritten.lock().drain(..ids.len());
             }
             Ok(())
         })
@@ -116,7 +116,7 @@ impl Ended {
             let mut look = |id: EntryId, is_valid: &dyn Fn() -> bool| {
                 period_us.contains(&id.micros()) && look(id, is_valid)
             };
-            let mut is_done = lock(&self.unwritten).iter().any(|id| look(*id, &|| true));
+            let mut is_done = self.unwritten.lock().iter().any(|id| look(*id, &|| true));
             let recent = files.all.iter().filter(|(_, file)| file.newest_us >= period_us.start);
             for (number, file) in recent.rev() {
                 if is_done {
@@ -137,7 +137,7 @@ impl Ended {
     }
 
     fn with_files<T>(&self, work: impl FnOnce(&mut Files) -> T) -> T {
-        work(lock(&self.files).get_or_insert_with(|| self.check()))
+        work(self.files.lock().get_or_insert_with(|| self.check()))
     }
 
     /// Read all files, and report what is invalid.

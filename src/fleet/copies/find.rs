@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use futures_util::future::join_all;
 
+use super::Inner;
 use super::evidence::{Activity, Found};
 use super::messages::{Call, Reply};
-use super::{Inner, lock};
 use crate::spool::{EntryId, Hold};
 
 /// Messages in one call, whose answer must fit into its body.
@@ -102,7 +102,7 @@ pub(super) async fn answer(
     let in_spool = |id: EntryId| match inner.spool.hold_of(id)? {
         Hold::No | Hold::Operator => Some((id, Found::Owner(inner.number))),
         Hold::Copy { owner: of, .. } if of == owner => {
-            let mut activity = lock(&inner.activity);
+            let mut activity = inner.activity.lock();
             if caller != owner {
                 // The caller takes the message over, and announces nothing to this host.
                 activity.entry(id).or_insert(Activity::Unreported);

@@ -2,17 +2,18 @@
 
 use std::collections::HashMap;
 use std::sync::atomic::AtomicU32;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Instant;
 
 use futures_util::future::BoxFuture;
 use mxfleet_cluster::{PeerHandler, PeerTail};
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::evidence::Activity;
 use super::messages::{Call, Listed, Reply, Waiting};
 use super::postponed::Postponed;
-use super::{Inner, find, lock, status};
+use super::{Inner, find, status};
 use crate::base::telemetry::metrics::METRICS;
 use crate::delivery::worker::QueueManager;
 use crate::fleet::messages::Texts;
@@ -166,7 +167,7 @@ impl Holder {
         let copies = self.spool().with_hold(|hold| hold.owner() == Some(owner)).into_iter();
         let listed = |(id, hold)| Listed {
             id,
-            activity: lock(&self.inner.activity).get(&id).copied().unwrap_or(Activity::AtRest),
+            activity: self.inner.activity.lock().get(&id).copied().unwrap_or(Activity::AtRest),
             open: self.spool().open_recipients(id),
             is_outgoing: matches!(hold, Hold::Outgoing { .. }),
         };
@@ -179,7 +180,7 @@ impl Holder {
         self.check_not_lost(owner)?;
         let (ids, missing): (Vec<_>, Vec<_>) =
             ids.into_iter().partition(|id| self.is_copy_of(owner, *id));
-        lock(&self.inner.activity).extend(ids.into_iter().map(|id| (id, Activity::Active)));
+        self.inner.activity.lock().extend(ids.into_iter().map(|id| (id, Activity::Active)));
         Ok(Reply::Missing { missing, queued: 0 })
     }
 
@@ -236,7 +237,7 @@ impl Holder {
         for id in ids {
             if let Some(hold) = self.spool().hold_of(id).filter(|hold| hold.owner() == Some(former))
             {
-                lock(&self.inner.activity).insert(id, Activity::Unreported);
+                self.inner.activity.lock().insert(id, Activity::Unreported);
                 let hold = Hold::Copy { owner, held: hold.is_held() };
                 self.spool().update_copy(id, Some(former), &[], hold);
             }
@@ -246,7 +247,7 @@ impl Holder {
 
     /// The owner of a copy is not delivering it. Returns whether it may have been.
     pub(super) fn settle(&self, id: EntryId) -> bool {
-        let mut activity = lock(&self.inner.activity);
+        let mut activity = self.inner.activity.lock();
         let was_active = activity.remove(&id).is_some();
         // Most copies wait for days, so only the active ones should use memory.
         let wanted = ACTIVE_MIN.max(2 * activity.len());

@@ -5,18 +5,19 @@
 //! are delivered as usual.
 
 use std::collections::HashSet;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use mxfleet_cluster::settings::{self, CopyRule};
 use mxfleet_cluster::{Host, LossCommand, State};
+use parking_lot::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use super::announce::PATIENCE;
 use super::messages::Call;
 use super::protocol::{self, Contact, Duty, Loss};
-use super::{Inner, find, has_left, lock, verify};
+use super::{Inner, find, has_left, verify};
 use crate::base::system::clock::wall_ms;
 use crate::delivery::worker::{Doubt, QueueManager};
 use crate::spool::EntryId;
@@ -64,7 +65,7 @@ pub(super) async fn stay_in_touch(inner: &Arc<Inner>, queue: &QueueManager) {
         loop {
             let start = Instant::now();
             sleep(CHECK_EVERY).await;
-            *lock(&waited) += CHECK_EVERY;
+            *waited.lock() += CHECK_EVERY;
             if start.elapsed() >= PATIENCE {
                 inner.forget_activity();
             }
@@ -74,9 +75,9 @@ pub(super) async fn stay_in_touch(inner: &Arc<Inner>, queue: &QueueManager) {
         let mut in_touch = Instant::now();
         loop {
             sleep(CHECK_EVERY).await;
-            let contact = contact(inner, in_touch.elapsed(), *lock(&waited));
+            let contact = contact(inner, in_touch.elapsed(), *waited.lock());
             if contact.is_current && contact.loss.is_none() {
-                (in_touch, *lock(&waited)) = (Instant::now(), Duration::ZERO);
+                (in_touch, *waited.lock()) = (Instant::now(), Duration::ZERO);
             }
             act(inner, queue, contact).await;
         }
@@ -101,26 +102,26 @@ fn contact(inner: &Inner, silent: Duration, waited: Duration) -> Contact {
 async fn act(inner: &Arc<Inner>, queue: &QueueManager, contact: Contact) {
     let is_late = contact.waited >= contact.isolation_wait;
     {
-        let mut marked = lock(&inner.marked_in_isolation);
+        let mut marked = inner.marked_in_isolation.lock();
         *marked = is_late.then(|| marked.take().unwrap_or_default());
     }
     match protocol::duty(contact) {
         Duty::Deliver => resume(inner, queue).await,
         Duty::Continue => {}
         Duty::Suspend => {
-            let (holders, mut silent) = (lock(&inner.ledger).hosts(), HashSet::new());
+            let (holders, mut silent) = (inner.ledger.lock().hosts(), HashSet::new());
             for holder in holders {
                 if inner.status_of(holder).await.is_none() {
                     silent.insert(holder);
                 }
             }
-            let ids = lock(&inner.ledger).held_by(|holder| silent.contains(&holder));
+            let ids = inner.ledger.lock().held_by(|holder| silent.contains(&holder));
             suspend(inner, queue, ids).await;
         }
         Duty::Ask(loss) => {
             // Others take over only the mail that a removed host left on this disk.
             if u64::from(loss.host) == inner.node {
-                let ids = lock(&inner.ledger).held_by(|_| true);
+                let ids = inner.ledger.lock().held_by(|_| true);
                 suspend(inner, queue, ids).await;
             }
             match give_up_taken_over(inner, queue, loss, is_late).await {
@@ -133,7 +134,7 @@ async fn act(inner: &Arc<Inner>, queue: &QueueManager, contact: Contact) {
 
 /// Take messages out of the schedule.
 async fn suspend(inner: &Inner, queue: &QueueManager, ids: Vec<EntryId>) {
-    let known = lock(&inner.waiting).clone();
+    let known = inner.waiting.lock().clone();
     let (mut taking, mut suspended) = (JoinSet::new(), Vec::new());
     for id in ids.into_iter().filter(|id| !known.contains(id)) {
         if taking.len() >= AT_ONCE {
@@ -153,16 +154,16 @@ async fn suspend(inner: &Inner, queue: &QueueManager, ids: Vec<EntryId>) {
              them over"
         );
     }
-    lock(&inner.waiting).extend(suspended);
+    inner.waiting.lock().extend(suspended);
 }
 
 /// Deliver the messages that waited.
 async fn resume(inner: &Inner, queue: &QueueManager) {
-    let waiting = std::mem::take(&mut *lock(&inner.waiting));
+    let waiting = std::mem::take(&mut *inner.waiting.lock());
     for id in waiting {
         if let Err(error) = queue.adopt(id).await {
             tracing::warn!(%id, %error, "cannot read a message that waited; trying again");
-            lock(&inner.waiting).insert(id);
+            inner.waiting.lock().insert(id);
         }
     }
 }
@@ -203,7 +204,7 @@ async fn give_up_taken_over(
     if verified.busy > 0 && !is_late {
         return Err("it is delivering messages that another host has taken over".to_owned());
     }
-    let waiting = if is_complete { HashSet::new() } else { lock(&inner.waiting).clone() };
+    let waiting = if is_complete { HashSet::new() } else { inner.waiting.lock().clone() };
     for id in waiting {
         verify::mark(queue, id, Doubt::Unanswered).await;
     }

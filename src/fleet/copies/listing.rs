@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::messages::{Call, Listed, Reply};
 use super::verify::Reports;
-use super::{Inner, lock, orphans};
+use super::{Inner, orphans};
 
 /// The state of a host when its copies were listed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -21,7 +21,7 @@ pub(super) async fn list(
     holder: u64,
     mut reports: Option<&mut Reports>,
 ) -> Result<(), String> {
-    let (mut after, mut known) = (None, lock(&inner.ledger).held_at(holder));
+    let (mut after, mut known) = (None, inner.ledger.lock().held_at(holder));
     let (mut orphans, mut is_behind) = (Vec::new(), false);
     loop {
         let reply = inner.ask(holder, Call::List { after }.encode()).await?;
@@ -41,7 +41,7 @@ pub(super) async fn list(
                 let report = reports.entry(id).or_insert((activity, false));
                 *report = (report.0.max(activity), report.1 || lacks_results);
             }
-            lock(&inner.ledger).add_listed(holder, id);
+            inner.ledger.lock().add_listed(holder, id);
         }
     }
     if is_behind {
@@ -49,9 +49,9 @@ pub(super) async fn list(
         inner.restart.note_rollback(&format!("{host} has results of deliveries that it lacks"));
     }
     // What is left was there before, and is not there any more: it may have been taken over.
-    lock(&inner.ledger).remove(holder, known.iter().copied());
+    inner.ledger.lock().remove(holder, known.iter().copied());
     known.retain(|id| inner.spool.owns(*id));
-    lock(&inner.ledger).unverified.extend(known);
+    inner.ledger.lock().unverified.extend(known);
     match inner.loss(&inner.cluster.view()) {
         _ if orphans.is_empty() => Ok(()),
         Some(_) => Err("this host has not returned yet".to_owned()),

@@ -49,11 +49,12 @@ mod verify;
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use mxfleet_cluster::settings::{self, CopyRule};
 use mxfleet_cluster::{Cluster, Host, HostState, PeerError, Presence, Topic};
+use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -76,7 +77,6 @@ use self::review::Review;
 use self::sending::Sending;
 pub use self::status::CopyStatus;
 use self::transfer::Transfer;
-use crate::base::system::lock;
 use crate::base::system::random::random_u64;
 use crate::base::telemetry::metrics::METRICS;
 use crate::delivery::worker::QueueManager;
@@ -233,18 +233,18 @@ impl Copies {
         if !ids.is_empty() {
             tracing::warn!("{} messages wait until this host has reached the fleet", ids.len());
         }
-        lock(&self.inner.waiting).extend(ids);
+        self.inner.waiting.lock().extend(ids);
     }
 
     /// Whether a queued message has no copy, although there are other hosts.
     pub fn lacks_copy(&self, id: EntryId) -> bool {
-        lock(&self.inner.ledger).holders(id).is_empty() && self.inner.has_others()
+        self.inner.ledger.lock().holders(id).is_empty() && self.inner.has_others()
     }
 
     /// Whether no host that answers has a copy about which this one has yet to decide. Until then,
     /// an empty queue does not show that this host can leave.
     pub fn is_settled(&self) -> bool {
-        self.inner.is_reviewed.load(Ordering::Relaxed) && !lock(&self.inner.ledger).must_release()
+        self.inner.is_reviewed.load(Ordering::Relaxed) && !self.inner.ledger.lock().must_release()
     }
 
     /// Run until `stop`. The messages of lost hosts are added to `queue`. While this host
@@ -330,14 +330,14 @@ impl Inner {
         let ids = self.ended.add(|| self.spool.take_ended());
         if !ids.is_empty() {
             let witness = self.witness();
-            let mut ledger = lock(&self.ledger);
+            let mut ledger = self.ledger.lock();
             ids.into_iter().for_each(|id| ledger.finish(id, witness));
         }
     }
 
     /// The host that records the ends of which no holder learns. So each end is on two disks.
     fn witness(&self) -> Option<u64> {
-        let silent = lock(&self.ledger).silent();
+        let silent = self.ledger.lock().silent();
         self.choose_holder(&silent, CopyRule::Prefer)
     }
 
@@ -350,14 +350,14 @@ impl Inner {
     /// They report all their copies again, as after a restart.
     fn forget_activity(&self) {
         for (id, _) in self.spool.with_hold(Hold::is_copy) {
-            lock(&self.activity).entry(id).or_insert(Activity::Unreported);
+            self.activity.lock().entry(id).or_insert(Activity::Unreported);
         }
         self.process.store(random_u64(), Ordering::Relaxed);
     }
 
     /// List the copies on a host in the next review.
     fn list_again(&self, holder: u64) {
-        lock(&self.listed).entry(holder).and_modify(|listing| listing.version = None);
+        self.listed.lock().entry(holder).and_modify(|listing| listing.version = None);
     }
 
     /// The other hosts, except those that are lost or may be switched off.

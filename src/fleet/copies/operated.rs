@@ -9,7 +9,7 @@ use tokio::time::timeout;
 use super::evidence::Found;
 use super::holder::Holder;
 use super::messages::{Call, IDS_MAX, Reply};
-use super::{Copies, find, lock};
+use super::{Copies, find};
 use crate::spool::{EntryId, Hold};
 
 /// Time for the answer of a holder. Somebody waits for it.
@@ -41,8 +41,8 @@ impl Copies {
         };
         let may_have = |host: u64, id: EntryId| {
             let is_unlisted =
-                inner.restart.is_older(id) && !lock(&inner.listed).contains_key(&host);
-            is_unlisted || lock(&inner.ledger).may_hold(host, id)
+                inner.restart.is_older(id) && !inner.listed.lock().contains_key(&host);
+            is_unlisted || inner.ledger.lock().may_hold(host, id)
         };
         let mut hosts = inner.others();
         hosts.retain(|host| !silent.contains(host) && ids.iter().any(|id| may_have(*host, *id)));
@@ -52,7 +52,7 @@ impl Copies {
         };
         silent.extend(join_all(hosts.into_iter().map(inform)).await.into_iter().flatten());
         // This reaches silent holders later, and corrects a report that was on its way.
-        ids.iter().for_each(|id| lock(&inner.ledger).outdate(*id));
+        ids.iter().for_each(|id| inner.ledger.lock().outdate(*id));
         ids.iter().filter(|id| silent.iter().any(|host| may_have(*host, **id))).count() as u64
     }
 }

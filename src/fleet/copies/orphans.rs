@@ -7,7 +7,7 @@ use std::sync::Arc;
 use super::evidence::{self, Orphan};
 use super::ledger::Release;
 use super::messages::{Call, IDS_MAX};
-use super::{Inner, find, lock};
+use super::{Inner, find};
 use crate::spool::EntryId;
 
 /// Decide about copies at `holder`. After an error, this must be repeated.
@@ -29,7 +29,7 @@ pub(super) async fn resolve(
     for id in ids.iter().copied().filter(|id| !inner.spool.owns(*id)) {
         match evidence::of_this_host(findings.of(id), number, inner.spool.hold_of(id), has_answered)
         {
-            Orphan::Release => lock(&inner.ledger).release(holder, id, Release::Ended),
+            Orphan::Release => inner.ledger.lock().release(holder, id, Release::Ended),
             Orphan::Assign(owner) => assigned.entry(owner).or_default().push(id),
             Orphan::Deliver { is_possible } => {
                 lost[usize::from(is_possible || !is_complete)].push(id);

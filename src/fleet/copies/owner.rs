@@ -8,11 +8,11 @@ use mxfleet_cluster::settings::{self, CopyRule};
 use mxfleet_cluster::{State, Topic};
 use tokio::sync::mpsc;
 
+use super::Inner;
 use super::batch::{NotStored, Source, timeout_of};
 use super::choice::{Fault, SLOW};
 use super::ledger::Release;
 use super::messages::Call;
-use super::{Inner, lock};
 use crate::base::smtp::Envelope;
 use crate::base::telemetry::metrics::METRICS;
 use crate::fleet::messages::{PIECES, SentMessage};
@@ -62,7 +62,7 @@ impl Replica for Replicator {
             }
             // A fleet of one host has nowhere to copy them.
             if self.0.has_others() {
-                lock(&self.0.ledger).uncopied().insert(queued.id);
+                self.0.ledger.lock().uncopied().insert(queued.id);
                 METRICS.messages_without_copy.inc();
                 METRICS.messages_accepted_without_copy_total.inc();
             }
@@ -107,7 +107,7 @@ impl Inner {
             Ok(Ok(Some(message))) if message.hold.is_ours() => {
                 let rule = rule_for(&self.cluster.view(), &message.envelope);
                 if rule == CopyRule::Off {
-                    lock(&self.ledger).exempt(id);
+                    self.ledger.lock().exempt(id);
                     return true;
                 }
                 let message = Arc::new(message);
@@ -154,7 +154,7 @@ impl Inner {
         let limit = SLOW + timeout_of(message.bytes).saturating_sub(timeout_of(0));
         let mut copy = Unconfirmed { inner: self, holder, id: Some(id) };
         let is_active = {
-            let (sending, envelope) = (lock(&self.sending), &message.envelope);
+            let (sending, envelope) = (self.sending.lock(), &message.envelope);
             let mut recipients = envelope.recipients.iter();
             !message.held && recipients.any(|to| sending.works(&envelope.destination(to)))
         };
@@ -165,7 +165,7 @@ impl Inner {
                 if start.elapsed() > limit {
                     self.avoid(holder, Fault::Slow, "it is slow");
                 }
-                lock(&self.ledger).add(holder, id, is_active.then(Instant::now));
+                self.ledger.lock().add(holder, id, is_active.then(Instant::now));
                 self.copied.notify_one();
                 METRICS.message_copies_total.with_label_values(&["stored"]).inc();
             }
@@ -192,7 +192,7 @@ struct Unconfirmed<'a> {
 impl Drop for Unconfirmed<'_> {
     fn drop(&mut self) {
         if let Some(id) = self.id {
-            lock(&self.inner.ledger).release(self.holder, id, Release::Surplus);
+            self.inner.ledger.lock().release(self.holder, id, Release::Surplus);
             self.inner.list_again(self.holder);
         }
     }

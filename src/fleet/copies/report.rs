@@ -17,10 +17,10 @@ use futures_util::stream::FuturesUnordered;
 use mxfleet_cluster::settings::CopyRule;
 use tokio::time::{sleep, sleep_until, timeout};
 
+use super::Inner;
 use super::announce::PATIENCE;
 use super::ledger::{Release, SETTLED_AFTER};
 use super::messages::{Call, IDS_MAX, Reply, Waiting};
-use super::{Inner, lock};
 use crate::base::telemetry::metrics::METRICS;
 use crate::delivery::worker::QueueManager;
 use crate::spool::{EntryId, Spool};
@@ -55,7 +55,7 @@ impl Reporter<'_> {
         let (mut compared, mut with_states) = (Instant::now(), false);
         let mut gathered = pin!(self.gather());
         loop {
-            let is_idle = lock(&inner.ledger).is_empty();
+            let is_idle = inner.ledger.lock().is_empty();
             tokio::select! {
                 () = sleep_until((compared + if is_idle { IDLE } else { EVERY }).into()) => {
                     compared = Instant::now();
@@ -69,7 +69,7 @@ impl Reporter<'_> {
                     busy.remove(&holder);
                 }
             }
-            let uninformed = lock(&inner.ledger).uninformed(with_states);
+            let uninformed = inner.ledger.lock().uninformed(with_states);
             for holder in uninformed.into_iter().filter(|holder| busy.insert(*holder)) {
                 reports.push(async move {
                     if let Err(why) = self.report(holder, with_states).await {
@@ -94,7 +94,7 @@ impl Reporter<'_> {
             // Nothing is running any more, so there is no reason to wait until messages settle.
             self.compare(Instant::now() + SETTLED_AFTER);
             let with_states = self.has_valid_states();
-            let uninformed = || lock(&self.inner.ledger).uninformed(with_states);
+            let uninformed = || self.inner.ledger.lock().uninformed(with_states);
             let inform = |holder| async move {
                 while uninformed().contains(&holder) {
                     self.report(holder, with_states).await?;
@@ -112,17 +112,17 @@ impl Reporter<'_> {
     /// Wait for the end of some messages, and release their copies.
     async fn gather(self) {
         self.inner.spool.ended().await;
-        let is_awaited = !lock(&self.inner.ledger).hosts().is_empty();
+        let is_awaited = !self.inner.ledger.lock().hosts().is_empty();
         sleep(if is_awaited { GATHER } else { EVERY }).await;
         self.inner.collect_ends();
     }
 
     /// Note in the ledger what has happened to messages since the last call.
     fn compare(self, now: Instant) {
-        let sending = lock(&self.inner.sending);
+        let sending = self.inner.sending.lock();
         let active = self.queue.take_active(|to| sending.works(to));
         drop(sending);
-        let mut ledger = lock(&self.inner.ledger);
+        let mut ledger = self.inner.ledger.lock();
         active.into_iter().for_each(|id| ledger.activate(id, now));
         ledger.settle(now);
         let uncopied = ledger.uncopied().len();
@@ -142,16 +142,16 @@ impl Reporter<'_> {
         self.release(holder).await?;
         announced?;
         let most = if with_states { STATES_MAX } else { 0 };
-        let ids = lock(&self.inner.ledger).take_outdated(holder, most);
+        let ids = self.inner.ledger.lock().take_outdated(holder, most);
         self.update(holder, ids.clone()).await.inspect_err(|_| {
-            let mut ledger = lock(&self.inner.ledger);
+            let mut ledger = self.inner.ledger.lock();
             ids.into_iter().for_each(|id| ledger.outdate(id));
         })
     }
 
     /// Report which messages are being delivered.
     async fn announce(self, holder: u64) -> Result<(), String> {
-        let Some(ids) = lock(&self.inner.ledger).unannounced(holder, IDS_MAX) else {
+        let Some(ids) = self.inner.ledger.lock().unannounced(holder, IDS_MAX) else {
             return Ok(());
         };
         let start = Instant::now();
@@ -159,7 +159,7 @@ impl Reporter<'_> {
         let Reply::Missing { missing, .. } = reply else { return Err(reply.unexpected()) };
         let is_ours = |id: &EntryId| self.inner.spool.owns(*id);
         let missing: Vec<EntryId> = missing.into_iter().filter(is_ours).collect();
-        let mut ledger = lock(&self.inner.ledger);
+        let mut ledger = self.inner.ledger.lock();
         ledger.note_answer(holder, start.elapsed() < PATIENCE, None);
         ledger.announced(holder, &ids);
         ledger.remove(holder, missing.iter().copied());
@@ -177,13 +177,13 @@ impl Reporter<'_> {
     /// Let deliveries go on without a holder.
     async fn note_failure(self, holder: u64) {
         let inner = self.inner;
-        let mut silent = lock(&inner.ledger).silent();
+        let mut silent = inner.ledger.lock().silent();
         if !silent.contains(&holder) {
             // A host that was frozen may take its state for current, although it is lost.
             inner.cluster.catch_up(PATIENCE).await;
             silent.push(holder);
             let witness = inner.choose_holder(&silent, CopyRule::Prefer);
-            lock(&inner.ledger).note_answer(holder, false, witness);
+            inner.ledger.lock().note_answer(holder, false, witness);
             inner.announced.notify_waiters();
         }
     }
@@ -192,24 +192,24 @@ impl Reporter<'_> {
     async fn pause(self, holder: u64) {
         let start = Instant::now();
         sleep(EVERY).await;
-        while start.elapsed() < PAUSE && !lock(&self.inner.ledger).is_awaited(holder) {
+        while start.elapsed() < PAUSE && !self.inner.ledger.lock().is_awaited(holder) {
             sleep(EVERY).await;
         }
     }
 
     /// Let a host delete copies that are no longer needed.
     async fn release(self, holder: u64) -> Result<(), String> {
-        let (surplus, ended) = lock(&self.inner.ledger).released(holder, IDS_MAX);
+        let (surplus, ended) = self.inner.ledger.lock().released(holder, IDS_MAX);
         let (ids, departed): (Vec<_>, Vec<_>) =
             surplus.into_iter().partition(|id| self.inner.spool.owns(*id));
         if !departed.is_empty() {
-            lock(&self.inner.ledger).confirm(holder, &departed, Release::Surplus);
+            self.inner.ledger.lock().confirm(holder, &departed, Release::Surplus);
             self.inner.list_again(holder); // their copies may be the only ones now
         }
         if !ids.is_empty() || !ended.is_empty() {
             let call = Call::Release { ids: ids.clone(), ended: ended.clone() };
             self.inner.ask(holder, call.encode()).await?;
-            let mut ledger = lock(&self.inner.ledger);
+            let mut ledger = self.inner.ledger.lock();
             ledger.confirm(holder, &ids, Release::Surplus);
             ledger.confirm(holder, &ended, Release::Ended);
         }

@@ -2,14 +2,15 @@
 
 use std::collections::{BTreeSet, HashSet};
 use std::ops::Range;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use tokio::time::sleep;
 
+use super::Inner;
 use super::record::{Records, Running};
-use super::{Inner, lock};
 use crate::base::smtp::Destination;
 use crate::base::telemetry::metrics::METRICS;
 use crate::delivery::schedule::JobState;
@@ -116,7 +117,7 @@ impl Restart {
 
     /// Whether the next process would take a destination for unreachable.
     pub(super) fn is_recorded(&self, to: &Destination) -> bool {
-        lock(&self.recorded).contains(to)
+        self.recorded.lock().contains(to)
     }
 
     /// The blocking call that shows the next process that this one has not stopped cleanly.
@@ -138,7 +139,7 @@ pub(super) async fn record_unreachable(inner: &Inner, is_forced: bool) {
     let restart = &inner.restart;
     let _turn = restart.recording.lock().await;
     let unreachable = {
-        let (sending, mut recorded) = (lock(&inner.sending), lock(&restart.recorded));
+        let (sending, mut recorded) = (inner.sending.lock(), restart.recorded.lock());
         if sending.unreachable == *recorded && !is_forced {
             return;
         }
@@ -147,7 +148,7 @@ pub(super) async fn record_unreachable(inner: &Inner, is_forced: bool) {
         sending.unreachable.clone()
     };
     let _ = tokio::task::spawn_blocking(restart.write(&unreachable)).await; // or the node stops
-    *lock(&restart.recorded) = unreachable;
+    *restart.recorded.lock() = unreachable;
 }
 
 /// Keep the journal of deliveries and the record of ended messages on the disk up to date.
@@ -157,7 +158,7 @@ pub(super) async fn keep_records(inner: &Arc<Inner>, queue: &QueueManager) {
         sleep(EVERY).await;
         was_written = write_ends(inner, was_written).await;
         // What the last process has left is needed until its messages are marked.
-        if lock(&inner.ledger).is_checked && shorten_journal(inner, queue).await {
+        if inner.ledger.lock().is_checked && shorten_journal(inner, queue).await {
             record_unreachable(inner, std::mem::take(&mut is_first)).await;
         }
     }
@@ -165,7 +166,7 @@ pub(super) async fn keep_records(inner: &Arc<Inner>, queue: &QueueManager) {
 
 /// Record that this process has stopped cleanly. Deliveries that were aborted stay in the journal.
 pub(super) async fn finish(inner: &Arc<Inner>, queue: &QueueManager) {
-    let is_checked = lock(&inner.ledger).is_checked;
+    let is_checked = inner.ledger.lock().is_checked;
     if write_ends(inner, true).await
         && is_checked
         && shorten_journal(inner, queue).await
@@ -190,12 +191,12 @@ async fn write_ends(inner: &Arc<Inner>, is_logged: bool) -> bool {
 /// Erase the older half of the journal. Returns `false` if results are not on stable storage.
 async fn shorten_journal(inner: &Inner, queue: &QueueManager) -> bool {
     let (mut older, is_empty) = {
-        let sending = lock(&inner.sending);
+        let sending = inner.sending.lock();
         (sending.older(), sending.is_empty())
     };
     let has_results = !older.is_empty();
     if is_empty && !has_results {
-        lock(&inner.sending).erase_older(Instant::now());
+        inner.sending.lock().erase_older(Instant::now());
         return true;
     }
     queue.schedule(|schedule| {
@@ -204,7 +205,7 @@ async fn shorten_journal(inner: &Inner, queue: &QueueManager) -> bool {
     if has_results && inner.spool.flush().await.is_err() {
         return false;
     }
-    let (mut sending, now) = (lock(&inner.sending), Instant::now());
+    let (mut sending, now) = (inner.sending.lock(), Instant::now());
     older.iter().for_each(|(id, to)| sending.add(*id, to, now));
     sending.erase_older(now);
     true

@@ -2,20 +2,21 @@
 //! failure of either side needs a procedure of its own.
 
 use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 use mxfleet_cluster::settings::{self, CopyRule};
 use mxfleet_cluster::{Host, Presence, State};
+use parking_lot::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use super::ledger::Ledger;
 use super::listing::{Listing, list};
 use super::verify::{self, Reports};
-use super::{Inner, lock, orphans};
+use super::{Inner, orphans};
 use crate::delivery::worker::QueueManager;
 use crate::spool::EntryId;
 
@@ -81,11 +82,11 @@ impl<'a> Review<'a> {
         loop {
             if listed.elapsed() >= LIST_EVERY {
                 listed = Instant::now();
-                lock(&inner.listed).values_mut().for_each(|listing| listing.version = None);
-                lock(&inner.ledger).keep_exempt(|id| inner.spool.owns(id));
+                inner.listed.lock().values_mut().for_each(|listing| listing.version = None);
+                inner.ledger.lock().keep_exempt(|id| inner.spool.owns(id));
             }
             is_due |= self.survey().await;
-            let unverified = Vec::from_iter(lock(&inner.ledger).unverified.iter().copied());
+            let unverified = Vec::from_iter(inner.ledger.lock().unverified.iter().copied());
             verify::check(inner, self.queue, &unverified).await;
             if is_due || compared.elapsed() >= COMPARE_EVERY {
                 compared = Instant::now();
@@ -111,11 +112,11 @@ impl<'a> Review<'a> {
         for (host, status) in others.into_iter().zip(answers) {
             let Some(status) = status else { continue };
             let now = Listing { process: status.process, version: Some(status.version) };
-            let before = lock(&inner.listed).get(&host.id).copied();
+            let before = inner.listed.lock().get(&host.id).copied();
             if before != Some(now) {
                 is_new = true;
                 if before.is_some_and(|before| before.process != now.process) {
-                    lock(&inner.ledger).outdate_all(host.id); // it has forgotten their activity
+                    inner.ledger.lock().outdate_all(host.id); // it has forgotten their activity
                 }
                 let is_first = !self.met.contains(&host.id);
                 if let Err(why) = list(inner, host.id, is_first.then_some(&mut self.reports)).await
@@ -124,7 +125,7 @@ impl<'a> Review<'a> {
                     is_complete = false;
                     continue;
                 }
-                lock(&inner.listed).insert(host.id, now);
+                inner.listed.lock().insert(host.id, now);
                 new_hosts.extend(self.met.insert(host.id).then_some(host.id));
             }
             hosts.extend(host.is_in_service().then_some(host.id));
@@ -139,7 +140,7 @@ impl<'a> Review<'a> {
     /// They are not delivered before the first check.
     async fn check_start(&mut self, new_hosts: &[u64]) {
         let inner = self.inner;
-        if new_hosts.is_empty() && lock(&inner.ledger).is_checked {
+        if new_hosts.is_empty() && inner.ledger.lock().is_checked {
             return;
         }
         join_all(new_hosts.iter().map(|host| verify::check_gap(inner, *host))).await;
@@ -149,7 +150,7 @@ impl<'a> Review<'a> {
             verify::check(inner, self.queue, &ids).await;
         }
         verify::mark_survivors(inner, self.queue, &self.reports, &mut self.marked).await;
-        lock(&inner.ledger).is_checked = true;
+        inner.ledger.lock().is_checked = true;
         inner.announced.notify_waiters();
     }
 
@@ -160,9 +161,9 @@ impl<'a> Review<'a> {
         self.reports.retain(|id, _| inner.spool.owns(*id));
         self.reports.shrink_to_fit();
         if std::mem::replace(&mut self.rules, Rules::of(&state)) != self.rules {
-            lock(&inner.ledger).keep_exempt(|_| false);
+            inner.ledger.lock().keep_exempt(|_| false);
         }
-        lock(&inner.ledger).forget(|id| {
+        inner.ledger.lock().forget(|id| {
             matches!(state.hosts().presence(id), Presence::RemovedEmpty | Presence::RemovedLost)
         });
         let copied = resolve_departed(inner).await;
@@ -173,12 +174,12 @@ impl<'a> Review<'a> {
         // A fleet of one host has nowhere to copy them.
         let is_alarming = self.rules.want_copies() && inner.has_others();
         let alarming = if is_alarming { missing.clone() } else { Vec::new() };
-        lock(&inner.ledger).recount(alarming, |id| is_alarming && inner.spool.owns(id));
-        missing.retain(|id| !lock(&inner.waiting).contains(id));
+        inner.ledger.lock().recount(alarming, |id| is_alarming && inner.spool.owns(id));
+        missing.retain(|id| !inner.waiting.lock().contains(id));
         let has_more = !self.hosts.is_empty() && replace(inner, &missing).await;
         let can_hold = |id| state.hosts().get(id).is_some_and(Host::is_in_service);
         let is_alone = !inner.others().into_iter().any(can_hold);
-        lock(&inner.ledger).release_others(&self.hosts, |id| is_alone && !can_hold(id));
+        inner.ledger.lock().release_others(&self.hosts, |id| is_alone && !can_hold(id));
         has_more
     }
 }
@@ -186,13 +187,13 @@ impl<'a> Review<'a> {
 /// Decide about the copies of messages that have left this host without an end. Returns the other
 /// messages with copies.
 async fn resolve_departed(inner: &Arc<Inner>) -> Vec<EntryId> {
-    let copied = lock(&inner.ledger).copied();
+    let copied = inner.ledger.lock().copied();
     let (copied, departed): (Vec<_>, Vec<_>) =
         copied.into_iter().partition(|id| inner.spool.owns(*id));
     inner.collect_ends();
     let mut by_holder: HashMap<u64, Vec<EntryId>> = HashMap::new();
     for id in departed {
-        let holders = lock(&inner.ledger).depart(id);
+        let holders = inner.ledger.lock().depart(id);
         holders.into_iter().for_each(|holder| by_holder.entry(holder).or_default().push(id));
     }
     for (holder, ids) in by_holder {
@@ -223,5 +224,5 @@ async fn replace(inner: &Arc<Inner>, missing: &[EntryId]) -> bool {
 
 /// Those of `ids` that need a copy on these hosts. Deliveries need the ledger meanwhile.
 fn without_copy(ledger: &Mutex<Ledger>, ids: &[EntryId], hosts: &HashSet<u64>) -> Vec<EntryId> {
-    ids.chunks(AT_ONCE).flat_map(|ids| lock(ledger).missing(ids, hosts)).collect()
+    ids.chunks(AT_ONCE).flat_map(|ids| ledger.lock().missing(ids, hosts)).collect()
 }

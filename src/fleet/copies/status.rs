@@ -10,7 +10,7 @@ use tokio::time::timeout;
 
 use super::messages::{Call, Reply, Status};
 use super::record::Takeover;
-use super::{Copies, Inner, detection, lock};
+use super::{Copies, Inner, detection};
 use crate::base::system::clock::wall_ms;
 use crate::base::telemetry::metrics::METRICS;
 use crate::spool::Hold;
@@ -71,7 +71,7 @@ pub(super) async fn exposure(inner: &Inner) -> u64 {
     let up: Vec<(u64, Status)> = answers.into_iter().flatten().collect();
     // A host that has restarted since it was listed may have lost its copies.
     let is_listed = |host: u64, process: u64| {
-        lock(&inner.listed).get(&host).is_some_and(|l| l.process == process)
+        inner.listed.lock().get(&host).is_some_and(|l| l.process == process)
     };
     let holders: HashSet<u64> = up
         .iter()
@@ -89,7 +89,7 @@ pub(super) async fn exposure(inner: &Inner) -> u64 {
     // In this order, because a message may be stored or end meanwhile.
     own.retain(|id| {
         !inner.spool.is_storing(*id)
-            && !lock(&inner.ledger).holders(*id).iter().any(|host| holders.contains(host))
+            && !inner.ledger.lock().holders(*id).iter().any(|host| holders.contains(host))
             && inner.spool.owns(*id)
     });
     (own.len() + copies.len()) as u64
@@ -99,11 +99,11 @@ impl Inner {
     /// The status of this host.
     pub(super) fn status(&self) -> Status {
         let without_copy = u64::try_from(METRICS.messages_without_copy.get()).unwrap_or(0);
-        let mut takeovers = lock(&self.takeovers).clone();
+        let mut takeovers = self.takeovers.lock().clone();
         takeovers.retain(|takeover| wall_ms().saturating_sub(takeover.at_ms) < SHOWN_MS);
         let (process, room_bytes) = (self.process.load(Ordering::Relaxed), self.spool.room_bytes());
         let version = self.version.load(Ordering::Relaxed);
-        let listed = lock(&self.listed).iter().map(|(host, at)| (*host, at.process)).collect();
+        let listed = self.listed.lock().iter().map(|(host, at)| (*host, at.process)).collect();
         Status { process, version, listed, room_bytes, without_copy, takeovers }
     }
 
@@ -113,7 +113,7 @@ impl Inner {
         let start = Instant::now();
         let reply = timeout(detection::TIMEOUT, self.ask(host, Call::Status.encode())).await;
         let Ok(Ok(Reply::Status(status))) = reply else { return None };
-        lock(&self.fitness).record(host, status.room_bytes, start.elapsed());
+        self.fitness.lock().record(host, status.room_bytes, start.elapsed());
         Some(status)
     }
 }

@@ -7,7 +7,6 @@ use tokio::time::timeout;
 
 use super::evidence::Activity;
 use super::holder::{Holder, Text};
-use super::lock;
 use super::messages::{Copied, Reply};
 use crate::base::telemetry::metrics::METRICS;
 use crate::fleet::messages::Texts;
@@ -53,7 +52,7 @@ impl Holder {
                 true => self.take_text(owner, id, bytes).await,
                 false => {
                     // Chunks have only the ID of their message, so an older text must go first.
-                    drop(lock(&self.texts).remove(&(owner, id)));
+                    drop(self.texts.lock().remove(&(owner, id)));
                     texts.receive(self.spool(), id, bytes).await
                 }
             };
@@ -77,7 +76,7 @@ impl Holder {
         }
         texts.end().await?;
         let (ids, storing): (Vec<_>, Vec<_>) = stored.into_iter().unzip();
-        lock(&self.inner.activity).extend(active);
+        self.inner.activity.lock().extend(active);
         // They share a sync.
         let results = futures_util::future::join_all(storing).await;
         if !known.is_empty() {
@@ -118,7 +117,7 @@ impl Holder {
             bytes += piece.len() as u64;
         }
         let text = Text { draft, bytes, at: Instant::now() };
-        lock(&self.texts).insert((owner, id), text);
+        self.texts.lock().insert((owner, id), text);
         self.text_arrived.notify_waiters();
         Ok(())
     }
@@ -127,7 +126,7 @@ impl Holder {
         let arrival = async {
             loop {
                 let arrived = self.text_arrived.notified();
-                if let Some(text) = lock(&self.texts).remove(&(owner, id)) {
+                if let Some(text) = self.texts.lock().remove(&(owner, id)) {
                     return text;
                 }
                 arrived.await;
@@ -143,6 +142,6 @@ impl Holder {
 
     /// Delete texts whose message was not stored.
     pub(super) fn drop_texts(&self) {
-        lock(&self.texts).retain(|_, text| text.at.elapsed() < MESSAGE_TIMEOUT);
+        self.texts.lock().retain(|_, text| text.at.elapsed() < MESSAGE_TIMEOUT);
     }
 }

@@ -15,12 +15,12 @@ use mxfleet_cluster::Presence;
 use tokio::time::{sleep, timeout};
 
 use super::evidence::{self, Orphan};
+use super::find;
 use super::holder::Holder;
 use super::messages::Call;
 use super::postponed::Postponed;
 use super::protocol::{Fate, fate};
 use super::record::Takeover;
-use super::{find, lock};
 use crate::base::system::clock::wall_ms;
 use crate::base::telemetry::metrics::METRICS;
 use crate::spool::{EntryId, Hold, ReadError, SpoolError};
@@ -43,12 +43,12 @@ impl Holder {
         loop {
             sleep(CHECK_EVERY).await;
             self.drop_texts();
-            let unread = std::mem::take(&mut *lock(&self.unread));
+            let unread = std::mem::take(&mut *self.unread.lock());
             self.adopt(unread).await;
-            let mut postponed = std::mem::take(&mut *lock(&self.postponed));
+            let mut postponed = std::mem::take(&mut *self.postponed.lock());
             let ready = postponed.extract_if(.., |one| !one.must_wait(|id| self.spool().owns(id)));
             let ready: Vec<EntryId> = ready.flat_map(|one| one.possible).collect();
-            lock(&self.postponed).append(&mut postponed);
+            self.postponed.lock().append(&mut postponed);
             self.adopt(ready).await;
             let count = self.spool().stats().copies;
             METRICS.message_copies.set(i64::try_from(count).unwrap_or(i64::MAX));
@@ -209,7 +209,7 @@ impl Holder {
         let possible = last.possible.len() as u64;
         match last.others.is_empty() {
             true => self.adopt(last.possible).await,
-            false => lock(&self.postponed).push(last),
+            false => self.postponed.lock().push(last),
         }
         tracing::warn!("{host} may have delivered {possible} of these {count} messages already");
         self.note_takeover(host, count as u64, possible).await;
@@ -231,7 +231,7 @@ impl Holder {
             }
             ReadError::Io { .. } => {
                 tracing::warn!(%id, %error, "cannot read another host's message yet");
-                lock(&self.unread).push(id);
+                self.unread.lock().push(id);
             }
         }
     }
@@ -241,7 +241,7 @@ impl Holder {
         let (by, at_ms) = (self.inner.name_of(self.inner.node), wall_ms());
         let _turn = self.recording.lock().await;
         let takeovers = {
-            let mut takeovers = lock(&self.inner.takeovers);
+            let mut takeovers = self.inner.takeovers.lock();
             takeovers.insert(0, Takeover { from, by, at_ms, messages, possible_duplicates });
             takeovers.truncate(SHOWN_MAX);
             takeovers.clone()

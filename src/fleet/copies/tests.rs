@@ -227,5 +227,5 @@ async fn a_message_is_handed_over_once_with_its_state_and_its_sender_holds_the_c
     let stored = world.spool.load(sent.id).unwrap().unwrap();
     assert_eq!((stored.hold, stored.states[0].attempts), (Hold::Operator, 2));
     assert_eq!(world.deliveries.ids(None), [sent.id]);
-    assert_eq!(lock(&holder.inner.ledger).holders(sent.id), [2]);
+    assert_eq!(holder.inner.ledger.lock().holders(sent.id), [2]);
 }

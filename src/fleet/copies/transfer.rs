@@ -16,12 +16,12 @@ use mxfleet_cluster::Host;
 use tokio::sync::Semaphore;
 use tokio::time::sleep;
 
+use super::Inner;
 use super::batch::Source;
 use super::evidence::Activity;
 use super::holder::Holder;
 use super::messages::{Call, Reply, Waiting};
 use super::report::{first_part, read_states};
-use super::{Inner, lock};
 use crate::base::system::clock::wall_ms;
 use crate::base::telemetry::metrics::METRICS;
 use crate::delivery::worker::QueueManager;
@@ -54,7 +54,7 @@ impl<'a> Transfer<'a> {
     pub(super) async fn run(mut self, is_leaving: impl Fn() -> bool) {
         let (inner, is_outgoing) = (self.inner, |hold| matches!(hold, Hold::Outgoing { .. }));
         // Other hosts may have the messages of one that is lost, or whose disk went back in time.
-        let is_owner = || inner.is_sole_owner() && lock(&inner.ledger).is_checked;
+        let is_owner = || inner.is_sole_owner() && inner.ledger.lock().is_checked;
         let mut has_outgoing = true;
         loop {
             sleep(CHECK_EVERY).await;
@@ -121,7 +121,7 @@ impl<'a> Transfer<'a> {
         let (inner, host) = (self.inner, u64::from(owner));
         let holds: Vec<(EntryId, bool)> = messages.iter().map(|one| (one.id, one.held)).collect();
         // The receiver of an active one has it. If not, it has lost the result of a delivery.
-        messages.retain(|one| lock(&inner.activity).get(&one.id) != Some(&Activity::Active));
+        messages.retain(|one| inner.activity.lock().get(&one.id) != Some(&Activity::Active));
         let is_complete = messages.len() == holds.len();
         let reply = inner.ask(host, Call::HandOver { messages }.encode()).await?;
         let Reply::Missing { missing, queued } = reply else { return Err(reply.unexpected()) };
@@ -129,7 +129,7 @@ impl<'a> Transfer<'a> {
         METRICS.messages_transferred_total.with_label_values(&["sent"]).inc_by(holds.len() as u64);
         for (id, held) in holds {
             inner.spool.update_copy(id, Some(owner), &[], Hold::Copy { owner, held });
-            lock(&inner.ledger).remove(host, [id].into_iter());
+            inner.ledger.lock().remove(host, [id].into_iter());
         }
         inner.spool.flush().await.map_err(|error| error.to_string())?;
         if !is_complete || !missing.is_empty() {
@@ -152,7 +152,7 @@ impl<'a> Transfer<'a> {
     /// The host in service with the shortest queue; one with a copy, if possible.
     fn choose(&mut self, id: EntryId) -> Option<u64> {
         let (state, now_ms) = (self.inner.cluster.view(), wall_ms());
-        let (others, holders) = (self.inner.others(), lock(&self.inner.ledger).holders(id));
+        let (others, holders) = (self.inner.others(), self.inner.ledger.lock().holders(id));
         let serves = |host: &&Host| host.is_in_service() && others.contains(&host.id);
         // Customers' servers may not know the addresses of a new host yet.
         let is_allowed = |host: &Host| state.allowed_from_ms(host) <= now_ms;
@@ -176,12 +176,12 @@ async fn prepare(
     texts: &Semaphore,
 ) -> Result<bool, String> {
     let to = u16::try_from(host).map_err(|error| error.to_string())?;
-    if lock(&inner.ledger).unverified.contains(&id) {
+    if inner.ledger.lock().unverified.contains(&id) {
         return Ok(false);
     }
     let Ok(Some(message)) = queue.take(id).await else { return Ok(false) };
     let held = message.hold.is_held();
-    if !lock(&inner.ledger).holders(id).contains(&host) {
+    if !inner.ledger.lock().holders(id).contains(&host) {
         let (_turn, message) = (texts.acquire().await, Arc::new(message));
         let copied = inner.copy_to(host, (&*message).into(), Source::Spool(message)).await;
         if let Err(why) = copied {
@@ -229,7 +229,7 @@ impl Holder {
         let received = METRICS.messages_transferred_total.with_label_values(&["received"]);
         received.inc_by(acquired.len() as u64);
         for id in &acquired {
-            lock(&self.inner.ledger).add_listed(u64::from(sender), *id);
+            self.inner.ledger.lock().add_listed(u64::from(sender), *id);
         }
         let known: HashSet<EntryId> = acquired.iter().copied().collect();
         self.adopt(acquired).await;

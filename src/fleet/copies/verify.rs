@@ -9,7 +9,7 @@ use futures_util::{StreamExt as _, stream};
 use super::evidence::{self, Activity, Own, Survivor};
 use super::find::Findings;
 use super::messages::{Call, Reply};
-use super::{Inner, find, lock};
+use super::{Inner, find};
 use crate::delivery::worker::{Doubt, QueueManager};
 use crate::spool::{EntryId, Hold};
 
@@ -58,14 +58,14 @@ pub(super) async fn apply(
             Own::Deliver { is_possible } => {
                 if let (true, Some(doubt)) = (is_possible, doubt) {
                     mark(queue, id, doubt).await;
-                } else if !findings.is_complete() && lock(&inner.ledger).unverified.contains(&id) {
+                } else if !findings.is_complete() && inner.ledger.lock().unverified.contains(&id) {
                     mark(queue, id, Doubt::Unanswered).await;
                 }
-                lock(&inner.ledger).unverified.remove(&id);
+                inner.ledger.lock().unverified.remove(&id);
             }
         }
     }
-    lock(&inner.ledger).unverified.extend(superseded.iter().map(|(id, _)| *id));
+    inner.ledger.lock().unverified.extend(superseded.iter().map(|(id, _)| *id));
     let given_up = stream::iter(superseded).map(|(id, owner)| give_up(inner, queue, id, owner));
     let given_up: Vec<GivenUp> = given_up.buffer_unordered(AT_ONCE).collect().await;
     let count = given_up.iter().filter(|one| **one != GivenUp::Gone).count();
@@ -82,16 +82,16 @@ pub(super) async fn apply(
 
 /// Delete a message, or keep it as a copy for its `owner`.
 async fn give_up(inner: &Inner, queue: &QueueManager, id: EntryId, owner: Option<u16>) -> GivenUp {
-    let is_waiting = lock(&inner.waiting).remove(&id);
+    let is_waiting = inner.waiting.lock().remove(&id);
     let own = || inner.spool.hold_of(id).filter(|hold| hold.is_ours());
     if !is_waiting && own().is_some() && queue.take(id).await.is_err() && own().is_some() {
         return GivenUp::Busy;
     }
-    lock(&inner.ledger).unverified.remove(&id);
+    inner.ledger.lock().unverified.remove(&id);
     let Some(hold) = own() else { return GivenUp::Gone };
     match owner {
         Some(owner) => {
-            lock(&inner.activity).insert(id, Activity::Unreported);
+            inner.activity.lock().insert(id, Activity::Unreported);
             inner.spool.set_hold(id, Hold::Copy { owner, held: hold.is_held() });
         }
         None => inner.spool.remove_copy(id),
@@ -110,7 +110,7 @@ pub(super) async fn check(inner: &Arc<Inner>, queue: &QueueManager, ids: &[Entry
         tracing::warn!("cannot find out whether messages were delivered already: {why}");
     }
     // Later, a message may be active because this process delivers it.
-    let was_interrupted = !inner.restart.was_clean() && !lock(&inner.ledger).is_checked;
+    let was_interrupted = !inner.restart.was_clean() && !inner.ledger.lock().is_checked;
     let doubt = was_interrupted.then_some(Doubt::Interrupted);
     let Verified { superseded, .. } = apply(inner, queue, ids, &findings, doubt).await;
     if superseded > 0 && inner.is_sole_owner() {
@@ -147,7 +147,7 @@ pub(super) async fn mark_survivors(
             lacks_results: report.is_some_and(|(_, lacks_results)| *lacks_results),
         };
         // One that is unverified has ended or moved, and is not delivered here.
-        if evidence::doubt(survivor).is_none() || lock(&inner.ledger).unverified.contains(&id) {
+        if evidence::doubt(survivor).is_none() || inner.ledger.lock().unverified.contains(&id) {
             continue;
         }
         // The next delivery reports a message that cannot be read.

@@ -17,10 +17,11 @@ mod recheck;
 mod tests;
 mod verifier;
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Instant;
 
 use mxfleet_cluster::{Cluster, RecipientObservation, Verification};
+use parking_lot::Mutex;
 
 use crate::base::config::Limits;
 use crate::base::smtp::Address;
@@ -138,7 +139,7 @@ impl Callout {
         if (inner.parts.is_failing)(domain) {
             return Finding::Unreachable;
         }
-        let queued = inner.queue().push(recipient, key, Instant::now());
+        let queued = inner.queue.lock().push(recipient, key, Instant::now());
         let finding = match queued {
             Queued::Waiting { finding, needs_verifier } => {
                 if needs_verifier {
@@ -157,15 +158,7 @@ impl Callout {
     }
 }
 
-impl Inner {
-    fn queue(&self) -> MutexGuard<'_, Queue> {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn rechecks(&self) -> MutexGuard<'_, RecheckQueue> {
-        self.rechecks.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
+impl Inner {}
 
 impl std::fmt::Debug for Callout {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {

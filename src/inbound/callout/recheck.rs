@@ -133,7 +133,7 @@ impl Callout {
         if view.return_paths().uses_verp(&domain.name) {
             return;
         }
-        let mut queue = self.inner.rechecks();
+        let mut queue = self.inner.rechecks.lock();
         let server = queue.server_of(domain);
         if !queue.has_room(server, false) {
             return;
@@ -154,13 +154,13 @@ impl Callout {
     async fn recheck_all(self, server: u64) {
         let limits = &self.inner.parts.limits;
         loop {
-            let next = self.inner.rechecks().next(server, Instant::now());
+            let next = self.inner.rechecks.lock().next(server, Instant::now());
             let Some(waiting) = next else { return };
             tokio::time::sleep(self.delay(&waiting.address)).await;
             let pause = if self.is_answered(&waiting.address).await {
                 limits.blacklist_check_pause
             } else {
-                self.inner.rechecks().put_back(server, waiting);
+                self.inner.rechecks.lock().put_back(server, waiting);
                 limits.callout_pause
             };
             tokio::time::sleep(pause).await;

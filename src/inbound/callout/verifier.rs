@@ -20,13 +20,14 @@ pub(super) async fn run(inner: Arc<Inner>, domain: String) {
     let route = RouteInUse::new(inner.parts.cluster.view());
     let mut verifier = Verifier { inner, domain, connection: None, route };
     loop {
-        let next = verifier.inner.queue().next(&verifier.domain);
+        let next = verifier.inner.queue.lock().next(&verifier.domain);
         match next {
             Some((key, recipient)) => verifier.verify(&key, &recipient).await,
             None => verifier.wait().await,
         }
         let is_connected = verifier.connection.is_some();
-        if !is_connected && verifier.inner.queue().remove_verifier(&verifier.domain, Instant::now())
+        if !is_connected
+            && verifier.inner.queue.lock().remove_verifier(&verifier.domain, Instant::now())
         {
             return;
         }
@@ -64,7 +65,7 @@ impl Verifier {
                 reply: excerpt(&reply),
             });
         }
-        self.inner.queue().finish(&self.domain, key, finding);
+        self.inner.queue.lock().finish(&self.domain, key, finding);
         match finding {
             Finding::Valid => self.check_random(version).await,
             Finding::Unreachable => self.give_up().await,
@@ -80,7 +81,7 @@ impl Verifier {
         if verify != Some(Verify::Callout)
             || view.recipients().is_catch_all(&self.domain, clock::wall_ms()).is_some()
             || parts.observations.get(&self.domain).is_some()
-            || !self.inner.queue().begin_random(&self.domain)
+            || !self.inner.queue.lock().begin_random(&self.domain)
         {
             return;
         }
@@ -98,7 +99,7 @@ impl Verifier {
                 at_ms: clock::wall_ms(),
             });
         }
-        self.inner.queue().end_random(&self.domain);
+        self.inner.queue.lock().end_random(&self.domain);
         if finding == Finding::Unreachable {
             self.give_up().await;
         }
@@ -158,10 +159,10 @@ impl Verifier {
 
     /// Wait for a callout until the connection has been idle for too long, then close it.
     async fn wait(&mut self) {
-        let Some(added) = self.inner.queue().begin_idle(&self.domain) else { return };
+        let Some(added) = self.inner.queue.lock().begin_idle(&self.domain) else { return };
         let timeout = self.inner.parts.limits.connection_idle_timeout;
         let woken = tokio::time::timeout(timeout, added.notified()).await;
-        self.inner.queue().end_idle(&self.domain);
+        self.inner.queue.lock().end_idle(&self.domain);
         if woken.is_err()
             && let Some(connection) = self.connection.take()
         {
@@ -172,7 +173,7 @@ impl Verifier {
     /// Make no callouts to this server for a while.
     async fn give_up(&mut self) {
         let pause = self.inner.parts.limits.callout_pause;
-        self.inner.queue().set_unreachable(&self.domain, Instant::now() + pause);
+        self.inner.queue.lock().set_unreachable(&self.domain, Instant::now() + pause);
         if let Some(connection) = self.connection.take() {
             connection.quit().await;
         }

@@ -1,7 +1,6 @@
 //! Defers recipients that have passed the policy, when a customer or client has used up its share
 //! of a common resource.
 
-use std::sync::PoisonError;
 use std::time::Instant;
 
 use super::Inbound;
@@ -36,7 +35,7 @@ impl<I: Intake> Inbound<I> {
         recipient: &Address,
     ) -> Option<Rejection> {
         let has_room = {
-            let mut quota = self.role_quota.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut quota = self.role_quota.lock();
             quota.take(session.ip(), Instant::now())
         };
         if has_room || self.is_contact_with_room(session).await {
@@ -61,7 +60,7 @@ impl<I: Intake> Inbound<I> {
         if !authenticator.confirms(client, sender).await {
             return false;
         }
-        let mut quota = self.role_quota.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut quota = self.role_quota.lock();
         quota.take_contact(sender.as_str().to_lowercase(), Instant::now())
     }
 }

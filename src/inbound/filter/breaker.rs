@@ -3,13 +3,12 @@
 //! A sender can make a filter fail on its message. So a failure only causes a health test, which
 //! contains nothing that a sender chose, and only a failed test suspends the filter.
 
-use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
 
 use super::error::FilterError;
-use crate::base::system::lock;
 use crate::base::telemetry::metrics::METRICS;
 
 /// How long a filter is left alone after a failed test. Then one message tests it again.
@@ -100,7 +99,7 @@ impl Breaker {
     /// After a pause, one message tests the filter, and the others are not checked until it has a
     /// result.
     fn next(&self, now: Instant) -> Step {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         match state.paused_until {
             None => Step::Ask,
             Some(until) if now < until => Step::Skip,
@@ -117,19 +116,19 @@ impl Breaker {
         within: Duration,
         test: impl Future<Output = Result<(), FilterError>>,
     ) -> bool {
-        let before = lock(&self.state).results;
+        let before = self.state.lock().results;
         // What others find out meanwhile counts. A filter that answers them is only overloaded,
         // as a sender may intend.
         let found = |state: &State| (state.results != before).then(|| state.paused_until.is_none());
         let _turn = self.testing.lock().await;
-        if let Some(works) = found(&lock(&self.state)) {
+        if let Some(works) = found(&self.state.lock()) {
             return works;
         }
         let Err(why) = answer(within.min(TEST_WAIT), test).await else {
             self.works();
             return true;
         };
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         if let Some(works) = found(&state) {
             return works;
         }
@@ -142,7 +141,7 @@ impl Breaker {
     }
 
     fn works(&self) {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         state.results += 1;
         if state.paused_until.take().is_some() {
             METRICS.filter_failing.with_label_values(&[&*self.filter]).set(0);

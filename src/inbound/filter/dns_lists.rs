@@ -8,16 +8,16 @@
 use std::collections::HashMap;
 use std::fmt::Write as _;
 use std::net::{IpAddr, Ipv4Addr};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use mxfleet_cluster::settings::{DnsList, Zone};
+use parking_lot::Mutex;
 use quick_cache::sync::Cache;
 use tokio::time::{Instant, timeout_at};
 
 use crate::base::resolver::Dns;
-use crate::base::system::lock;
 use crate::base::system::random::random_u64;
 use crate::base::telemetry::metrics::METRICS;
 
@@ -158,7 +158,7 @@ impl DnsLists {
             look_up(&dns, random, zone, until)
         );
         let found: Vec<Ipv4Addr> = fixed.iter().chain(&random).flatten().copied().collect();
-        let (now, mut known) = (Instant::now(), lock(&self.known));
+        let (now, mut known) = (Instant::now(), self.known.lock());
         let answers = &mut known.entry(zone.clone()).or_default().for_everybody;
         answers.retain(|(answer, until)| *until > now && !found.contains(answer));
         answers.splice(..0, found.iter().map(|answer| (*answer, now + FOR_EVERYBODY_FOR)));
@@ -170,7 +170,7 @@ impl DnsLists {
     fn drop_those_for_everybody(&self, zone: &Zone, answers: &mut Vec<Ipv4Addr>) -> bool {
         let before = answers.len();
         if before > 0 {
-            let (now, known) = (Instant::now(), lock(&self.known));
+            let (now, known) = (Instant::now(), self.known.lock());
             let all = known.get(zone).map_or(&[][..], |known| &known.for_everybody);
             answers.retain(|one| !all.iter().any(|(answer, until)| answer == one && *until > now));
         }
@@ -179,7 +179,7 @@ impl DnsLists {
 
     /// Whether a list has passed its last test. Only the first one is waited for.
     async fn works(&self, site: &Site, until: Instant) -> bool {
-        let tested = lock(&self.known).get(&site.zone).and_then(|known| known.tested);
+        let tested = self.known.lock().get(&site.zone).and_then(|known| known.tested);
         let Some((works, due)) = tested else { return self.test(site, until).await.is_none() };
         if due <= Instant::now() {
             self.test_in_background(site);
@@ -188,7 +188,7 @@ impl DnsLists {
     }
 
     fn test_in_background(&self, site: &Site) {
-        let mut known = lock(&self.known);
+        let mut known = self.known.lock();
         let is_running = &mut known.entry(site.zone.clone()).or_default().is_being_tested;
         if !std::mem::replace(is_running, true) {
             let (lists, site) = (self.clone(), site.clone());
@@ -213,7 +213,7 @@ impl DnsLists {
         };
         METRICS.dns_list_failing.with_label_values(&[&site.label]).set(problem.is_some().into());
         let due = Instant::now() + if problem.is_none() { WORKS_FOR } else { IGNORED_FOR };
-        let mut known = lock(&self.known);
+        let mut known = self.known.lock();
         let known = known.entry(zone.clone()).or_default();
         known.is_being_tested = false;
         let worked = known.tested.replace((problem.is_none(), due)).is_none_or(|(works, _)| works);

@@ -27,17 +27,17 @@ mod text;
 
 use std::collections::HashMap;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, OnceLock};
 
 use mxfleet_cluster::settings;
 use mxfleet_cluster::{Cluster, State};
+use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
 use crate::base::authentication::Authenticator;
 use crate::base::config::Limits;
 use crate::base::resolver::Dns;
 use crate::base::smtp::{Recipient, Reply};
-use crate::base::system::lock;
 
 use breaker::Breaker;
 use dns_lists::DnsLists;
@@ -136,7 +136,7 @@ impl Filters {
 
     /// A new session with each milter of the setting `filter.milters`.
     fn sessions(&self, addresses: &str) -> Vec<Session> {
-        let mut milters = lock(&self.milters);
+        let mut milters = self.milters.lock();
         let session = |address: &str| {
             let new = || Arc::new(Milter::new(address, &self.limits));
             Session::new(Arc::clone(milters.entry(address.to_owned()).or_insert_with(new)))

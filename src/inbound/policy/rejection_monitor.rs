@@ -6,8 +6,9 @@
 //! Memory is bounded: only domains with accepted recipients are tracked, and idle ones are removed.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
+
+use parking_lot::{Mutex, MutexGuard};
 
 /// Number of locks, so that sessions rarely wait for each other.
 const SHARDS: usize = 16;
@@ -80,7 +81,7 @@ impl RejectionMonitor {
     /// At the end of a window, compare it with the averages and return all changes.
     pub fn compare(&self, now: Instant) -> Vec<RateChange> {
         {
-            let mut began = self.window_began.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut began = self.window_began.lock();
             if now.saturating_duration_since(*began) < self.window {
                 return Vec::new();
             }
@@ -88,7 +89,7 @@ impl RejectionMonitor {
         }
         let mut changes = Vec::new();
         for shard in &self.shards {
-            let mut shard = shard.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut shard = shard.lock();
             shard.retain(|name, domain| {
                 let (accepted, rejected) = (domain.accepted, domain.rejected);
                 if domain.close_window() {
@@ -104,7 +105,7 @@ impl RejectionMonitor {
     /// The number of domains with abnormal rejections.
     pub fn abnormal(&self) -> usize {
         let count = |shard: &Mutex<HashMap<_, Domain>>| {
-            let shard = shard.lock().unwrap_or_else(PoisonError::into_inner);
+            let shard = shard.lock();
             shard.values().filter(|domain| domain.is_abnormal).count()
         };
         self.shards.iter().map(count).sum()
@@ -113,7 +114,7 @@ impl RejectionMonitor {
     fn shard(&self, domain: &str) -> MutexGuard<'_, HashMap<Box<str>, Domain>> {
         // Hash all bytes, since many names have the same end.
         let sum = domain.bytes().fold(0_usize, |sum, b| sum.wrapping_mul(31) ^ usize::from(b));
-        self.shards[sum % SHARDS].lock().unwrap_or_else(PoisonError::into_inner)
+        self.shards[sum % SHARDS].lock()
     }
 }
 
@@ -211,7 +212,7 @@ mod tests {
     fn only_domains_with_accepted_mail_use_memory() {
         let monitor = RejectionMonitor::new(WINDOW, Instant::now());
         (0..1000).for_each(|n| monitor.count(&format!("d{n}.test"), false));
-        assert!(monitor.shards.iter().all(|shard| shard.lock().unwrap().is_empty()));
+        assert!(monitor.shards.iter().all(|shard| shard.lock().is_empty()));
     }
 
     #[test]

@@ -6,10 +6,11 @@
 
 use std::collections::{HashMap, HashSet};
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use mxfleet_cluster::{Cluster, State};
+use parking_lot::Mutex;
 
 use crate::base::config::Limits;
 use crate::base::smtp::canned::{self, Canned};
@@ -111,7 +112,7 @@ impl SpoolShares {
     }
 
     fn owner_has_room(&self, owner: &Owner) -> bool {
-        let mut usage = self.usage();
+        let mut usage = self.inner.usage.lock();
         let now = Instant::now();
         if usage.next_measurement.is_none_or(|at| now >= at) {
             self.measure(&mut usage, false);
@@ -152,10 +153,6 @@ impl SpoolShares {
         METRICS.spool_shares_full.set(i64::try_from(full.len()).unwrap_or(i64::MAX));
         usage.full = full;
     }
-
-    fn usage(&self) -> MutexGuard<'_, Usage> {
-        self.inner.usage.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl IncomingMessage {
@@ -176,7 +173,7 @@ impl IncomingMessage {
         let more = self.bytes - self.counted;
         self.counted = self.bytes;
         {
-            let mut usage = self.shares.usage();
+            let mut usage = self.shares.inner.usage.lock();
             for owner in &self.owners {
                 *usage.incoming.entry(owner.clone()).or_default() += more;
             }
@@ -191,7 +188,7 @@ impl Drop for IncomingMessage {
         if self.counted == 0 {
             return;
         }
-        let mut usage = self.shares.usage();
+        let mut usage = self.shares.inner.usage.lock();
         for owner in &self.owners {
             *usage.received.entry(owner.clone()).or_default() += self.counted;
             if let Some(bytes) = usage.incoming.get_mut(owner) {

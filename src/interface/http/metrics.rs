@@ -1,6 +1,6 @@
 //! The metrics listener. Gauges are read at each scrape.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Instant;
 
 use axum::Router;
@@ -10,6 +10,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use ipnet::IpNet;
 use mxfleet_cluster::{Cluster, Difference, Gauges, Host, HostState};
+use parking_lot::Mutex;
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
@@ -64,7 +65,7 @@ pub async fn serve(
 
 async fn answer(State(scrapes): State<Arc<Scrapes>>) -> Response {
     let rendered = {
-        let _one = scrapes.one.lock().unwrap_or_else(PoisonError::into_inner);
+        let _one = scrapes.one.lock();
         scrapes.sources.look();
         METRICS.render()
     };

@@ -17,7 +17,7 @@ mod view;
 mod waiting;
 
 use std::collections::HashSet;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use axum::Router;
@@ -28,6 +28,7 @@ use axum::response::{IntoResponse as _, Redirect, Response};
 use axum::routing::{get, post};
 use maud::{Markup, html};
 use mxfleet_cluster::{Customer, ProposeError, State as Tables, domain_of};
+use parking_lot::Mutex;
 use serde::Deserialize;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
@@ -69,7 +70,7 @@ struct Open {
 
 impl Drop for Open {
     fn drop(&mut self) {
-        self.all.lock().unwrap_or_else(PoisonError::into_inner).remove(&self.link);
+        self.all.lock().remove(&self.link);
     }
 }
 
@@ -77,7 +78,7 @@ impl Concurrency {
     /// `None` if the page of this link is already being prepared.
     fn open(&self, secret: &Secret) -> Option<Open> {
         let (all, link) = (Arc::clone(&self.open), secret.hash());
-        let is_new = all.lock().unwrap_or_else(PoisonError::into_inner).insert(link);
+        let is_new = all.lock().insert(link);
         is_new.then_some(Open { all, link })
     }
 }

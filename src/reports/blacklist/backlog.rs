@@ -1,8 +1,8 @@
 //! Events that the fleet has not counted yet, in memory as they are on disk.
 
 use std::collections::{HashMap, VecDeque};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::record::{Event, Record};
@@ -15,7 +15,7 @@ const BATCH_BYTES_MAX: usize = 44 << 10;
 /// The backlog, as the outbox fills it and the recorder empties it.
 #[derive(Debug)]
 pub(super) struct SharedBacklog {
-    backlog: Mutex<Backlog>,
+    pub(super) events: Mutex<Backlog>,
     events_max: usize,
     added: Notify,
 }
@@ -26,14 +26,14 @@ impl SharedBacklog {
         for (number, event) in events {
             backlog.push(number, event, events_max);
         }
-        Self { backlog: Mutex::new(backlog), events_max, added: Notify::new() }
+        Self { events: Mutex::new(backlog), events_max, added: Notify::new() }
     }
 
     /// Add the events among records that are on disk now. Returns the number of the newest event
     /// that was dropped to make room.
     pub(super) fn add(&self, records: Vec<Record>) -> Option<u64> {
         let mut dropped = None;
-        let mut backlog = self.lock();
+        let mut backlog = self.events.lock();
         for record in records {
             if let Record::Event(number, event) = record {
                 dropped = backlog.push(number, event, self.events_max).or(dropped);
@@ -46,13 +46,9 @@ impl SharedBacklog {
 
     /// Wait until there is an event.
     pub(super) async fn wait(&self) {
-        while self.lock().len() == 0 {
+        while self.events.lock().len() == 0 {
             self.added.notified().await;
         }
-    }
-
-    pub(super) fn lock(&self) -> MutexGuard<'_, Backlog> {
-        self.backlog.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

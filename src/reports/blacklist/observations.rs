@@ -4,10 +4,11 @@
 //! same again. They are sent together, and kept until the fleet has applied them.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use mxfleet_cluster::{Cluster, Command, ProposeError, RecipientObservation};
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use crate::base::config::Limits;
@@ -53,7 +54,7 @@ impl Observations {
 
     /// Send an observation soon, or drop it if too many are pending.
     pub fn report(&self, observation: RecipientObservation) {
-        let mut pending = self.lock();
+        let mut pending = self.shared.pending.lock();
         let key = observation.subject();
         if pending.len() >= self.shared.pending_max && !pending.contains_key(key) {
             METRICS.recipient_observations_dropped_total.inc();
@@ -66,13 +67,13 @@ impl Observations {
 
     /// The pending observation of an address.
     pub fn get(&self, address: &str) -> Option<RecipientObservation> {
-        self.lock().get(address).cloned()
+        self.shared.pending.lock().get(address).cloned()
     }
 
     /// Send observations until dropped.
     pub(super) async fn run(&self, cluster: &Cluster) {
         loop {
-            while self.lock().is_empty() {
+            while self.shared.pending.lock().is_empty() {
                 self.shared.added.notified().await;
             }
             tokio::time::sleep(self.shared.linger).await;
@@ -100,22 +101,18 @@ impl Observations {
             bytes += observation.subject().len() + FRAME_BYTES;
             bytes <= BATCH_BYTES_MAX
         };
-        let pending = self.lock();
+        let pending = self.shared.pending.lock();
         pending.values().take(BATCH_OBSERVATIONS_MAX).take_while(fits).cloned().collect()
     }
 
     /// Remove a batch, except for addresses with a newer observation.
     fn remove(&self, batch: &[RecipientObservation]) {
-        let mut pending = self.lock();
+        let mut pending = self.shared.pending.lock();
         for observation in batch {
             if pending.get(observation.subject()) == Some(observation) {
                 pending.remove(observation.subject());
             }
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, HashMap<String, RecipientObservation>> {
-        self.shared.pending.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -135,7 +132,7 @@ mod tests {
         (0..2500).for_each(|n| observations.report(taken(n)));
         assert!(observations.get("u7@x.test").is_some());
         let done = async {
-            while !observations.lock().is_empty() {
+            while !observations.shared.pending.lock().is_empty() {
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
         };

@@ -3,13 +3,14 @@
 use std::collections::{HashMap, HashSet};
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, mpsc};
+use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use mxfleet_cluster::{
     BlacklistCommand, Cluster, Command, ProposeError, RecipientEvent, RecipientObservation,
     Request, State, random_id,
 };
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
@@ -104,7 +105,7 @@ impl EventRecorder {
     /// Whether the address has rejections, here or in the fleet, that accepted mail must clear.
     pub fn is_suspect(&self, state: &State, address: &str) -> bool {
         state.blacklist().has_rejections(address)
-            || self.shared.backlog.lock().has_rejection(address)
+            || self.shared.backlog.events.lock().has_rejection(address)
     }
 
     /// Queued messages with events from before this process started.
@@ -163,7 +164,7 @@ impl EventRecorder {
 
     /// Number of events that the fleet has not counted yet.
     pub fn pending(&self) -> usize {
-        self.shared.backlog.lock().len()
+        self.shared.backlog.events.lock().len()
     }
 
     /// Send events and observations to the fleet until `stop`. The next run sends the rest.
@@ -178,15 +179,15 @@ impl EventRecorder {
 
     async fn send(&self, cluster: &Cluster, spool: &Spool) {
         let unfinished = &self.shared.unfinished;
-        let mut unfinished = unfinished.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let mut unfinished = unfinished.lock().take();
         loop {
             let batch = match unfinished.take() {
                 Some(batch) => batch,
                 None => self.next_batch(cluster).await,
             };
-            let events = self.shared.backlog.lock().batch(Some(batch.last));
+            let events = self.shared.backlog.events.lock().batch(Some(batch.last));
             self.propose(cluster, &batch, &events).await;
-            self.shared.backlog.lock().remove_through(batch.last);
+            self.shared.backlog.events.lock().remove_through(batch.last);
             self.write(Write::Done(batch.last));
             if batch.sequence.is_multiple_of(TRIM_BATCHES) {
                 self.trim(spool).await;
@@ -207,7 +208,7 @@ impl EventRecorder {
         tokio::time::sleep(self.shared.linger).await;
         loop {
             let sequence = self.shared.sequence.fetch_add(1, Ordering::Relaxed) + 1;
-            let events = self.shared.backlog.lock().batch(None);
+            let events = self.shared.backlog.events.lock().batch(None);
             let numbers = events.first().zip(events.last()).map(|(a, b)| (a.0, b.0));
             let (first, last) = numbers.unwrap_or_default();
             let incarnation = self.incarnation(cluster, sequence);

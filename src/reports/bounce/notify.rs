@@ -13,9 +13,10 @@
 //! 3. It is delivered only after the result was recorded. The spool's log preserves this order.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use mxfleet_cluster::{Cluster, settings};
+use parking_lot::Mutex;
 
 use super::budget::Budget;
 use super::dsn::{self, Report, Reported};
@@ -278,7 +279,7 @@ impl Notifier {
     fn spend(&self, envelope: &Envelope) -> bool {
         let rate = self.cluster.view().settings().get(settings::bounce::BUDGET);
         let domain = envelope.mail_from.as_ref().map_or("", |sender| sender.domain());
-        let mut budget = self.budget.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut budget = self.budget.lock();
         budget.spend(domain, rate, wall_ms())
     }
 

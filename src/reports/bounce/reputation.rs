@@ -3,7 +3,8 @@
 //! Kept in memory only: after a restart, the first attempts find out again.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::base::smtp::{Address, Enhanced};
 use crate::base::system::clock::wall_ms;
@@ -23,7 +24,7 @@ pub(super) struct Reputation {
 
 impl Reputation {
     fn servers(&self) -> MutexGuard<'_, HashMap<String, RejectionHistory>> {
-        self.servers.lock().unwrap_or_else(PoisonError::into_inner)
+        self.servers.lock()
     }
 
     /// Returns the reply of a server that closes the connection for everybody.
@@ -33,7 +34,7 @@ impl Reputation {
         sender: &str,
         results: &[RecipientResult],
     ) -> Option<String> {
-        let mut closed = self.closed.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut closed = self.closed.lock();
         let reply = results.iter().find_map(|result| match &result.verdict {
             Verdict::Retry { scope: Scope::Envelope, text, .. } if !result.is_about_client => {
                 Some(text)

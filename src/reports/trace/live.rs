@@ -4,9 +4,9 @@ use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use super::record::{Filter, Outcome, OwnDomain, TraceRow, cut};
@@ -87,7 +87,7 @@ impl Live {
     }
 
     fn keep(&self, events: impl Iterator<Item = Event>) {
-        let mut kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut kept = self.kept.lock();
         if kept.asked.is_none_or(|asked| asked.elapsed() > FOLLOWED_FOR) {
             self.is_followed.store(false, Ordering::Relaxed);
             kept.events.clear();
@@ -106,7 +106,7 @@ impl Live {
     /// meanwhile, so the texts of the filter must be short.
     pub(super) fn since(&self, filter: &Filter, after: Option<u64>) -> Events {
         let wanted = Wanted::new(filter);
-        let mut kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut kept = self.kept.lock();
         kept.asked = Some(Instant::now());
         self.is_followed.store(true, Ordering::Relaxed);
         // After a restart the numbers begin anew.

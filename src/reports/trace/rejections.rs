@@ -3,7 +3,8 @@
 
 use std::collections::HashMap;
 use std::net::IpAddr;
-use std::sync::{Mutex, PoisonError};
+
+use parking_lot::Mutex;
 
 use super::record::cut;
 use crate::base::telemetry::delivery_log::Rejection;
@@ -42,7 +43,7 @@ impl Rejections {
     pub(super) fn record(&self, rejection: &Rejection<'_>, at_us: u64) {
         let Some((from, to)) = rejection.addresses else { return };
         let sender = from.rsplit_once('@').map_or("", |(_, domain)| domain);
-        let mut clients = self.clients.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut clients = self.clients.lock();
         let client = Some(rejection.client);
         let client =
             client.filter(|_| clients.len() < CLIENTS_MAX || clients.contains_key(&client));
@@ -73,12 +74,12 @@ impl Rejections {
 
     /// Whether there is nothing to write.
     pub(super) fn is_empty(&self) -> bool {
-        self.clients.lock().unwrap_or_else(PoisonError::into_inner).is_empty()
+        self.clients.lock().is_empty()
     }
 
     /// Take all rejections since the last call.
     pub(super) fn take(&self) -> Vec<RejectionRow> {
-        let mut clients = self.clients.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut clients = self.clients.lock();
         std::mem::take(&mut *clients).into_values().flatten().collect()
     }
 }

@@ -6,12 +6,13 @@
 //! quorum, are added to the next report.
 
 use std::collections::{BTreeSet, HashMap};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use mxfleet_cluster::{
     Cluster, Command, NameStage, State, TRAFFIC_COUNTS_MAX, TrafficCount, settings,
 };
+use parking_lot::Mutex;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
@@ -97,7 +98,7 @@ impl TrafficMeter {
                 seen.push(&domain.customer);
             }
         }
-        let mut tally = self.lock();
+        let mut tally = self.tally.lock();
         for customer in seen {
             tally.add(customer, envelope.origin.mx_name.as_deref(), 1);
         }
@@ -128,24 +129,20 @@ impl TrafficMeter {
 
     async fn report(&self) {
         let view = self.cluster.view();
-        let customers = self.lock().take();
+        let customers = self.tally.lock().take();
         let (counts, rest) = select(customers, &retiring(&view));
-        self.lock().put_back(rest);
+        self.tally.lock().put_back(rest);
         if counts.is_empty() {
             return;
         }
         let command = Command::Traffic { counts: counts.clone() };
         if let Err(error) = self.cluster.change(ACTOR, wall_ms(), command).await {
             tracing::debug!(%error, "cannot report the traffic yet");
-            let mut tally = self.lock();
+            let mut tally = self.tally.lock();
             for count in counts {
                 tally.add(&count.customer, count.name.as_deref(), count.messages);
             }
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Tally> {
-        self.tally.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -5,10 +5,11 @@
 //! their own, which others cannot use up.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use mxfleet_cluster::Cluster;
+use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use super::alert::Alert;
@@ -60,7 +61,7 @@ impl Drop for Slot {
         if self.is_kept {
             return;
         }
-        let mut alerts = self.alerts.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut alerts = self.alerts.lock();
         match &self.contact {
             None => alerts.others.undo(),
             Some(contact) => {
@@ -82,7 +83,7 @@ impl AlertLimiter {
     pub(super) async fn slot(&self, author: Option<&Address>) -> Option<Slot> {
         let slot = |contact| Slot { alerts: Arc::clone(&self.alerts), contact, is_kept: false };
         {
-            let mut alerts = self.alerts.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut alerts = self.alerts.lock();
             if alerts.others.take(self.max, HOUR, Instant::now()) {
                 return Some(slot(None));
             }
@@ -92,7 +93,7 @@ impl AlertLimiter {
             return None;
         }
         let (contact, now) = (author.as_str().to_lowercase(), Instant::now());
-        let mut alerts = self.alerts.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut alerts = self.alerts.lock();
         alerts.contacts.retain(|_, window| window.is_used(HOUR, now));
         let window = alerts.contacts.entry(contact.clone()).or_default();
         window.take(self.max, HOUR, now).then(|| slot(Some(contact)))
@@ -107,7 +108,7 @@ impl AlertLimiter {
         to: Address,
     ) {
         {
-            let mut alerts = self.alerts.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut alerts = self.alerts.lock();
             alerts.omitted += 1;
             if alerts.omitted > 1 {
                 return; // the summary is planned
@@ -136,7 +137,7 @@ impl Summary {
     async fn write_after(self, wait: Duration, stopping: CancellationToken) {
         stopping.run_until_cancelled(tokio::time::sleep(wait)).await;
         let omitted = {
-            let mut alerts = self.alerts.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut alerts = self.alerts.lock();
             std::mem::take(&mut alerts.omitted)
         };
         while let Err(error) = self.write(omitted).await {

@@ -8,8 +8,9 @@ use std::collections::HashMap;
 use std::fs::File;
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 /// Time between two replies to one author.
@@ -71,7 +72,7 @@ impl Answered {
     /// Whether this author may receive a reply now. If so, it is recorded before it is sent, so
     /// that a crash causes a missing reply instead of a second one.
     pub fn begin(&self, to: &str, now_ms: u64) -> io::Result<bool> {
-        let mut inner = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut inner = self.inner.lock();
         let to = to.to_lowercase();
         if inner.at_ms.get(&to).is_some_and(|at_ms| is_recent(*at_ms, now_ms)) {
             return Ok(false);
@@ -114,7 +115,7 @@ impl Answered {
 
     /// Remove the entries that `keep` rejects, also from the file. Returns their number.
     fn keep(&self, keep: impl Fn(&str, u64) -> bool) -> io::Result<u64> {
-        let mut inner = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut inner = self.inner.lock();
         let before = inner.at_ms.len();
         inner.at_ms.retain(|to, at_ms| keep(to, *at_ms));
         if inner.lines > inner.at_ms.len() || inner.file.is_none() {
@@ -162,7 +163,7 @@ mod tests {
         assert!(!answered.begin("JANE@acme.test", 6).unwrap());
         assert!(answered.begin("bob@acme.test", PAUSE_MS - 10).unwrap());
         // As a full disk does, from which the next one is written again.
-        answered.inner.lock().unwrap().file.as_mut().unwrap().write_all(b"\n{\"to").unwrap();
+        answered.inner.lock().file.as_mut().unwrap().write_all(b"\n{\"to").unwrap();
         assert!(answered.begin("eve@acme.test", PAUSE_MS - 10).unwrap());
         let answered = Answered::open(&path, PAUSE_MS - 5);
         for to in ["jane@acme.test", "eve@acme.test"] {

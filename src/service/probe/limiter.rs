@@ -3,8 +3,10 @@
 
 use std::collections::HashSet;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
 
 use crate::base::system::quota::Quota;
 
@@ -55,13 +57,13 @@ pub struct TestPermit {
 impl TestLimiter {
     /// Count one use by `visitor`, such as a DNS lookup.
     pub fn use_once(&self, visitor: IpAddr, now: Instant) -> Result<(), LimitExceeded> {
-        let mut uses = self.uses.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut uses = self.uses.lock();
         if uses.take(visitor, now) { Ok(()) } else { Err(LimitExceeded::Visitor) }
     }
 
     /// Reserve `domain` for one test.
     pub fn take(&self, domain: &str) -> Result<TestPermit, LimitExceeded> {
-        let mut domains = self.domains.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut domains = self.domains.lock();
         if domains.len() >= DOMAINS_MAX {
             return Err(LimitExceeded::Everybody);
         }
@@ -74,7 +76,7 @@ impl TestLimiter {
 
 impl Drop for TestPermit {
     fn drop(&mut self) {
-        let mut domains = self.limiter.domains.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut domains = self.limiter.domains.lock();
         domains.remove(&self.domain);
     }
 }

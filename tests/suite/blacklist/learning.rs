@@ -2,10 +2,11 @@
 //! rejected by every node.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::thread::ThreadId;
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use serde_json::Value;
 
 use crate::support::fleet::Fleet;
@@ -30,7 +31,7 @@ fn strict_server() -> (Sink, Model) {
     let seen = Arc::clone(&model);
     let senders: Mutex<HashMap<ThreadId, String>> = Mutex::default();
     let sink = Sink::scripted(move |step| {
-        let mut senders = senders.lock().unwrap();
+        let mut senders = senders.lock();
         let connection = std::thread::current().id();
         match step {
             Step::Mail(sender) => {
@@ -39,7 +40,7 @@ fn strict_server() -> (Sink, Model) {
             }
             Step::Rcpt(recipient) if inside(recipient).starts_with("unknown") => {
                 let sender = senders[&connection].clone();
-                seen.lock().unwrap().entry(inside(recipient)).or_default().insert(sender);
+                seen.lock().entry(inside(recipient)).or_default().insert(sender);
                 Action::Reply("550 5.1.1 User unknown".to_owned())
             }
             _ => Action::Default,
@@ -281,7 +282,7 @@ fn kills_while_reporting_do_not_change_the_rejection_counts() {
     }
     await_all_reported(&fleet);
     fleet.await_same_state();
-    let model = model.lock().unwrap().clone();
+    let model = model.lock().clone();
     let refused: usize = model.values().map(BTreeSet::len).sum();
     println!("{refused} refusals of {} addresses", model.len());
     assert!(model.len() == ROUNDS * ADDRESSES && refused > ROUNDS * ADDRESSES * EACH / 2);

@@ -1,7 +1,9 @@
 //! Deliveries do not wait for a slow disk below the outbox of the blacklist.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
 
 use crate::support::SOON;
 use crate::support::node::{Node, Setup};
@@ -18,7 +20,7 @@ fn deliveries_do_not_wait_for_a_slow_outbox() {
     let seen = Arc::clone(&refused);
     let sink = Sink::scripted(move |step| match step {
         Step::Rcpt(_) => {
-            seen.lock().unwrap().push(Instant::now());
+            seen.lock().push(Instant::now());
             Action::Reply("550 5.1.1 User unknown".to_owned())
         }
         _ => Action::Default,
@@ -42,7 +44,7 @@ fn deliveries_do_not_wait_for_a_slow_outbox() {
         assert_eq!(client.deliver("s@client.test", &[&to], TEXT).code, 250);
     }
     node.await_empty_queue(SOON);
-    let at = refused.lock().unwrap().clone();
+    let at = refused.lock().clone();
     assert_eq!(at.len(), MESSAGES as usize);
     let took = *at.last().unwrap() - at[0];
     println!("{MESSAGES} refusals took {took:?}, each sync of the outbox {SYNC:?}");

@@ -2,7 +2,8 @@
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
-use std::sync::Mutex;
+
+use parking_lot::Mutex;
 
 use crate::support::dns::{NameServer, Software};
 use crate::support::fleet::{Fleet, on_loopback};
@@ -106,11 +107,11 @@ fn a_test_message_shows_how_a_server_treats_senders_with_strict_spf() {
     let sender = Mutex::new(String::new());
     let sink = Sink::scripted(move |step| match step {
         Step::Mail(from) => {
-            *sender.lock().unwrap() = (*from).to_owned();
+            *sender.lock() = (*from).to_owned();
             Action::Default
         }
         Step::Rcpt("<trusting@acme.test>") => Action::Default,
-        Step::Rcpt(_) if sender.lock().unwrap().contains("@strict.test") => {
+        Step::Rcpt(_) if sender.lock().contains("@strict.test") => {
             let text = "550 5.7.23 Message rejected due to: SPF fail - not authorized";
             Action::Reply(text.into())
         }

@@ -2,8 +2,10 @@
 //! DKIM records, and Python parses the bounces.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 use crate::support::dkim::Signer;
 use crate::support::dns::{NameServer, Software};
@@ -281,7 +283,7 @@ fn rejecting(at: &'static str, answer: &str) -> (Sink, Arc<Mutex<Option<String>>
         };
         // After a rejected MAIL a server accepts no recipient.
         let is_rejected = name == at || (at, name) == ("mail", "rcpt");
-        match reply.lock().unwrap().clone().filter(|_| is_rejected) {
+        match reply.lock().clone().filter(|_| is_rejected) {
             Some(answer) => Action::Reply(answer),
             None => Action::Default,
         }
@@ -333,7 +335,7 @@ fn a_server_that_rejects_us_for_a_while_gets_every_message_once() {
             metrics.contains(&series)
         });
         assert_eq!(sink.count(), 0);
-        *answer.lock().unwrap() = None;
+        *answer.lock() = None;
     }
     node.await_empty_queue(SOON);
     for (domain, (sink, _)) in &servers {

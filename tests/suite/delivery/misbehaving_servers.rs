@@ -2,9 +2,10 @@
 //! normal servers does not wait for them.
 
 use std::collections::{BTreeMap, HashSet};
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 use crate::support::is_long_run;
 use crate::support::load::{Acked, Load, Plan};
@@ -65,10 +66,10 @@ fn greylisting(text: &'static str) -> Script {
     let mail = Mutex::new(String::new());
     Box::new(move |step| match step {
         Step::Mail(from) => {
-            (*from).clone_into(&mut mail.lock().unwrap());
+            (*from).clone_into(&mut mail.lock());
             Action::Default
         }
-        Step::Rcpt(_) if seen.lock().unwrap().insert(mail.lock().unwrap().clone()) => reply(text),
+        Step::Rcpt(_) if seen.lock().insert(mail.lock().clone()) => reply(text),
         _ => Action::Default,
     })
 }

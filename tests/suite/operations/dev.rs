@@ -1,9 +1,9 @@
 //! `mxfleet dev`, as described in the README.
 
 use std::path::Path;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use serde_json::Value;
 
 use crate::support::fleet::assert_succeeds;
@@ -33,7 +33,7 @@ impl Dev {
     }
 
     fn run(dir: tempfile::TempDir, words: &[String]) -> Self {
-        let alone = ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner);
+        let alone = ONE_AT_A_TIME.lock();
         let file = dir.path().join("fleet.json");
         let _ = std::fs::remove_file(&file);
         let mut process = Process::start(words, &dir.path().join("dev.log"));

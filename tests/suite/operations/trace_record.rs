@@ -1,10 +1,11 @@
 //! The trace of three hosts, one drained and one killed, agrees with the customer's server.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use serde_json::Value;
 
 use crate::support::fleet::Fleet;
@@ -41,7 +42,7 @@ fn customer(record: &Record, is_open: &Arc<AtomicBool>) -> Sink {
         let Step::Rcpt(argument) = step else { return Action::Default };
         let start = argument.find('<').unwrap() + 1;
         let to = argument[start..argument.find('>').unwrap()].to_owned();
-        let mut record = record.lock().unwrap();
+        let mut record = record.lock();
         let before = record.entry(to.clone()).or_default();
         let (code, reply) = match () {
             () if to.contains("-gone@") => (550, "550 5.1.1 no such user"),
@@ -128,7 +129,7 @@ fn every_recipient_has_the_history_that_its_server_saw() {
             rows.insert(row["id"].as_str().unwrap().to_owned(), row.clone());
         }
     }
-    let (mut missing, record) = (0, record.lock().unwrap());
+    let (mut missing, record) = (0, record.lock());
     for (host, sent) in sent.iter().enumerate() {
         for (number, id) in sent {
             // The killed host may lack what happened in its last second.

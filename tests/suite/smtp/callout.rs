@@ -1,9 +1,11 @@
 //! Callouts reject unknown recipients before the message is sent. When a callout fails, mail is
 //! accepted.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
 
 use crate::support::fleet::Fleet;
 use crate::support::node::{Node, Setup};
@@ -23,7 +25,7 @@ fn server(known: impl Fn(&str) -> bool + Send + Sync + 'static) -> (Sink, Asked)
     let sink = Sink::scripted(move |step| match step {
         Step::Rcpt(to) => {
             let local = to.trim_start_matches('<').split('@').next().unwrap().to_lowercase();
-            seen.lock().unwrap().push(local.clone());
+            seen.lock().push(local.clone());
             if known(&local) {
                 return Action::Default;
             }
@@ -46,7 +48,7 @@ fn rcpt(node: &Node, to: &str) -> String {
 }
 
 fn times(asked: &Asked, local: &str) -> usize {
-    asked.lock().unwrap().iter().filter(|asked| *asked == local).count()
+    asked.lock().iter().filter(|asked| *asked == local).count()
 }
 
 #[test]
@@ -73,7 +75,7 @@ fn one_callout_makes_every_node_reject_an_unknown_recipient() {
     }
     assert_eq!((times(&asked, "bob"), times(&asked, "jane")), (1, 1), "asked once");
     assert_eq!(times(&asked, "postmaster"), 0);
-    let probes = || asked.lock().unwrap().iter().filter(|l| l.ends_with("-nobody")).count();
+    let probes = || asked.lock().iter().filter(|l| l.ends_with("-nobody")).count();
     eventually("a name that nobody has", SOON, || probes() == 1);
     // The rejection does not list the recipient, and an operator can repeat the callout.
     assert_eq!(
@@ -104,14 +106,14 @@ fn a_server_that_accepts_every_recipient_gets_no_more_callouts() {
     let node = Node::start();
     callout(&node, &sink);
     assert!(rcpt(&node, "u0@acme.test").starts_with("250 "));
-    eventually("the probe", SOON, || asked.lock().unwrap().len() == 2);
+    eventually("the probe", SOON, || asked.lock().len() == 2);
     eventually("what it showed", SOON, || {
         node.json(&["explain", "rcpt", "any@acme.test"])["check"] == "all"
     });
     for n in 1..20 {
         assert!(rcpt(&node, &format!("u{n}@acme.test")).starts_with("250 "));
     }
-    let asked = asked.lock().unwrap().clone();
+    let asked = asked.lock().clone();
     assert_eq!(asked.len(), 2, "{asked:?}");
     assert!(asked[1].ends_with("-nobody"));
 }
@@ -188,7 +190,7 @@ fn an_attack_on_listed_recipients_causes_one_callout_each() {
     eventually("a check of each", SOON, || names.iter().all(|name| times(&asked, name) == 2));
     attack();
     assert_eq!(node.metric("mxfleet_blacklist_rechecks_total{result=\"unknown\"}"), 5.0);
-    assert_eq!(asked.lock().unwrap().len(), 10, "a delivery and a check of each");
+    assert_eq!(asked.lock().len(), 10, "a delivery and a check of each");
 }
 
 #[test]

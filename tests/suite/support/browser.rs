@@ -3,10 +3,10 @@
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use data_encoding::BASE64;
+use parking_lot::{Mutex, MutexGuard};
 use serde_json::{Value, json};
 
 use super::process::Process;
@@ -55,7 +55,7 @@ impl Browser {
     }
 
     fn with(screen: Screen, preferences: &Value) -> Self {
-        let turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
+        let turn = TURN.lock();
         let (driver, folder) = (free_address(), scratch());
         let words = ["chromedriver".to_owned(), format!("--port={}", driver.port())];
         let process = Process::start(&words, &folder.path().join("browser.log"));

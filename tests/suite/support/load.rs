@@ -3,10 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
 
 use super::message;
 use super::sink::Sink;
@@ -85,12 +87,12 @@ impl Load {
 
     /// The number of acknowledged messages.
     pub fn count(&self) -> usize {
-        self.book.acked.lock().unwrap().len()
+        self.book.acked.lock().len()
     }
 
     /// Rejections so far.
     pub fn refused(&self) -> Vec<Reply> {
-        self.book.refused.lock().unwrap().clone()
+        self.book.refused.lock().clone()
     }
 
     /// Wait until all messages are sent. Returns the acknowledged ones.
@@ -98,7 +100,7 @@ impl Load {
         for client in self.clients {
             client.join().unwrap();
         }
-        std::mem::take(&mut self.book.acked.lock().unwrap())
+        std::mem::take(&mut self.book.acked.lock())
     }
 
     /// Stop the clients. Returns the acknowledged messages.
@@ -133,9 +135,9 @@ fn one_connection(server: SocketAddr, plan: &Plan, book: &Book) -> std::io::Resu
         }
         let (sent, reply) = transaction(&mut client, number, plan)?;
         if reply.code == 250 {
-            book.acked.lock().unwrap().push(Acked { number, sent, at: Instant::now() });
+            book.acked.lock().push(Acked { number, sent, at: Instant::now() });
         } else {
-            book.refused.lock().unwrap().push(reply.clone());
+            book.refused.lock().push(reply.clone());
             if reply.code == 421 {
                 break;
             }

@@ -2,7 +2,9 @@
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 /// What happens to the server's answers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -47,7 +49,7 @@ impl Proxy {
 
     /// Change the fault, for open connections, too.
     pub fn set(&self, fault: Fault) {
-        *self.fault.lock().unwrap() = fault;
+        *self.fault.lock() = fault;
     }
 }
 
@@ -56,7 +58,7 @@ fn copy(mut from: TcpStream, mut to: TcpStream, fault: &Mutex<Fault>) {
     let mut buffer = [0; 16 * 1024];
     while let Ok(length @ 1..) = from.read(&mut buffer) {
         let bytes = &mut buffer[..length];
-        match *fault.lock().unwrap() {
+        match *fault.lock() {
             Fault::None => {}
             Fault::Silence => continue,
             Fault::Corruption => bytes.iter_mut().for_each(|byte| *byte ^= 0x15),

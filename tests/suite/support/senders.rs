@@ -3,10 +3,12 @@
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
 
 use super::ca::Ca;
 use super::dns::NameServer;
@@ -44,25 +46,25 @@ impl World {
 
     /// Set the MX names of a domain, in order of preference.
     pub fn set_exchangers(&self, domain: &str, names: &[String]) {
-        self.exchangers.lock().unwrap().insert(domain.to_owned(), names.to_vec());
+        self.exchangers.lock().insert(domain.to_owned(), names.to_vec());
     }
 
     fn domain(&self, number: u64) -> Option<(String, Vec<String>)> {
-        let exchangers = self.exchangers.lock().unwrap();
+        let exchangers = self.exchangers.lock();
         let count = u64::try_from(exchangers.len()).unwrap();
         let place = usize::try_from(number % count.max(1)).unwrap();
         exchangers.iter().nth(place).map(|(domain, names)| (domain.clone(), names.clone()))
     }
 
     fn address(&self, name: &str) -> Option<Ipv4Addr> {
-        self.addresses.lock().unwrap().get(name).copied()
+        self.addresses.lock().get(name).copied()
     }
 
     /// Look up all addresses, as a resolver does when its cache expires.
     fn look(&self, server: &NameServer) {
         for name in &self.names {
             let answer = server.ask(name, "A").parse().ok();
-            let mut addresses = self.addresses.lock().unwrap();
+            let mut addresses = self.addresses.lock();
             match answer {
                 Some(address) => addresses.insert(name.clone(), address),
                 None => addresses.remove(name),
@@ -114,12 +116,12 @@ impl Senders {
 
     /// The number of accepted messages.
     pub fn count(&self) -> usize {
-        self.book.acked.lock().unwrap().len()
+        self.book.acked.lock().len()
     }
 
     /// The number of accepted messages per MX name.
     pub fn by_name(&self) -> BTreeMap<String, u64> {
-        self.book.by_name.lock().unwrap().clone()
+        self.book.by_name.lock().clone()
     }
 
     /// Stop. Returns the accepted messages and the permanent rejections.
@@ -128,8 +130,8 @@ impl Senders {
         for thread in self.threads.drain(..) {
             thread.join().unwrap();
         }
-        let acked = std::mem::take(&mut *self.book.acked.lock().unwrap());
-        (acked, std::mem::take(&mut *self.book.refused.lock().unwrap()))
+        let acked = std::mem::take(&mut *self.book.acked.lock());
+        (acked, std::mem::take(&mut *self.book.refused.lock()))
     }
 }
 
@@ -148,17 +150,17 @@ fn send(world: &World, book: &Book, number: u64, bytes: usize) {
             let sent = Instant::now();
             match transaction(world, place, &name, &domain, number, bytes) {
                 Ok(reply) if reply.code == 250 => {
-                    book.acked.lock().unwrap().push(Acked { number, sent, at: Instant::now() });
-                    *book.by_name.lock().unwrap().entry(name).or_default() += 1;
+                    book.acked.lock().push(Acked { number, sent, at: Instant::now() });
+                    *book.by_name.lock().entry(name).or_default() += 1;
                     return;
                 }
                 Ok(reply) if reply.code >= 500 => {
-                    book.refused.lock().unwrap().push(format!("{name}: {}", reply.line()));
+                    book.refused.lock().push(format!("{name}: {}", reply.line()));
                     return;
                 }
                 // The certificate is not valid for this name.
                 Err(error) if error.kind() == std::io::ErrorKind::InvalidData => {
-                    book.refused.lock().unwrap().push(format!("{name}: {error}"));
+                    book.refused.lock().push(format!("{name}: {error}"));
                     return;
                 }
                 // Try the next exchanger, or try again later.

@@ -3,11 +3,12 @@
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use memchr::memmem;
+use parking_lot::Mutex;
 
 use super::{eventually, message};
 
@@ -164,12 +165,12 @@ impl Sink {
 
     /// All messages received so far.
     pub fn received(&self) -> Vec<Received> {
-        self.shared.received.lock().unwrap().clone()
+        self.shared.received.lock().clone()
     }
 
     /// The number of messages received so far.
     pub fn count(&self) -> usize {
-        self.shared.received.lock().unwrap().len()
+        self.shared.received.lock().len()
     }
 
     /// The number of connections so far.
@@ -195,7 +196,7 @@ impl Sink {
 
     /// Visit each message without copying it.
     pub fn each(&self, look: impl FnMut(&Received)) {
-        self.shared.received.lock().unwrap().iter().for_each(look);
+        self.shared.received.lock().iter().for_each(look);
     }
 }
 
@@ -203,7 +204,7 @@ impl Drop for Sink {
     fn drop(&mut self) {
         self.shared.stopped.store(true, Ordering::SeqCst);
         let _ = TcpStream::connect(self.address);
-        for stream in self.shared.open.lock().unwrap().drain(..) {
+        for stream in self.shared.open.lock().drain(..) {
             let _ = stream.shutdown(Shutdown::Both);
         }
     }
@@ -221,7 +222,7 @@ fn accept(listener: &TcpListener, shared: &Arc<Shared>) {
             let now = shared.now.fetch_add(1, Ordering::SeqCst) + 1;
             shared.now_max.fetch_max(now, Ordering::SeqCst);
             if let Ok(copy) = stream.try_clone() {
-                let mut open = shared.open.lock().unwrap();
+                let mut open = shared.open.lock();
                 // Forget closed connections, so that a long test does not run out of file
                 // descriptors.
                 open.retain(|stream| stream.peer_addr().is_ok());
@@ -363,7 +364,7 @@ impl<'a> Dialog<'a> {
         let (mail, rcpt) = (self.mail.take().unwrap_or_default(), std::mem::take(&mut self.rcpt));
         if kept {
             let received = Received { mail, rcpt, text, tls: self.tls, at: Instant::now() };
-            self.shared.received.lock().unwrap().push(received);
+            self.shared.received.lock().push(received);
         }
         let reply = reply.ok_or(std::io::ErrorKind::ConnectionAborted)?;
         self.replies.extend_from_slice(&reply);

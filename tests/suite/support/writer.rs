@@ -3,10 +3,12 @@
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
 
 use super::Dice;
 use super::node::{Node, PROGRAM};
@@ -48,19 +50,19 @@ impl Writer {
 
     /// The number of acknowledged changes.
     pub fn count(&self) -> usize {
-        self.book.acked.lock().unwrap().len()
+        self.book.acked.lock().len()
     }
 
     /// The time from `moment` to the next acknowledged change.
     pub fn resumed_after(&self, moment: Instant) -> Option<Duration> {
-        let acked = self.book.acked.lock().unwrap();
+        let acked = self.book.acked.lock();
         let first = acked.iter().rev().take_while(|acked| acked.at >= moment).last()?;
         Some(first.at.duration_since(moment))
     }
 
     /// Customers whose changes were acknowledged between two moments.
     pub fn touched(&self, from: Instant, to: Instant) -> BTreeSet<String> {
-        let acked = self.book.acked.lock().unwrap();
+        let acked = self.book.acked.lock();
         let touched = acked.iter().filter(|acked| (from..=to).contains(&acked.at));
         touched.map(|acked| acked.customer.clone()).collect()
     }
@@ -69,7 +71,7 @@ impl Writer {
     pub fn stop(self) -> BTreeSet<String> {
         self.book.stop.store(true, Ordering::SeqCst);
         self.work.join().unwrap();
-        std::mem::take(&mut self.book.present.lock().unwrap())
+        std::mem::take(&mut self.book.present.lock())
     }
 }
 
@@ -91,11 +93,11 @@ fn write_until_stopped(sockets: &[PathBuf], prefix: &str, book: &Book) {
         let id = format!("{prefix}{number}");
         let add = ["customer", "add", &id, "--contact", "ops@acme.test"];
         decided(sockets, &add, &mut dice, book);
-        book.present.lock().unwrap().insert(id.clone());
+        book.present.lock().insert(id.clone());
         if number % 2 == 1 {
             // If the request to add it were applied twice, the customer would exist again.
             decided(sockets, &["customer", "remove", &id], &mut dice, book);
-            book.present.lock().unwrap().remove(&id);
+            book.present.lock().remove(&id);
         }
     }
 }
@@ -111,7 +113,7 @@ fn decided(sockets: &[PathBuf], arguments: &[&str], dice: &mut Dice, book: &Book
         let done = attempt(PROGRAM, &words);
         if done.status.success() {
             let (customer, at) = (arguments[2].to_owned(), Instant::now());
-            book.acked.lock().unwrap().push(Acked { customer, at });
+            book.acked.lock().push(Acked { customer, at });
             return;
         }
         let printed = stderr(&done);

@@ -129,7 +129,7 @@ impl LogDisk for FileDisk {
     }
 
     fn forget(&self, upto: u64) {
-        let mut log = self.segments.log();
+        let mut log = self.segments.log.lock();
         let first_kept = log.content.first_kept.max(upto.saturating_add(1));
         log.content.first_kept = first_kept;
         log.content.entries = log.content.entries.split_off(&first_kept);

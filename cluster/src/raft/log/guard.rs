@@ -9,9 +9,9 @@ use std::fs::{File, OpenOptions};
 use std::io;
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use crate::codec::{self, Kind};
@@ -66,17 +66,13 @@ impl Guard {
         Ok(Self { inner: Mutex::new(inner) })
     }
 
-    fn inner(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(super) fn least(&self) -> Least {
-        self.inner().least.clone()
+        self.inner.lock().least.clone()
     }
 
     /// Record a durable vote.
     pub(super) fn voted(&self, vote: Vote) -> io::Result<()> {
-        let mut inner = self.inner();
+        let mut inner = self.inner.lock();
         inner.least.vote = Some(vote);
         inner.write()?;
         inner.file.sync_data()
@@ -84,7 +80,7 @@ impl Guard {
 
     /// Record that entries below `end` are durable. A delay only weakens the guard.
     pub(super) fn appended(&self, end: u64) {
-        let mut inner = self.inner();
+        let mut inner = self.inner.lock();
         inner.least.end = inner.least.end.max(end);
         if inner.recorded.is_none_or(|recorded| recorded.elapsed() >= RECORD_EVERY) {
             inner.recorded = Some(Instant::now());
@@ -96,7 +92,7 @@ impl Guard {
 
     /// Record that entries from `end` on will be deleted.
     pub(super) fn truncated(&self, end: u64) -> io::Result<()> {
-        let mut inner = self.inner();
+        let mut inner = self.inner.lock();
         inner.least.end = inner.least.end.min(end);
         inner.write()?;
         inner.file.sync_data()

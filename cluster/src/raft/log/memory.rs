@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use parking_lot::Mutex;
 
 use super::disk::{Done, Entries, LogDisk, MetaKey};
 
@@ -21,17 +22,13 @@ struct Content {
 impl MemoryDisk {
     /// Another disk with the same content.
     pub(crate) fn copy(&self) -> Self {
-        Self { content: Mutex::new(self.content().clone()) }
-    }
-
-    fn content(&self) -> MutexGuard<'_, Content> {
-        self.content.lock().unwrap_or_else(PoisonError::into_inner)
+        Self { content: Mutex::new(self.content.lock().clone()) }
     }
 }
 
 impl LogDisk for MemoryDisk {
     fn read(&self, from: u64, to: u64, bytes_max: usize) -> io::Result<Entries> {
-        let content = self.content();
+        let content = self.content.lock();
         let mut size = 0_usize;
         let mut found = Vec::new();
         for (index, bytes) in content.entries.range(from..to) {
@@ -45,30 +42,30 @@ impl LogDisk for MemoryDisk {
     }
 
     fn last(&self) -> io::Result<Option<(u64, Vec<u8>)>> {
-        Ok(self.content().entries.last_key_value().map(|(i, b)| (*i, b.clone())))
+        Ok(self.content.lock().entries.last_key_value().map(|(i, b)| (*i, b.clone())))
     }
 
     fn append(&self, entries: &[(u64, Vec<u8>)]) -> io::Result<()> {
-        self.content().entries.extend(entries.iter().cloned());
+        self.content.lock().entries.extend(entries.iter().cloned());
         Ok(())
     }
 
     fn truncate(&self, from: u64) -> io::Result<()> {
-        self.content().entries.split_off(&from);
+        self.content.lock().entries.split_off(&from);
         Ok(())
     }
 
     fn forget(&self, upto: u64) {
-        let mut content = self.content();
+        let mut content = self.content.lock();
         content.entries = content.entries.split_off(&upto.saturating_add(1));
     }
 
     fn meta(&self, key: MetaKey) -> io::Result<Option<Vec<u8>>> {
-        Ok(self.content().meta.get(&key).cloned())
+        Ok(self.content.lock().meta.get(&key).cloned())
     }
 
     fn set_meta(&self, key: MetaKey, value: &[u8]) -> io::Result<()> {
-        self.content().meta.insert(key, value.to_vec());
+        self.content.lock().meta.insert(key, value.to_vec());
         Ok(())
     }
 

@@ -2,9 +2,9 @@
 //! read and decoded again for each.
 
 use std::collections::VecDeque;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use openraft::EntryPayload;
+use parking_lot::Mutex;
 
 use crate::raft::Entry;
 
@@ -46,13 +46,9 @@ impl Kept {
 }
 
 impl Newest {
-    fn kept(&self) -> MutexGuard<'_, Kept> {
-        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Add appended entries.
     pub(super) fn append(&self, entries: Vec<Entry>) {
-        let mut kept = self.kept();
+        let mut kept = self.kept.lock();
         for entry in entries {
             if kept.last().is_some_and(|last| last + 1 != entry.log_id.index) {
                 *kept = Kept::default();
@@ -67,7 +63,7 @@ impl Newest {
 
     /// Remove the entry `from` and all later ones.
     pub(super) fn truncate(&self, from: u64) {
-        let mut kept = self.kept();
+        let mut kept = self.kept.lock();
         while kept.last().is_some_and(|last| last >= from) {
             kept.bytes -= kept.entries.pop_back().as_ref().map_or(0, bytes);
         }
@@ -75,7 +71,7 @@ impl Newest {
 
     /// Remove the entries up to `upto`.
     pub(super) fn forget(&self, upto: u64) {
-        let mut kept = self.kept();
+        let mut kept = self.kept.lock();
         while kept.first().is_some_and(|first| first <= upto) {
             kept.drop_first();
         }
@@ -83,7 +79,7 @@ impl Newest {
 
     /// Entries `from..to` up to `bytes_max`, but at least one; `None` if the first is not cached.
     pub(super) fn read(&self, from: u64, to: u64, bytes_max: usize) -> Option<Vec<Entry>> {
-        let kept = self.kept();
+        let kept = self.kept.lock();
         let skipped = usize::try_from(from.checked_sub(kept.first()?)?).ok()?;
         let mut room = Some(bytes_max);
         let mut found: Vec<Entry> = Vec::new();
@@ -139,10 +135,10 @@ mod tests {
         assert!(newest.read(6, 7, usize::MAX).is_none(), "a gap clears the cache");
         assert_eq!(indexes(&newest, 20, 21, usize::MAX), [20]);
         newest.append((21..1500).map(|index| batch(index, 7000)).collect());
-        assert!(newest.kept().bytes <= BYTES_MAX);
+        assert!(newest.kept.lock().bytes <= BYTES_MAX);
         newest.append((1500..10_000).map(|index| blank_ent(1, 1, index)).collect());
-        assert_eq!(newest.kept().entries.len(), ENTRIES_MAX);
+        assert_eq!(newest.kept.lock().entries.len(), ENTRIES_MAX);
         newest.truncate(0);
-        assert_eq!(newest.kept().bytes, 0);
+        assert_eq!(newest.kept.lock().bytes, 0);
     }
 }

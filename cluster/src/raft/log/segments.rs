@@ -4,8 +4,10 @@ use std::collections::{BTreeMap, VecDeque};
 use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use parking_lot::{Mutex, MutexGuard};
 
 use super::disk::{Done, MetaKey};
 use super::segment::{Record, Segment};
@@ -27,7 +29,7 @@ pub(crate) enum OpenError {
 /// All files of a log.
 pub(super) struct Segments {
     dir: PathBuf,
-    log: Mutex<Log>,
+    pub(super) log: Mutex<Log>,
     /// If both are locked, `log` is locked first.
     next: Mutex<Next>,
     broken: AtomicBool,
@@ -60,10 +62,6 @@ pub(super) struct Place {
     pub(super) file: Arc<File>,
     pub(super) at: u64,
     pub(super) length: usize,
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Content {
@@ -147,11 +145,6 @@ impl Segments {
         Ok(Self { dir: dir.to_owned(), log, next, broken: AtomicBool::new(false) })
     }
 
-    /// The log, also after a failure: its content in memory is still correct.
-    pub(super) fn log(&self) -> MutexGuard<'_, Log> {
-        lock(&self.log)
-    }
-
     /// A write or sync failed: refuse all further writes.
     pub(super) fn fail(&self) {
         self.broken.store(true, Ordering::Release);
@@ -164,7 +157,7 @@ impl Segments {
                 "an earlier write of the Raft log failed; restart this node",
             ));
         }
-        Ok(lock(&self.log))
+        Ok(self.log.lock())
     }
 
     /// Write a record. Returns whether it went into a new file.
@@ -191,7 +184,7 @@ impl Segments {
 
     /// Continue in the next file.
     fn advance(&self, log: &mut Log) -> io::Result<()> {
-        let mut next = lock(&self.next);
+        let mut next = self.next.lock();
         let number = next.number;
         let ready = next.ready.take().map_or_else(|| Segment::create(&self.dir, number), Ok);
         // Nothing is lost yet, whatever the error is.
@@ -228,7 +221,7 @@ impl Segments {
     /// Free old files and prepare the next one. Returns whether it is ready.
     pub(super) fn tidy(&self) -> bool {
         while let Some(old) = self.free() {
-            let mut next = lock(&self.next);
+            let mut next = self.next.lock();
             let freed = if next.ready.is_some() {
                 old.remove()
             } else {
@@ -238,7 +231,7 @@ impl Segments {
                 tracing::warn!(%error, "an old file of the Raft log was not removed");
             }
         }
-        let mut next = lock(&self.next);
+        let mut next = self.next.lock();
         if next.ready.is_none() {
             // A write that needs this file will report the error.
             next.ready = Segment::create(&self.dir, next.number).ok();

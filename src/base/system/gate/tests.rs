@@ -70,10 +70,10 @@ fn a_full_gate_replaces_connections_of_the_largest_site() {
     let others: Vec<Pass> = others.iter().map(|from| gate.enter(ip(from)).unwrap()).collect();
     assert!(!others.iter().any(is_dismissed));
     assert_eq!(large.iter().filter(|pass| is_dismissed(pass)).count(), 3);
-    assert_eq!(gate.lock().all, 10);
+    assert_eq!(gate.inside.lock().all, 10);
     assert!(gate.crowded.load(Ordering::Relaxed));
     drop((large, others));
-    let inside = gate.lock();
+    let inside = gate.inside.lock();
     assert_eq!(inside.all, 0);
     assert!(inside.networks.is_empty() && inside.sites.is_empty() && inside.sizes.is_empty());
     assert!(!gate.crowded.load(Ordering::Relaxed));
@@ -123,5 +123,5 @@ fn only_busy_connections_keep_their_place_if_idle_ones_are_replaced() {
     drop(gate.enter(ip("203.0.113.1")).unwrap());
     assert!(is_dismissed(&last), "one place is never held by work");
     drop((first, second, third, exempt, last));
-    assert_eq!((gate.lock().all, gate.protected.load(Ordering::Relaxed)), (0, 0));
+    assert_eq!((gate.inside.lock().all, gate.protected.load(Ordering::Relaxed)), (0, 0));
 }

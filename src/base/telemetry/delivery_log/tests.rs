@@ -1,7 +1,9 @@
 //! Tests of the delivery log.
 
 use std::io::Write;
-use std::sync::{LazyLock, Mutex};
+use std::sync::LazyLock;
+
+use parking_lot::Mutex;
 
 use super::*;
 use crate::base::smtp::Origin;
@@ -11,7 +13,7 @@ struct Shared(Arc<Mutex<Vec<u8>>>);
 
 impl Write for Shared {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.0.lock().unwrap().extend_from_slice(bytes);
+        self.0.lock().extend_from_slice(bytes);
         Ok(bytes.len())
     }
 
@@ -158,7 +160,7 @@ fn lines_are_written_in_order() {
     log.attempt(&ATTEMPT);
     log.removed("0bVxK2pqzr001");
     log.flush(Duration::from_secs(20));
-    let text = String::from_utf8(target.0.lock().unwrap().clone()).unwrap();
+    let text = String::from_utf8(target.0.lock().clone()).unwrap();
     assert_eq!(text.lines().count(), 2);
     assert!(text.ends_with(" 0bVxK2pqzr001: removed\n"));
 }

@@ -81,7 +81,7 @@ impl Write for Disk {
             return Err(io::ErrorKind::StorageFull.into());
         }
         self.free.fetch_sub(size, Ordering::Relaxed);
-        lock(&self.text).extend_from_slice(&bytes[..size]);
+        self.text.lock().extend_from_slice(&bytes[..size]);
         Ok(size)
     }
     fn flush(&mut self) -> io::Result<()> {
@@ -101,7 +101,7 @@ fn a_full_disk_loses_lines_and_never_joins_two() {
     disk.free.store(100, Ordering::Relaxed);
     writer.send("four\n".to_owned());
     assert_eq!(writer.flush(SOON), 0);
-    assert_eq!(String::from_utf8(lock(&disk.text).clone()).unwrap(), "one\ntw\nfour\n");
+    assert_eq!(String::from_utf8(disk.text.lock().clone()).unwrap(), "one\ntw\nfour\n");
     assert_eq!(writer.shared.lost.load(Ordering::Relaxed), 0);
 }
 

@@ -8,7 +8,7 @@ async fn a_message_is_delivered_once_and_leaves_the_queue() {
     let world = World::new(&[("acme.test", server.address.to_string())]).await;
     let id = world.send(&["a@acme.test"], "Subject: hello\r\n\r\nhello\r\n").await;
     world.empty().await;
-    let taken = server.seen.lock().unwrap().taken.clone();
+    let taken = server.seen.lock().taken.clone();
     assert_eq!(taken, [(vec!["a@acme.test".to_owned()], "Subject: hello\n\nhello\n".to_owned())]);
     wait_until("it is logged", || world.log_lines("removed") == 1).await;
     let log = world.log();
@@ -25,7 +25,7 @@ async fn large_messages_come_from_the_disk_in_pieces() {
     let text = "0123456789abcdef0123456789abcdef\r\n".repeat(10_000);
     world.send(&["a@acme.test"], &text).await;
     world.empty().await;
-    assert_eq!(server.seen.lock().unwrap().taken[0].1, text.replace('\r', ""));
+    assert_eq!(server.seen.lock().taken[0].1, text.replace('\r', ""));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -38,7 +38,7 @@ async fn messages_in_turn_share_a_connection_and_it_is_closed_when_idle() {
     }
     world.empty().await;
     let counts = || {
-        let seen = server.seen.lock().unwrap();
+        let seen = server.seen.lock();
         (seen.connections, seen.quits)
     };
     wait_until("all are closed", || counts().0 == counts().1).await;
@@ -57,7 +57,7 @@ async fn a_burst_of_messages_is_delivered_within_the_limit_of_connections() {
     world.empty().await;
     let expected: Vec<String> = (0..500).map(|n| format!("u{n:03}@acme.test")).collect();
     assert_eq!(server.recipients(), expected);
-    assert!(server.seen.lock().unwrap().open_max <= 7);
+    assert!(server.seen.lock().open_max <= 7);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -113,13 +113,13 @@ async fn a_dead_destination_is_probed_by_one_connection_and_drains_when_it_comes
     wait_until("it is dead", || world.deliveries.summary().destinations[0].state == "dead").await;
     let dead = Instant::now();
     let before = {
-        let mut seen = server.seen.lock().unwrap();
+        let mut seen = server.seen.lock();
         seen.open_max = 0;
         seen.connections
     };
-    wait_until("it is probed", || server.seen.lock().unwrap().connections >= before + 5).await;
+    wait_until("it is probed", || server.seen.lock().connections >= before + 5).await;
     {
-        let seen = server.seen.lock().unwrap();
+        let seen = server.seen.lock();
         let pause_min = limits().probe_pause_min * 4 / 5;
         let probes_max = dead.elapsed().as_millis() / pause_min.as_millis() + 2;
         assert!((seen.connections - before) as u128 <= probes_max, "{seen:?}");
@@ -133,7 +133,7 @@ async fn a_dead_destination_is_probed_by_one_connection_and_drains_when_it_comes
     server.behave(|manners| manners.greeting = None);
     world.empty().await;
     assert_eq!(server.taken(), 1000);
-    assert!(server.seen.lock().unwrap().open_max <= 20);
+    assert!(server.seen.lock().open_max <= 20);
     assert_eq!(
         world.deliveries.summary().destinations.iter().filter(|d| d.state != "ok").count(),
         0
@@ -163,5 +163,5 @@ async fn a_server_that_closes_after_each_message_delays_nothing() {
     }
     world.empty().await;
     assert_eq!((server.taken(), world.log_lines("status=deferred")), (50, 0));
-    assert_eq!(server.seen.lock().unwrap().offered["a@acme.test"], 50);
+    assert_eq!(server.seen.lock().offered["a@acme.test"], 50);
 }

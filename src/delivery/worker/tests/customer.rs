@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::io::{AsyncBufRead, AsyncBufReadExt as _, AsyncWriteExt as _, BufReader, Lines};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_util::sync::CancellationToken;
@@ -88,7 +89,7 @@ impl CustomerServer {
     }
 
     pub(super) fn behave(&self, change: impl FnOnce(&mut Manners)) {
-        change(&mut self.manners.lock().unwrap());
+        change(&mut self.manners.lock());
     }
 
     /// Take no more connections, and drop those there are.
@@ -97,12 +98,12 @@ impl CustomerServer {
     }
 
     pub(super) fn taken(&self) -> usize {
-        self.seen.lock().unwrap().taken.len()
+        self.seen.lock().taken.len()
     }
 
     /// Every recipient of every message taken, in order of address.
     pub(super) fn recipients(&self) -> Vec<String> {
-        let seen = self.seen.lock().unwrap();
+        let seen = self.seen.lock();
         let mut all: Vec<String> = seen.taken.iter().flat_map(|(to, _)| to.clone()).collect();
         all.sort();
         all
@@ -110,7 +111,7 @@ impl CustomerServer {
 
     async fn connection(&self, stream: TcpStream) {
         let number = {
-            let mut seen = self.seen.lock().unwrap();
+            let mut seen = self.seen.lock();
             seen.connections += 1;
             seen.open += 1;
             seen.open_max = seen.open_max.max(seen.open);
@@ -120,7 +121,7 @@ impl CustomerServer {
             ended = self.talk(stream, number) => ended.unwrap_or(false),
             () = self.closed.cancelled() => false,
         };
-        self.seen.lock().unwrap().open -= usize::from(!has_quit);
+        self.seen.lock().open -= usize::from(!has_quit);
     }
 
     /// Returns whether the client has sent QUIT.
@@ -128,7 +129,7 @@ impl CustomerServer {
         stream.set_nodelay(true)?;
         let (read, mut write) = stream.into_split();
         let mut lines = BufReader::new(read).lines();
-        let Manners { greeting, refuses, is_silent, .. } = *self.manners.lock().unwrap();
+        let Manners { greeting, refuses, is_silent, .. } = *self.manners.lock();
         if is_silent {
             return lines.next_line().await.map(|_| false);
         }
@@ -140,9 +141,9 @@ impl CustomerServer {
         let mut to = Vec::new();
         let mut messages = 0;
         while let Some(line) = lines.next_line().await? {
-            let manners = self.manners.lock().unwrap().clone();
+            let manners = self.manners.lock().clone();
             if line.starts_with("MAIL") || line.starts_with("RCPT") {
-                self.seen.lock().unwrap().commands.push(line.clone());
+                self.seen.lock().commands.push(line.clone());
             }
             let reply = match line.split_at_checked(4).map_or("", |(verb, _)| verb) {
                 "EHLO" => {
@@ -167,16 +168,16 @@ impl CustomerServer {
                         }
                         continue;
                     }
-                    self.seen.lock().unwrap().taken.push((std::mem::take(&mut to), text));
+                    self.seen.lock().taken.push((std::mem::take(&mut to), text));
                     messages += 1;
-                    if self.manners.lock().unwrap().forgets_to_answer {
+                    if self.manners.lock().forgets_to_answer {
                         return Ok(false);
                     }
                     "250 2.0.0 taken".to_owned()
                 }
                 "QUIT" => {
                     {
-                        let mut seen = self.seen.lock().unwrap();
+                        let mut seen = self.seen.lock();
                         seen.quits += 1;
                         seen.open -= 1; // the next connection may come before this one has ended
                     }
@@ -198,7 +199,7 @@ impl CustomerServer {
 
     fn recipient(&self, manners: &Manners, line: &str, to: &mut Vec<String>) -> String {
         let address = line.split(['<', '>']).nth(1).unwrap_or_default().to_owned();
-        *self.seen.lock().unwrap().offered.entry(address.clone()).or_default() += 1;
+        *self.seen.lock().offered.entry(address.clone()).or_default() += 1;
         let refusal = manners.rcpt.iter().find(|(start, _)| address.starts_with(**start));
         match refusal {
             Some((_, reply)) => (*reply).to_owned(),

@@ -46,7 +46,7 @@ struct Lines(Arc<Mutex<Vec<u8>>>);
 
 impl Write for Lines {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.0.lock().unwrap().extend_from_slice(bytes);
+        self.0.lock().extend_from_slice(bytes);
         Ok(bytes.len())
     }
 
@@ -269,7 +269,7 @@ impl World {
 
     pub(crate) fn log(&self) -> String {
         self.log.flush(Duration::from_secs(20));
-        String::from_utf8(self.lines.0.lock().unwrap().clone()).unwrap()
+        String::from_utf8(self.lines.0.lock().clone()).unwrap()
     }
 
     fn log_lines(&self, with: &str) -> usize {

@@ -87,7 +87,7 @@ async fn a_server_that_accepts_one_recipient_at_a_time_gets_all_in_one_attempt()
     world.send(&to, "text\r\n").await;
     world.empty().await;
     assert_eq!(server.recipients(), to);
-    assert!(server.seen.lock().unwrap().connections <= 2);
+    assert!(server.seen.lock().connections <= 2);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -101,7 +101,7 @@ async fn recipients_that_were_not_tried_for_lack_of_a_connection_wait_only_for_t
         world.set("queue.retry_min", "1h").await;
         world.send(&[first, "b@acme.test"], "text\r\n").await;
         wait_until(first, || server.taken() == delivered).await;
-        assert!(server.seen.lock().unwrap().connections >= 3, "{first}");
+        assert!(server.seen.lock().connections >= 3, "{first}");
     }
 }
 
@@ -188,7 +188,7 @@ async fn the_replies_of_one_server_do_not_count_for_the_next_one() {
         world.send(&["a@acme.test"], "text\r\n").await;
         wait_until("it is deferred", || world.log_lines("status=deferred") == number).await;
     }
-    assert_eq!(second.seen.lock().unwrap().connections, 1, "it is known to be down");
+    assert_eq!(second.seen.lock().connections, 1, "it is known to be down");
     first.behave(|manners| manners.rcpt.clear());
     world.send(&["b@acme.test"], "text\r\n").await;
     wait_until("mail does not wait for the second server", || first.taken() == 1).await;
@@ -209,7 +209,7 @@ async fn mail_does_not_wait_for_the_probe_of_a_backup_server() {
     world.send(&["gray@acme.test"], "text\r\n").await;
     wait_until("it is deferred", || world.log_lines("status=deferred") > 0).await;
     second.behave(|manners| manners.is_silent = true);
-    wait_until("it is probed", || second.seen.lock().unwrap().open > 0).await;
+    wait_until("it is probed", || second.seen.lock().open > 0).await;
     world.send(&["a@acme.test"], "text\r\n").await;
     wait_until("it is delivered", || first.taken() == 1).await;
 }

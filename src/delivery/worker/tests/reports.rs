@@ -38,7 +38,7 @@ impl Two {
 
     /// The texts of the reports that have arrived.
     fn reports(&self) -> Vec<String> {
-        let seen = self.writer.seen.lock().unwrap();
+        let seen = self.writer.seen.lock();
         seen.taken.iter().map(|(_, text)| text.replace('\n', "\r\n")).collect()
     }
 
@@ -92,7 +92,7 @@ async fn an_authenticated_customer_receives_one_bounce_for_all_failures() {
     two.world.send_as(authentic(&to), TEXT).await;
     wait_until("the report", || two.writer.taken() == 1).await;
     two.world.empty().await;
-    let seen = two.writer.seen.lock().unwrap().commands.clone();
+    let seen = two.writer.seen.lock().commands.clone();
     assert!(seen[0].starts_with("MAIL FROM:<>"), "{seen:?}");
     assert_eq!(seen[1], "RCPT TO:<boss@acme.test>");
     let report = two.reports().pop().unwrap();
@@ -253,7 +253,7 @@ async fn a_crash_after_the_report_was_stored_makes_no_second_one() {
     let world = world.restart(limits()).await;
     world.empty().await;
     assert_eq!(writer.taken(), 3);
-    let seen = writer.seen.lock().unwrap();
+    let seen = writer.seen.lock();
     let fresh: Vec<&String> =
         seen.taken.iter().map(|(_, text)| text).filter(|text| text.contains("Action:")).collect();
     assert_eq!(fresh.len(), 1, "only of the second message's other recipient");

@@ -35,7 +35,7 @@ impl Tagged {
 
     /// Deliver a message of a known sender; the return paths that the server was given for it.
     async fn deliver(&self, to: &[&str]) -> Vec<String> {
-        let before = self.server.seen.lock().unwrap().commands.len();
+        let before = self.server.seen.lock().commands.len();
         let authentication = Authentication {
             by: "mx1.relay.test".into(),
             checked: Checked::Sender,
@@ -47,7 +47,7 @@ impl Tagged {
         let authentication = Some(authentication);
         self.world.send_as(Envelope { mail_from, authentication, ..envelope(to) }, TEXT).await;
         self.world.empty().await;
-        let seen = self.server.seen.lock().unwrap();
+        let seen = self.server.seen.lock();
         let paths = seen.commands[before..].iter().filter_map(|line| {
             line.strip_prefix("MAIL FROM:<")?.split('>').next().map(str::to_owned)
         });
@@ -137,7 +137,7 @@ async fn one_message_counts_once_for_a_mailbox_that_it_names_in_many_spellings()
     let spellings = spellings.map(|local| format!("{local}@acme.test"));
     world.send(&spellings.each_ref().map(String::as_str), TEXT).await;
     world.empty().await;
-    let commands = server.seen.lock().unwrap().commands.clone();
+    let commands = server.seen.lock().commands.clone();
     assert!(!commands.iter().any(|line| line.contains('"')), "{commands:?}");
     let waiting = world.blacklist.pending();
     assert_eq!(waiting, 2, "one for kim, and one for kim+x");

@@ -39,7 +39,7 @@ async fn employ(world: &mut World, server: &CustomerServer) {
 }
 
 fn taken(server: &CustomerServer) -> Vec<String> {
-    server.seen.lock().unwrap().taken.iter().map(|(_, text)| text.clone()).collect()
+    server.seen.lock().taken.iter().map(|(_, text)| text.clone()).collect()
 }
 
 #[tokio::test(flavor = "multi_thread")]

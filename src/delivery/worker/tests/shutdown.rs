@@ -37,10 +37,10 @@ async fn shutdown_finishes_running_transactions_and_sends_quit() {
     world.send(&["a@idle.test"], "text\r\n").await;
     wait_until("it is taken", || idle.taken() == 1).await;
     world.send(&["a@slow.test"], "text\r\n").await;
-    wait_until("it is offered", || !server.seen.lock().unwrap().offered.is_empty()).await;
+    wait_until("it is offered", || !server.seen.lock().offered.is_empty()).await;
     world.stop().await;
     assert_eq!((server.taken(), world.spool.stats().messages), (1, 0));
-    let quits = |server: &CustomerServer| server.seen.lock().unwrap().quits;
+    let quits = |server: &CustomerServer| server.seen.lock().quits;
     assert_eq!((quits(&server), quits(&idle)), (1, 1));
 }
 
@@ -51,7 +51,7 @@ async fn shutdown_has_a_timeout_and_keeps_unfinished_mail() {
     let bounds = Limits { shutdown_timeout: Duration::from_millis(200), ..limits() };
     let mut world = World::with(&[("slow.test", server.address.to_string())], bounds).await;
     world.send(&["a@slow.test"], "text\r\n").await;
-    wait_until("it is offered", || !server.seen.lock().unwrap().offered.is_empty()).await;
+    wait_until("it is offered", || !server.seen.lock().offered.is_empty()).await;
     let began = Instant::now();
     world.stop().await;
     assert!(began.elapsed() < Duration::from_secs(5));

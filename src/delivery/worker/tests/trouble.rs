@@ -40,7 +40,7 @@ async fn recipients_beyond_a_servers_limit_go_into_another_transaction_at_once()
     world.send(&to, "text\r\n").await;
     world.empty().await;
     assert_eq!(server.recipients(), to);
-    let seen = server.seen.lock().unwrap();
+    let seen = server.seen.lock();
     let sizes: Vec<usize> = seen.taken.iter().map(|(to, _)| to.len()).collect();
     assert_eq!((sizes.as_slice(), seen.connections), (&[3, 3, 2][..], 1));
 }
@@ -81,7 +81,7 @@ async fn a_connection_carries_no_more_messages_than_its_limit() {
         world.send(&["a@acme.test"], "text\r\n").await;
     }
     world.empty().await;
-    let seen = server.seen.lock().unwrap();
+    let seen = server.seen.lock();
     assert_eq!((seen.taken.len(), seen.open_max), (50, 1));
     assert!(seen.connections >= 5, "{}", seen.connections);
 }
@@ -98,7 +98,7 @@ async fn a_message_does_not_fail_for_a_label_that_it_does_not_need() {
     world.send_as(plain, "gr\u{fc}n\r\n").await;
     world.empty().await;
     assert_eq!(server.taken(), 3);
-    let seen = server.seen.lock().unwrap();
+    let seen = server.seen.lock();
     let mails = seen.commands.iter().filter(|command| command.starts_with("MAIL"));
     assert_eq!(mails.collect::<Vec<_>>(), ["MAIL FROM:<sender@elsewhere.test>"; 3]);
 }
@@ -115,6 +115,6 @@ async fn domains_on_one_server_share_its_limit_of_connections() {
         world.send(&[&format!("a@d{}.test", n % 30)], "text\r\n").await;
     }
     world.empty().await;
-    let seen = server.seen.lock().unwrap();
+    let seen = server.seen.lock();
     assert_eq!((seen.taken.len(), seen.open_max), (150, 3));
 }

@@ -6,15 +6,15 @@
 
 use std::collections::BTreeMap;
 use std::pin::pin;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{sleep, timeout};
 
 use super::dialog::Dialog;
 use crate::base::config::Limits;
-use crate::base::system::lock;
 use crate::inbound::filter::breaker::Breaker;
 use crate::inbound::filter::error::FilterError;
 
@@ -84,13 +84,13 @@ impl Milter {
 
     /// Returns whether there were any.
     fn close_idle(&self) -> bool {
-        let dialogs = std::mem::take(&mut lock(&self.idle).dialogs);
+        let dialogs = std::mem::take(&mut self.idle.lock().dialogs);
         !dialogs.is_empty()
     }
 
     /// Keep a dialog until its client continues, if there is room for that long.
     pub(super) fn keep(self: &Arc<Self>, dialog: Dialog) -> Ticket {
-        let mut idle = lock(&self.idle);
+        let mut idle = self.idle.lock();
         idle.last_number += 1;
         let number = idle.last_number;
         idle.dialogs.insert(number, dialog);
@@ -110,7 +110,7 @@ impl Ticket {
     }
 
     fn take(&self) -> Option<Dialog> {
-        lock(&self.milter.idle).dialogs.remove(&self.number)
+        self.milter.idle.lock().dialogs.remove(&self.number)
     }
 }
 

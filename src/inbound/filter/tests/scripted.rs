@@ -3,10 +3,10 @@
 use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpListener;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, mpsc};
+use std::sync::{Arc, mpsc};
 use std::thread;
 
-use crate::base::system::lock;
+use parking_lot::Mutex;
 
 /// A server that sends these answers, one for each request. Returns its URL, and what it received.
 pub(super) fn rspamd(answers: Vec<&'static str>) -> (String, mpsc::Receiver<(String, String)>) {
@@ -68,7 +68,7 @@ impl Scripted {
         crashes: &AtomicUsize,
     ) -> io::Result<()> {
         let number = {
-            let mut seen = lock(seen);
+            let mut seen = seen.lock();
             seen.push(Vec::new());
             seen.len() - 1
         };
@@ -84,7 +84,7 @@ impl Scripted {
                 (_, []) => &[b"c"],
                 (_, answers) => answers,
             };
-            lock(seen)[number].push(text);
+            seen.lock()[number].push(text);
             for answer in answers {
                 if answer.starts_with(b"!") {
                     crashes.fetch_add(answer.len() - 1, Ordering::SeqCst);
@@ -102,7 +102,7 @@ impl Scripted {
             let data = packets.iter().filter_map(|packet| packet.strip_prefix(letter));
             data.collect::<Vec<_>>().join(",")
         };
-        lock(&self.seen).iter().map(of).collect()
+        self.seen.lock().iter().map(of).collect()
     }
 }
 

@@ -10,9 +10,10 @@ use std::fs::File;
 use std::io::{self, BufRead as _, BufReader, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use mxfleet_cluster::Clock;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use super::VerpToken;
@@ -137,7 +138,7 @@ impl VerpRecords {
 
     /// The delivery of this token, if this node has a record of it. Blocks.
     pub fn sent(&self, tag: &VerpToken) -> io::Result<Option<Sent>> {
-        let path = self.files().path(day(tag));
+        let path = self.shared.files.lock().path(day(tag));
         let mut found = None;
         read(&path, |record| {
             if let Record::Sent(sent) = record
@@ -152,7 +153,7 @@ impl VerpRecords {
     /// Begin to process a bounce for this recipient. Only the first one is [`Before::New`], also if
     /// several are processed at the same time.
     pub fn begin(&self, tag: &VerpToken) -> Before {
-        let mut came = self.came();
+        let mut came = self.shared.came.lock();
         let is_full = came.len() >= self.shared.came_max;
         match came.entry((tag.id, tag.recipient)) {
             Entry::Occupied(_) => Before::Seen,
@@ -166,49 +167,49 @@ impl VerpRecords {
 
     /// The bounce is not processed now, or is none.
     pub fn abandon(&self, tag: &VerpToken) {
-        self.came().remove(&(tag.id, tag.recipient));
+        self.shared.came.lock().remove(&(tag.id, tag.recipient));
     }
 
     /// The bounce is processed. Blocks for a sync.
     pub fn note(&self, tag: &VerpToken) -> io::Result<()> {
         let (id, recipient) = (tag.id, tag.recipient);
         self.write(day(tag), &Record::Came { id, recipient })?;
-        self.came().insert((id, recipient), day(tag));
+        self.shared.came.lock().insert((id, recipient), day(tag));
         Ok(())
     }
 
     /// A message was delivered to the recipient with this canonical address.
     pub fn delivered(&self, address: &str, delivery: Awaited) {
-        self.awaited().add(address, delivery);
+        self.shared.awaited.lock().add(address, delivery);
     }
 
     /// A bounce that counts has arrived for this recipient.
     pub fn reported(&self, address: &str) {
-        self.awaited().remove(address);
+        self.shared.awaited.lock().remove(address);
     }
 
     /// Deliveries until `before_ms` without such a bounce. Each is returned once.
     pub fn unreported(&self, before_ms: u64) -> Vec<(String, Awaited)> {
-        self.awaited().take_until(before_ms)
+        self.shared.awaited.lock().take_until(before_ms)
     }
 
     fn write(&self, day: u64, record: &Record) -> io::Result<()> {
-        let is_new_day = self.files().write(day, record)?;
+        let is_new_day = self.shared.files.lock().write(day, record)?;
         if is_new_day { self.expire() } else { Ok(()) }
     }
 
     /// Delete the records of expired tokens. Blocks.
     pub fn expire(&self) -> io::Result<()> {
         let today = today(&self.shared.clock);
-        self.files().remove_before(today)?;
-        self.came().retain(|_, day| *day >= today);
+        self.shared.files.lock().remove_before(today)?;
+        self.shared.came.lock().retain(|_, day| *day >= today);
         Ok(())
     }
 
     /// Remove every delivery whose envelope or header names this address; how many there were. Its
     /// sender will not be notified of a late failure. Blocks.
     pub fn erase(&self, address: &str) -> io::Result<u64> {
-        let mut files = self.files();
+        let mut files = self.shared.files.lock();
         // The next record opens its file again.
         files.open = None;
         let names = |line: &[u8]| match serde_json::from_slice(line) {
@@ -220,18 +221,6 @@ impl VerpRecords {
             erased += erase_lines(&path, names)?;
         }
         Ok(erased)
-    }
-
-    fn files(&self) -> MutexGuard<'_, Files> {
-        self.shared.files.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn awaited(&self) -> MutexGuard<'_, Deliveries> {
-        self.shared.awaited.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn came(&self) -> MutexGuard<'_, HashMap<(EntryId, u16), u64>> {
-        self.shared.came.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -335,7 +324,7 @@ mod tests {
         let records = open(&dir);
         records.keep(&later, sent(&later)).unwrap();
         records.note(&other).unwrap();
-        let path = records.files().path(day(&later));
+        let path = records.shared.files.lock().path(day(&later));
         std::fs::remove_file(&path).unwrap();
         std::fs::create_dir(&path).unwrap();
         let records = open(&dir);

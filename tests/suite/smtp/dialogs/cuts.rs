@@ -44,7 +44,7 @@ async fn play(cuts: &[usize]) -> (Vec<String>, Vec<Accepted>) {
             replies.push(client.line().await.unwrap_or_default());
         }
     }
-    let accepted = server.accepted.lock().unwrap().clone();
+    let accepted = server.accepted.lock().clone();
     (replies, accepted.into_iter().map(without_times).collect())
 }
 

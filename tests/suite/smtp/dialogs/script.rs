@@ -161,7 +161,7 @@ impl Player {
     }
 
     fn message(&mut self, words: &str) -> Result<(), String> {
-        let accepted = self.server.accepted.lock().unwrap();
+        let accepted = self.server.accepted.lock();
         let message = accepted.get(self.seen).ok_or("no message was accepted")?;
         self.seen += 1;
         let got = describe(message);
@@ -183,7 +183,7 @@ impl Player {
     }
 
     fn nothing_is_left(&self) -> Result<(), String> {
-        let accepted = self.server.accepted.lock().unwrap();
+        let accepted = self.server.accepted.lock();
         match accepted.get(self.seen) {
             None => Ok(()),
             Some(message) => Err(format!("unexpected message: {}", describe(message))),

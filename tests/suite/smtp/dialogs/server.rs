@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 use std::path::Path;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::{fmt, io};
 
 use mxfleet::base::config::Limits;
@@ -17,6 +17,7 @@ use mxfleet_cluster::{
     Cluster, Command, Customer, CustomerCommand, CustomerStatus, Domain, DomainCommand,
     RecipientPolicy, Request, TlsPolicy,
 };
+use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
@@ -137,7 +138,7 @@ impl Server {
             authenticator: None,
             filters: None,
             intake: memory,
-            accepted: Arc::new(move |message| sink.lock().unwrap().push(message)),
+            accepted: Arc::new(move |message| sink.lock().push(message)),
             tls: setup.tls.then(|| Arc::new(certificate(dir.path()))),
             unlimited_networks: Vec::new(),
             shares: None,

@@ -52,7 +52,7 @@ async fn a_stop_disconnects_idle_clients_and_finishes_messages() {
 
     drop((idle, busy, chunked));
     tokio::time::timeout(Duration::from_secs(10), server.served).await.unwrap().unwrap();
-    assert_eq!(server.accepted.lock().unwrap().len(), 2);
+    assert_eq!(server.accepted.lock().len(), 2);
 }
 
 #[tokio::test]
@@ -68,7 +68,7 @@ async fn a_stalled_message_delays_a_stop_only_until_the_timeout() {
     server.stop.cancel();
     assert_eq!(busy.line().await.unwrap(), "421 4.4.2 Timed out");
     tokio::time::timeout(Duration::from_secs(10), server.served).await.unwrap().unwrap();
-    assert!(server.accepted.lock().unwrap().is_empty());
+    assert!(server.accepted.lock().is_empty());
 }
 
 #[tokio::test]

@@ -22,7 +22,7 @@ pub(super) struct Activity {
 
 impl Activity {
     pub(super) fn take_events(&self) -> Vec<String> {
-        std::mem::take(&mut self.events.lock().unwrap())
+        std::mem::take(&mut self.events.lock())
     }
 
     /// The number of clients that wait for a reply that will not come.
@@ -60,7 +60,7 @@ impl Server {
     }
 
     pub(super) fn change(&mut self, command: &str) {
-        let mut script = self.shared.script.lock().unwrap();
+        let mut script = self.shared.script.lock();
         if let Some((when, action)) = command.split_once(": ") {
             let (stage, word) = when.split_once(' ').unwrap_or((when, ""));
             script.rules.push((stage.parse().unwrap(), word.to_owned(), action.to_owned()));
@@ -129,7 +129,7 @@ impl Session {
     }
 
     fn hello(&self) -> String {
-        let offers = &self.shared.script.lock().unwrap().offers;
+        let offers = &self.shared.script.lock().offers;
         let lines: String = offers.iter().map(|offer| format!("250-{offer}\r\n")).collect();
         format!("250-here\r\n{lines}250 8BITMIME")
     }
@@ -153,14 +153,14 @@ impl Session {
         let name = &self.shared.name;
         let how = if self.is_encrypted { " over TLS" } else { "" };
         let event = format!("{name} receives {number} for {}{how}", recipients.join(", "));
-        self.shared.activity.events.lock().unwrap().push(event);
+        self.shared.activity.events.lock().push(event);
         self.reply(Stage::FinalDot, &number, "250 2.0.0 ok").await.map(drop)
     }
 
     /// Follow the rules for `input`. Returns whether the reply was the `usual` one.
     async fn reply(&mut self, stage: Stage, input: &str, usual: &str) -> Option<bool> {
         let applies = |word: &str| input.contains(word) || (word == "tls" && self.is_encrypted);
-        let rules = self.shared.script.lock().unwrap().rules.clone();
+        let rules = self.shared.script.lock().rules.clone();
         let rule = rules.iter().rfind(|(at, word, _)| *at == stage && applies(word));
         match rule.map_or(usual, |(_, _, action)| action) {
             "close" => None,

@@ -196,6 +196,17 @@ fn wall_time_and_chance_come_from_one_module() {
     assert_none(&faults);
 }
 
+/// They are no longer maintained, so replacing them must stay easy.
+#[test]
+fn sled_and_bincode_each_stay_behind_one_file() {
+    for (package, file) in [("sled", "src/base/store.rs"), ("bincode", "cluster/src/codec.rs")] {
+        let uses = [format!("{package}::"), format!("use {package}")];
+        let mut users = sources();
+        users.retain(|source| uses.iter().any(|text| source.text.contains(text)));
+        assert_eq!(users.iter().map(|source| &source.path).collect::<Vec<_>>(), [file]);
+    }
+}
+
 #[test]
 fn pure_stages_do_no_input_or_output() {
     let pure = [

@@ -1,9 +1,10 @@
 //! What all layers use: the elements of SMTP, the configuration file, the operating system, DNS,
-//! SPF, DKIM and DMARC, logs and metrics.
+//! SPF, DKIM and DMARC, the local store, logs and metrics.
 
 pub mod authentication;
 pub mod config;
 pub mod resolver;
 pub mod smtp;
+pub mod store;
 pub mod system;
 pub mod telemetry;

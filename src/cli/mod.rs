@@ -37,6 +37,7 @@ use std::process::ExitCode;
 use clap::builder::{OsStringValueParser, TypedValueParser};
 use clap::{CommandFactory as _, Parser, Subcommand};
 
+use crate::base::store;
 use crate::base::system::private;
 use crate::interface::admin::call::Call;
 use crate::interface::admin::client::{AdminClient, ClientError};
@@ -113,6 +114,9 @@ enum Subject {
     /// Write manual pages to a folder
     #[command(hide = true)]
     Man(generate::ManArgs),
+    /// Serve the local store in a folder; a node starts this as its child process
+    #[command(hide = true)]
+    LocalStore { folder: PathBuf },
 }
 
 /// Run the command line.
@@ -129,6 +133,7 @@ pub fn main() -> ExitCode {
         Subject::ClassifyDsn(args) => return finish(classify::dsn(&args)),
         Subject::Completions(args) => return finish(generate::completions(Cli::command(), &args)),
         Subject::Man(args) => return finish(generate::man(Cli::command(), &args)),
+        Subject::LocalStore { folder } => return finish(store::serve(&folder).map_err(Into::into)),
         Subject::Cluster(cluster::Verb::Call(call)) => Call::Cluster(call),
         Subject::Call(call) => call,
     };

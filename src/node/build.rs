@@ -12,6 +12,7 @@ use super::reload::load_certificates;
 use crate::base::authentication::Authenticator;
 use crate::base::config::{Config, Limits, LogFormat};
 use crate::base::resolver::Dns;
+use crate::base::store::Store;
 use crate::base::system::clock::wall_ms;
 use crate::base::system::public_address::AllowedAddresses;
 use crate::base::system::queue_clock::QueueClock;
@@ -38,7 +39,7 @@ use crate::service::customers::mail::Mailer;
 use crate::service::customers::portal::Portal;
 use crate::service::incidents::{self, Incidents};
 use crate::service::mx::{self, Acme, MxControllers, TrafficMeter};
-use crate::service::operators::{Answered, Webhook};
+use crate::service::operators::Webhook;
 use crate::service::probe::{self, Prober, Probes};
 use crate::service::retention::Retention;
 use crate::spool::{OsFs, Queued, Recovered, Spool, SpoolConfig};
@@ -73,7 +74,7 @@ struct Stores {
     blacklist: EventRecorder,
     trace: Trace,
     verp_records: VerpRecords,
-    answered: Answered,
+    store: Store,
 }
 
 impl Stores {
@@ -93,11 +94,11 @@ impl Stores {
         let outbox = data_dir.join("outbox");
         let blacklist = EventRecorder::open(&outbox, u64::from(node_id), &spool.ids(), limits)?;
         let trace = trace(data_dir, limits).context("cannot write the trace")?;
-        let answered = Answered::open(&data_dir.join("answered"), clock());
-        let dir = data_dir.join("returns");
-        let verp_records = VerpRecords::open(&dir, limits.verp_reports_max, clock);
+        let store = Store::new(data_dir.join("store"), Arc::clone(&clock), limits);
+        remove_former_file(&data_dir.join("answered"));
+        let verp_records = VerpRecords::open(&data_dir.join("returns"), clock);
         let queue_clock = Arc::new(queue_clock);
-        Ok(Self { spool, recovered, queue_clock, blacklist, trace, verp_records, answered })
+        Ok(Self { spool, recovered, queue_clock, blacklist, trace, verp_records, store })
     }
 }
 
@@ -112,13 +113,13 @@ impl Node {
         let hostname = &config.node.hostname;
         let fleet = cluster.clone();
         let clock: Clock = Arc::new(move || fleet.agreed_ms().unwrap_or_else(wall_ms));
-        let Stores { spool, recovered, queue_clock, blacklist, trace, verp_records, answered } =
+        let Stores { spool, recovered, queue_clock, blacklist, trace, verp_records, store } =
             Stores::open(config, node_id, &limits, Arc::clone(&clock))?;
         let retention = Retention {
             cluster: cluster.clone(),
             trace: trace.clone(),
             returns: verp_records.clone(),
-            answered: answered.clone(),
+            store: store.clone(),
             clock,
         };
         let webhook = webhook(config)?;
@@ -152,7 +153,7 @@ impl Node {
             blacklist: blacklist.clone(),
             verp_records,
             webhook: webhook.clone(),
-            answered,
+            store,
             holders: Arc::new(copies.clone()),
             clock: queue_clock,
             trace: trace.clone(),
@@ -166,8 +167,8 @@ impl Node {
         let policy = policy(&cluster, hostname, &limits, callout).with_webhook(webhook.is_some());
         let policy = Arc::new(policy);
         let serving = Serving::default();
-        let (store, to) = (spool.clone(), queue.clone());
-        let mailer = Mailer { spool: store, deliveries: to, hostname: hostname.clone() };
+        let mailer =
+            Mailer { spool: spool.clone(), deliveries: queue.clone(), hostname: hostname.clone() };
         let name = &config.node.name;
         let portal = Portal::new(cluster.clone(), name, mailer.clone(), trace.clone());
         let incidents = Incidents::new(incidents::Parts {
@@ -266,6 +267,15 @@ impl Node {
             retention,
         };
         Ok((node, recovered))
+    }
+}
+
+/// Delete a file of addresses that the local store has replaced, since `forget` does not see it.
+fn remove_former_file(path: &Path) {
+    if let Err(error) = std::fs::remove_file(path)
+        && path.exists()
+    {
+        tracing::warn!(%error, "cannot delete {}, which is no longer used", path.display());
     }
 }
 

@@ -8,6 +8,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::base::authentication::Authenticator;
 use crate::base::config::Limits;
+use crate::base::store::Store;
 use crate::base::system::queue_clock::QueueClock;
 use crate::base::telemetry::delivery_log::DeliveryLog;
 use crate::delivery::client::Client;
@@ -16,14 +17,14 @@ use crate::delivery::route::Router;
 use crate::delivery::worker::{self, Holders, QueueManager};
 use crate::fleet::connections::FleetConnections;
 use crate::reports::blacklist::EventRecorder;
-use crate::reports::bounce::verp::{VerpReceiver, VerpRecords, VerpSender};
+use crate::reports::bounce::verp::{ProcessedBounces, VerpReceiver, VerpRecords, VerpSender};
 use crate::reports::bounce::{
     CrashRecovery, GeneratedMail, LocalDomains, Notifier, NotifierParts, ResultReporter,
 };
 use crate::reports::trace::Trace;
+use crate::service::operators::Webhook;
 use crate::service::operators::inbox::Inbox;
 use crate::service::operators::local::LocalMail;
-use crate::service::operators::{Answered, Webhook};
 use crate::spool::Spool;
 
 /// What deliveries work with.
@@ -37,7 +38,7 @@ pub(crate) struct Parts {
     pub(crate) blacklist: EventRecorder,
     pub(crate) verp_records: VerpRecords,
     pub(crate) webhook: Option<Webhook>,
-    pub(crate) answered: Answered,
+    pub(crate) store: Store,
     pub(crate) trace: Trace,
     pub(crate) holders: Arc<dyn Holders>,
     pub(crate) clock: Arc<QueueClock>,
@@ -69,13 +70,14 @@ impl Delivery {
             domains: domains.clone(),
             generated: Arc::clone(&generated),
         }));
-        let (webhook, answered) = (parts.webhook, parts.answered);
+        let (webhook, store) = (parts.webhook, parts.store);
         let inbox =
-            Inbox::new(Arc::clone(&notifier), webhook, answered, trace, Arc::clone(&limits));
+            Inbox::new(Arc::clone(&notifier), webhook, store.clone(), trace, Arc::clone(&limits));
         let inbox = Arc::new(inbox);
         let verp = Arc::new(VerpReceiver {
             notifier: Arc::clone(&notifier),
             records: parts.verp_records.clone(),
+            bounces: ProcessedBounces::new(store),
             blacklist: blacklist.clone(),
             router: router.clone(),
             limits: Arc::clone(&limits),

@@ -8,11 +8,11 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
 
+use crate::base::store::{Store, Table};
 use crate::base::system::clock::{millis, timestamp};
 use crate::fleet::peers::QueryHandler;
 use crate::reports::bounce::verp::VerpRecords;
 use crate::reports::trace::{ErasedRecords, Trace};
-use crate::service::operators::Answered;
 
 /// Interval between two deletions of old records.
 const EVERY: Duration = Duration::from_hours(1);
@@ -26,8 +26,8 @@ pub struct Retention {
     pub trace: Trace,
     /// Senders of mail that was sent with a VERP return path.
     pub returns: VerpRecords,
-    /// Authors of mail to the operators who got an acknowledgement.
-    pub answered: Answered,
+    /// Has the authors of mail to the operators who got an acknowledgement.
+    pub store: Store,
     /// The fleet's time in milliseconds since 1970, UTC, which decides which records are old.
     pub clock: Clock,
 }
@@ -82,17 +82,12 @@ impl Retention {
         let kept = self.cluster.view().settings().get(settings::trace::RETENTION);
         let first_ms = now_ms.saturating_sub(millis(kept));
         self.trace.expire(&timestamp(first_ms).to_string()[.."2010-05-31".len()]);
-        self.returns.expire().and(self.answered.expire(now_ms))
+        self.returns.expire()
     }
 
-    fn erase(&self, address: &str) -> io::Result<Erased> {
+    fn erase(&self, address: &str, answered: u64) -> io::Result<Erased> {
         let ErasedRecords { records, damaged_days } = self.trace.erase(address)?;
-        Ok(Erased {
-            trace: records,
-            damaged_days,
-            returns: self.returns.erase(address)?,
-            answered: self.answered.erase(address)?,
-        })
+        Ok(Erased { trace: records, damaged_days, returns: self.returns.erase(address)?, answered })
     }
 }
 
@@ -103,8 +98,11 @@ impl QueryHandler for Retention {
     type Answer = Erased;
 
     async fn answer(&self, question: Forget) -> Result<Erased, String> {
+        let author = question.address.to_lowercase();
+        // A store that fails has logged why, and it keeps only a hash of the address.
+        let answered = self.store.remove(Table::AutoReplies, &author).await.unwrap_or(false);
         let this = self.clone();
-        let erase = move || this.erase(&question.address);
+        let erase = move || this.erase(&question.address, answered.into());
         let erased = tokio::task::spawn_blocking(erase).await.map_err(|error| error.to_string())?;
         erased.map_err(|error| error.to_string())
     }

@@ -72,6 +72,7 @@ mod operations {
     mod explain;
     mod guide;
     mod http_limits;
+    mod local_store;
     mod monitoring;
     mod operator_mail;
     mod operator_mistakes;

@@ -6,13 +6,13 @@
 
 use std::fmt::Write as _;
 use std::sync::Arc;
+use std::time::Duration;
 
 use mxfleet_cluster::settings;
 
 use super::acknowledgement::{self, Acknowledgement};
 use super::alert::Alert;
 use super::alerts::AlertLimiter;
-use super::answered::Answered;
 use super::copy::Copy;
 use super::lookup::{Lookup, Subject};
 use super::mail::{Mail, READ_BYTES_MAX};
@@ -23,7 +23,8 @@ use crate::base::smtp::{
     Address, Authentication, Enhanced, Envelope, Generated, GeneratedKind, OperatorMail, Reply,
     Role, date,
 };
-use crate::base::system::clock::{timestamp, wall_ms, wall_us};
+use crate::base::store::{Presence, Store, Table};
+use crate::base::system::clock::{timestamp, wall_us};
 use crate::base::system::random::random_u64;
 use crate::base::telemetry::metrics::METRICS;
 use crate::delivery::attempt::LoadedMessage;
@@ -34,11 +35,14 @@ use crate::reports::bounce::notify::Notifier;
 use crate::reports::trace::Trace;
 use crate::spool::{Draft, EntryId, Queued, SpoolError};
 
+/// Time between two acknowledgements to one author (RFC 3834 section 2).
+const ACKNOWLEDGEMENT_PAUSE: Duration = Duration::from_hours(24);
+
 /// The mailboxes of the operators. One serves the whole node.
 pub struct Inbox {
     pub(crate) notifier: Arc<Notifier>,
     pub(super) webhook: Option<Webhook>,
-    answered: Answered,
+    store: Store,
     limits: Arc<Limits>,
     alerts: AlertLimiter,
     lookup: Lookup,
@@ -76,7 +80,7 @@ impl Inbox {
     pub fn new(
         notifier: Arc<Notifier>,
         webhook: Option<Webhook>,
-        answered: Answered,
+        store: Store,
         trace: Trace,
         limits: Arc<Limits>,
     ) -> Self {
@@ -91,7 +95,7 @@ impl Inbox {
         let cluster = notifier.cluster.clone();
         let alerts = AlertLimiter::new(cluster.clone(), limits.webhook_alerts_max);
         let lookup = Lookup::new(cluster, trace, notifier.hostname.clone());
-        Self { notifier, webhook, answered, limits, alerts, lookup }
+        Self { notifier, webhook, store, limits, alerts, lookup }
     }
 
     /// Count a new message to role addresses.
@@ -327,9 +331,11 @@ impl Inbox {
         let (Some(to), Some((role, from))) = (sender, from) else { return Ok(None) };
         // Drafted first: without space there is no answer, and none must be recorded.
         let mut draft = self.begin(0)?;
-        match self.answered.begin(to.as_str(), wall_ms()) {
-            Ok(true) => {}
-            Ok(false) => return Ok(None),
+        // Recorded before it is sent, so that a crash causes a missing answer and not a second one.
+        let author = to.as_str().to_lowercase();
+        match self.store.add(Table::AutoReplies, &author, ACKNOWLEDGEMENT_PAUSE).await {
+            Ok(Presence::Absent) => {}
+            Ok(Presence::Present | Presence::Full) => return Ok(None),
             Err(error) => {
                 tracing::warn!(%id, %error, "not acknowledged, because it cannot be recorded");
                 return Ok(None);

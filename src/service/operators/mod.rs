@@ -14,7 +14,6 @@
 pub mod acknowledgement;
 pub mod alert;
 mod alerts;
-pub mod answered;
 pub mod copy;
 pub mod diagnostics;
 pub mod inbox;
@@ -24,6 +23,5 @@ pub mod mail;
 mod subject;
 pub mod webhook;
 
-pub use answered::Answered;
 pub use mail::Mail;
 pub use webhook::Webhook;

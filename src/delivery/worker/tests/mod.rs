@@ -29,6 +29,7 @@ use crate::base::authentication::Authenticator;
 use crate::base::resolver::Dns;
 use crate::base::smtp::envelope::Origin;
 use crate::base::smtp::{Address, BodyType, Envelope, Recipient};
+use crate::base::store::Store;
 use crate::base::system::clock::{wall_ms, wall_us};
 use crate::base::telemetry::delivery_log::{Format, Target};
 use crate::delivery::client::Roots;
@@ -37,7 +38,7 @@ use crate::node::delivery::{self, Delivery};
 use crate::reports::blacklist::EventRecorder;
 use crate::reports::bounce::verp::VerpRecords;
 use crate::reports::trace::{Trace, TraceLimits};
-use crate::service::operators::{Answered, Webhook};
+use crate::service::operators::Webhook;
 use crate::spool::{OsFs, SpoolConfig, SpoolFs};
 
 /// Where the log goes in these tests.
@@ -174,7 +175,7 @@ impl World {
             Client::new("mx1.relay.test".into(), Arc::clone(&limits), &Roots::System).unwrap();
         let blacklist = blacklist(&dir, &spool, &limits);
         let returns = dir.path().join("returns");
-        let verp_records = VerpRecords::open(&returns, 1000, Arc::new(wall_ms));
+        let verp_records = VerpRecords::open(&returns, Arc::new(wall_ms));
         let delivery = Delivery::new(delivery::Parts {
             spool: spool.clone(),
             router: Router::new(cluster.clone(), dns, own, 25, &limits).with_verification(false),
@@ -185,7 +186,7 @@ impl World {
             blacklist: blacklist.clone(),
             trace: trace.clone(),
             webhook: Webhook::open(&dir.path().join(WEBHOOK_FILE), &Roots::System).ok(),
-            answered: Answered::open(&dir.path().join("answered"), 0),
+            store: Store::temporary(Arc::new(wall_ms), &limits),
             verp_records: verp_records.clone(),
             holders: Arc::new(NoHolders),
             clock: Arc::new(QueueClock::open(&dir.path().join("time"), spool.newest_id_us())),

@@ -19,6 +19,7 @@
 
 mod awaited;
 mod keys;
+mod processed;
 mod receive;
 mod records;
 mod sender;
@@ -26,7 +27,8 @@ mod token;
 
 pub use awaited::Awaited;
 pub use keys::{KeyError, SigningKey, ensure, rotate, signing_keys};
+pub use processed::ProcessedBounces;
 pub use receive::VerpReceiver;
-pub use records::{Before, Sent, VerpRecords};
+pub use records::{Sent, VerpRecords};
 pub use sender::VerpSender;
 pub use token::{Forged, VerpToken, is_verp_token};

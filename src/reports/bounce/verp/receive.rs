@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use tokio_util::sync::CancellationToken;
 
-use super::{Before, Sent, VerpRecords, VerpToken, signing_keys};
+use super::processed::Denied;
+use super::{ProcessedBounces, Sent, VerpRecords, VerpToken, signing_keys};
 use crate::base::config::Limits;
 use crate::base::smtp::dots::Unstuffer;
 use crate::base::smtp::{Address, DsnKind, Enhanced, Reply};
@@ -36,6 +37,7 @@ pub struct VerpReceiver {
     pub notifier: Arc<Notifier>,
     /// The messages that bounces may refer to.
     pub records: VerpRecords,
+    pub bounces: ProcessedBounces,
     /// Records rejections.
     pub blacklist: EventRecorder,
     /// Finds the servers of a customer.
@@ -129,21 +131,16 @@ impl VerpReceiver {
         generated: &mut Vec<Queued>,
     ) -> Processed {
         let Bounce { id, token, report, address } = &bounce;
-        let why = match self.records.begin(token) {
-            Before::New => None,
-            Before::Seen => Some("seen_before"),
-            Before::Full => Some("too_many_kept"),
+        let claim = match self.bounces.claim(token).await {
+            Ok(claim) => claim,
+            Err(Denied::Seen) => return ignored("seen_before"),
+            Err(Denied::Full) => return ignored("too_many_kept"),
+            Err(Denied::Unknown(error)) => return Processed::Later(error.to_string()),
         };
-        if let Some(why) = why {
-            return ignored(why);
-        }
         let is_genuine = self.is_from_customer(message, address.domain()).await;
         match self.notify_sender(&bounce).await {
             Ok(dsn) => generated.extend(dsn),
-            Err(processed) => {
-                self.records.abandon(token);
-                return processed;
-            }
+            Err(processed) => return processed,
         }
         if is_genuine {
             let key = address.canonical();
@@ -156,8 +153,7 @@ impl VerpReceiver {
                 self.blacklist.record(vec![event]).await;
             }
         }
-        let (records, noted) = (self.records.clone(), *token);
-        if let Err(error) = on_disk(move || records.note(&noted)).await {
+        if let Err(error) = claim.complete().await {
             tracing::error!(%token, %error, "cannot record a bounce; it could count twice");
         }
         let (result, note) = match (is_genuine, report.class) {
@@ -192,7 +188,8 @@ impl VerpReceiver {
             return Ok(None);
         }
         let (records, wanted) = (self.records.clone(), *token);
-        let sent = match on_disk(move || records.sent(&wanted)).await {
+        let sent = tokio::task::spawn_blocking(move || records.sent(&wanted));
+        let sent = match sent.await.unwrap_or_else(|error| Err(error.into())) {
             Ok(Some(sent)) => sent,
             Ok(None) => {
                 return Err(ignored("unknown_message"));
@@ -277,12 +274,6 @@ async fn text_of(bounce: &LoadedMessage) -> Result<Vec<u8>, ReadError> {
         }
     });
     read.await.map(|()| text)
-}
-
-async fn on_disk<T: Send + 'static>(
-    work: impl FnOnce() -> std::io::Result<T> + Send + 'static,
-) -> std::io::Result<T> {
-    tokio::task::spawn_blocking(work).await?
 }
 
 /// The reply that the bounce quotes, or else the rule that classified it.

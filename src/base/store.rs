@@ -1,0 +1,305 @@
+//! The host's local store of facts that expire and may be lost. Only this file uses sled.
+//!
+//! sled can panic, hang or exhaust memory if its files are damaged or a write fails, and a panic
+//! ends a node. So it runs in a child process ([`child`]), which starts at the first request and
+//! ends when it is idle. A request and its answer are one line of JSON each.
+//!
+//! sled is a log: what is removed stays in its files for some time. So keys are stored as keyed
+//! hashes, and values must not contain mail addresses.
+
+mod child;
+#[cfg(test)]
+mod tests;
+
+use std::io::{self, BufRead as _, Write as _};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use mxfleet_cluster::Clock;
+use ring::hmac;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use tokio::sync::{mpsc, oneshot};
+
+use crate::base::config::Limits;
+use crate::base::system::clock::millis;
+use crate::base::system::random;
+
+/// sled's cache. Its default is 1 GiB.
+const CACHE_BYTES: u64 = 8 << 20;
+/// Expired entries are deleted at the first request after this time.
+const SWEEP_INTERVAL: Duration = Duration::from_hours(1);
+/// Requests that wait for the child process. More callers wait for room.
+const WAITING_MAX: usize = 64;
+/// Authors who get an automatic reply in one day. It limits what a flood can make us send.
+const AUTO_REPLIES_MAX: usize = 20_000;
+/// Servers about which something is known: more than a host delivers to in a day.
+const SERVERS_MAX: usize = 100_000;
+
+/// A kind of fact.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Table {
+    /// Authors who got an automatic reply (RFC 3834 section 2).
+    AutoReplies = 0,
+    /// Recipients of VERP deliveries whose bounce was processed.
+    Bounces = 1,
+    /// What was learned about servers.
+    Servers = 2,
+}
+
+/// Whether a table has a key.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Presence {
+    Present,
+    #[default]
+    Absent,
+    /// Absent, and the table has no room for it.
+    Full,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum StoreError {
+    /// The cause is in the log.
+    #[error("the local store is unavailable")]
+    Unavailable,
+    #[error("the local store is full")]
+    Full,
+    #[error("cannot encode a value for the local store: {0}")]
+    Value(#[from] serde_json::Error),
+}
+
+/// The store of a node. Clones share it. A call can take a minute while the store fails.
+#[derive(Clone)]
+pub struct Store {
+    requests: mpsc::Sender<Pending>,
+    clock: Clock,
+    bounces_max: usize,
+}
+
+impl std::fmt::Debug for Store {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Store").finish_non_exhaustive()
+    }
+}
+
+/// A request whose caller waits. Dropping it means that the store is unavailable.
+type Pending = (Request, oneshot::Sender<Outcome>);
+
+#[derive(Debug, Serialize, Deserialize)]
+struct Request {
+    table: Table,
+    entries_max: usize,
+    now_ms: u64,
+    action: Action,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+enum Action {
+    Check { key: String },
+    Put { key: String, entry: Entry, replace: bool },
+    Remove { key: String },
+    List,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+struct Entry(
+    /// When it expires, in milliseconds since 1970.
+    u64,
+    Value,
+);
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+struct Outcome {
+    /// Of the key, before the action.
+    presence: Presence,
+    values: Vec<Value>,
+}
+
+impl Store {
+    /// The store in the folder `dir`, which is not touched before the first call. Needs a runtime.
+    pub fn new(dir: PathBuf, clock: Clock, limits: &Limits) -> Self {
+        let (requests, pending) = mpsc::channel(WAITING_MAX);
+        tokio::spawn(child::supervise(dir, pending));
+        Self { requests, clock, bounces_max: limits.verp_reports_max }
+    }
+
+    /// An empty store within this process, since a test program cannot be the child process.
+    #[cfg(test)]
+    pub(crate) fn temporary(clock: Clock, limits: &Limits) -> Self {
+        let (requests, mut pending) = mpsc::channel::<Pending>(WAITING_MAX);
+        std::thread::spawn(move || {
+            let (dir, mut opened) = (tempfile::tempdir().unwrap(), None);
+            while let Some((request, caller)) = pending.blocking_recv() {
+                let database = opened.get_or_insert_with(|| Database::open(dir.path()).unwrap());
+                drop(caller.send(database.apply(request).unwrap()));
+            }
+        });
+        Self { requests, clock, bounces_max: limits.verp_reports_max }
+    }
+
+    pub async fn check(&self, table: Table, key: &str) -> Result<Presence, StoreError> {
+        Ok(self.call(table, Action::Check { key: key.to_owned() }).await?.presence)
+    }
+
+    /// Add a key without a value if it is [`Presence::Absent`]. Returns its presence before.
+    pub async fn add(
+        &self,
+        table: Table,
+        key: &str,
+        lifetime: Duration,
+    ) -> Result<Presence, StoreError> {
+        let entry = self.entry(Value::Null, lifetime);
+        let action = Action::Put { key: key.to_owned(), entry, replace: false };
+        Ok(self.call(table, action).await?.presence)
+    }
+
+    /// Set the value of a key. Keys cannot be read back, so a value names its own subject.
+    pub async fn put(
+        &self,
+        table: Table,
+        key: &str,
+        value: &impl Serialize,
+        lifetime: Duration,
+    ) -> Result<(), StoreError> {
+        let entry = self.entry(serde_json::to_value(value)?, lifetime);
+        let action = Action::Put { key: key.to_owned(), entry, replace: true };
+        match self.call(table, action).await?.presence {
+            Presence::Present | Presence::Absent => Ok(()),
+            Presence::Full => Err(StoreError::Full),
+        }
+    }
+
+    /// Returns whether the key was present.
+    pub async fn remove(&self, table: Table, key: &str) -> Result<bool, StoreError> {
+        let outcome = self.call(table, Action::Remove { key: key.to_owned() }).await?;
+        Ok(outcome.presence == Presence::Present)
+    }
+
+    /// All values that have not expired, in no order. Those of another type, which another version
+    /// of the program may have written, count as lost.
+    pub async fn values<T: DeserializeOwned>(&self, table: Table) -> Result<Vec<T>, StoreError> {
+        let values = self.call(table, Action::List).await?.values;
+        Ok(values.into_iter().filter_map(|value| serde_json::from_value(value).ok()).collect())
+    }
+
+    fn entry(&self, value: Value, lifetime: Duration) -> Entry {
+        Entry((self.clock)().saturating_add(millis(lifetime)), value)
+    }
+
+    async fn call(&self, table: Table, action: Action) -> Result<Outcome, StoreError> {
+        let entries_max = match table {
+            Table::AutoReplies => AUTO_REPLIES_MAX,
+            Table::Bounces => self.bounces_max,
+            Table::Servers => SERVERS_MAX,
+        };
+        let request = Request { table, entries_max, now_ms: (self.clock)(), action };
+        let (caller, outcome) = oneshot::channel();
+        self.requests.send((request, caller)).await.map_err(|_| StoreError::Unavailable)?;
+        outcome.await.map_err(|_| StoreError::Unavailable)
+    }
+}
+
+/// Be the child process: answer the requests on standard input, until it ends or one fails.
+pub fn serve(dir: &Path) -> io::Result<()> {
+    child::confine()?;
+    let mut database = Database::open(dir)?;
+    for line in io::stdin().lock().lines() {
+        let outcome = database.apply(serde_json::from_str(&line?)?)?;
+        writeln!(io::stdout(), "{}", serde_json::to_string(&outcome)?)?;
+    }
+    Ok(())
+}
+
+/// The open database. A key is the number of its table and a hash.
+struct Database {
+    db: sled::Db,
+    hash_key: hmac::Key,
+    /// Entries of each table, also those that expired since the last sweep.
+    entries: [usize; 3],
+    swept_ms: Option<u64>,
+}
+
+impl Database {
+    /// Where the key of the hashes is stored. No table has this number.
+    const HASH_KEY: [u8; 1] = [u8::MAX];
+    /// Enough that no two keys have the same hash.
+    const HASH_BYTES: usize = 16;
+
+    fn open(dir: &Path) -> io::Result<Self> {
+        // Each change is flushed, so sled needs no thread that syncs twice a second.
+        let config = sled::Config::new().path(dir).cache_capacity(CACHE_BYTES).flush_every_ms(None);
+        let db = config.open()?;
+        let secret = match db.get(Self::HASH_KEY)? {
+            Some(secret) => secret.to_vec(),
+            None => {
+                let secret = random::secret().ok_or(io::Error::other("no random numbers"))?;
+                db.insert(Self::HASH_KEY, &secret[..])?;
+                secret.to_vec()
+            }
+        };
+        let hash_key = hmac::Key::new(hmac::HMAC_SHA256, &secret);
+        Ok(Self { db, hash_key, entries: [0; 3], swept_ms: None })
+    }
+
+    fn apply(&mut self, request: Request) -> io::Result<Outcome> {
+        let Request { table, entries_max, now_ms, action } = request;
+        if self.swept_ms.is_none_or(|swept_ms| swept_ms.abs_diff(now_ms) >= millis(SWEEP_INTERVAL))
+        {
+            self.sweep(now_ms)?;
+        }
+        let key = match &action {
+            Action::Check { key } | Action::Put { key, .. } | Action::Remove { key } => key,
+            Action::List => return self.list(table, now_ms),
+        };
+        let hash = hmac::sign(&self.hash_key, key.as_bytes());
+        let key = [&[table as u8], &hash.as_ref()[..Self::HASH_BYTES]].concat();
+        let entries = &mut self.entries[table as usize];
+        let presence = match self.db.get(&key)? {
+            Some(entry) if unexpired(&entry, now_ms)?.is_some() => Presence::Present,
+            None if *entries >= entries_max => Presence::Full,
+            Some(_) | None => Presence::Absent,
+        };
+        match (action, presence) {
+            (Action::Put { entry, .. }, Presence::Absent)
+            | (Action::Put { entry, replace: true, .. }, Presence::Present) => {
+                let before = self.db.insert(key, serde_json::to_vec(&entry)?)?;
+                *entries += usize::from(before.is_none());
+            }
+            (Action::Remove { .. }, _) => *entries -= usize::from(self.db.remove(key)?.is_some()),
+            (Action::Put { .. } | Action::Check { .. } | Action::List, _) => {}
+        }
+        self.db.flush()?;
+        Ok(Outcome { presence, values: Vec::new() })
+    }
+
+    fn list(&self, table: Table, now_ms: u64) -> io::Result<Outcome> {
+        let mut outcome = Outcome::default();
+        for entry in self.db.scan_prefix([table as u8]).values() {
+            outcome.values.extend(unexpired(&entry?, now_ms)?);
+        }
+        Ok(outcome)
+    }
+
+    /// Delete the expired entries and count the others.
+    fn sweep(&mut self, now_ms: u64) -> io::Result<()> {
+        for (table, entries) in (0_u8..).zip(&mut self.entries) {
+            *entries = 0;
+            for found in self.db.scan_prefix([table]) {
+                let (key, entry) = found?;
+                match unexpired(&entry, now_ms)? {
+                    Some(_) => *entries += 1,
+                    None => _ = self.db.remove(key)?,
+                }
+            }
+        }
+        self.swept_ms = Some(now_ms);
+        Ok(())
+    }
+}
+
+/// The value of a stored entry, unless it has expired.
+fn unexpired(entry: &[u8], now_ms: u64) -> io::Result<Option<Value>> {
+    let Entry(expires_ms, value) = serde_json::from_slice(entry)?;
+    Ok((now_ms < expires_ms).then_some(value))
+}

@@ -1,0 +1,152 @@
+//! Runs the store in a child process, and replaces both if they fail.
+//!
+//! Every failure looks the same from here: no answer in time. Then a new process is tried, then an
+//! empty folder, and then nothing for [`PAUSE`].
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+use std::time::{Duration, Instant};
+
+use rustix::process::{Resource, Rlimit, Signal};
+use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader, Lines};
+use tokio::process::{ChildStdin, ChildStdout, Command};
+use tokio::sync::mpsc;
+use tokio::time::timeout;
+
+use super::{Action, Outcome, Pending, Request};
+
+/// Time for one answer, which may include opening and sweeping a full store.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
+/// The process ends after this time without a request, so that an idle node has none.
+const IDLE_TIMEOUT: Duration = Duration::from_mins(1);
+/// Requests fail at once for this time after a failure, so that not every message waits for it.
+const PAUSE: Duration = Duration::from_mins(1);
+/// Memory of the process. sled believes the lengths in a damaged file.
+const MEMORY_BYTES_MAX: u64 = 512 << 20;
+/// Size of sled's file, about twice that of full tables. A store that exceeds it has failed.
+const FILE_BYTES_MAX: u64 = 512 << 20;
+
+/// Answer requests until the last handle of the store is dropped.
+pub(super) async fn supervise(dir: PathBuf, mut pending: mpsc::Receiver<Pending>) {
+    let mut running: Option<Child> = None;
+    let mut failed: Option<Instant> = None;
+    loop {
+        let next = match running.take() {
+            None => pending.recv().await,
+            Some(child) => match timeout(IDLE_TIMEOUT, pending.recv()).await {
+                Ok(next) => {
+                    running = Some(child);
+                    next
+                }
+                Err(_) => {
+                    child.stop().await;
+                    continue;
+                }
+            },
+        };
+        let Some((request, caller)) = next else { return };
+        if failed.is_some_and(|failed| failed.elapsed() < PAUSE) {
+            continue;
+        }
+        match answer(&dir, &mut running, &request).await {
+            Ok(outcome) => drop(caller.send(outcome)),
+            Err(error) => {
+                failed = Some(Instant::now());
+                tracing::error!(
+                    %error,
+                    "cannot use the local store {}: no automatic replies are sent, and bounces to \
+                     VERP return paths wait; check the free space and permissions of its disk",
+                    dir.display()
+                );
+            }
+        }
+    }
+}
+
+async fn answer(dir: &Path, running: &mut Option<Child>, request: &Request) -> io::Result<Outcome> {
+    let line = serde_json::to_string(request)? + "\n";
+    if let Some(child) = running.take() {
+        match child.ask(&line, running).await {
+            Ok(outcome) => return Ok(outcome),
+            // It may only have been killed, which is no reason to delete anything.
+            Err(error) => tracing::warn!(%error, "restarting the process of the local store"),
+        }
+    }
+    let needs_store = matches!(request.action, Action::Put { .. } | Action::Check { .. });
+    if !needs_store && !tokio::fs::try_exists(dir).await? {
+        return Ok(Outcome::default());
+    }
+    match Child::start(dir)?.ask(&line, running).await {
+        Ok(outcome) => return Ok(outcome),
+        Err(error) => tracing::warn!(%error, "deleting the unusable local store {}", dir.display()),
+    }
+    match tokio::fs::remove_dir_all(dir).await {
+        Err(error) if error.kind() == io::ErrorKind::NotADirectory => {
+            tokio::fs::remove_file(dir).await?;
+        }
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+        removed => removed?,
+    }
+    Child::start(dir)?.ask(&line, running).await
+}
+
+struct Child {
+    process: tokio::process::Child,
+    requests: ChildStdin,
+    answers: Lines<BufReader<ChildStdout>>,
+}
+
+impl Child {
+    fn start(dir: &Path) -> io::Result<Self> {
+        // Unlike the program's path, this is the running version also after an upgrade.
+        let mut command = Command::new("/proc/self/exe");
+        command.arg0("mxfleet").arg("local-store").arg("--").arg(dir).kill_on_drop(true);
+        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        let mut process = command.spawn()?;
+        let pipes = process.stdin.take().zip(process.stdout.take());
+        let (requests, answers) = pipes.ok_or(io::ErrorKind::BrokenPipe)?;
+        Ok(Self { process, requests, answers: BufReader::new(answers).lines() })
+    }
+
+    /// A process that answers is put into `running`, and any other is stopped.
+    async fn ask(mut self, line: &str, running: &mut Option<Self>) -> io::Result<Outcome> {
+        let exchange = async {
+            self.requests.write_all(line.as_bytes()).await?;
+            let answer = self.answers.next_line().await?.ok_or(io::ErrorKind::UnexpectedEof)?;
+            io::Result::Ok(serde_json::from_str::<Outcome>(&answer)?)
+        };
+        match timeout(ANSWER_TIMEOUT, exchange).await.unwrap_or_else(|late| Err(late.into())) {
+            Ok(outcome) => {
+                *running = Some(self);
+                Ok(outcome)
+            }
+            Err(error) => Err(self.stop().await.map_or(error, io::Error::other)),
+        }
+    }
+
+    /// Kill the process and wait until it has released the folder. Returns its error message.
+    async fn stop(mut self) -> Option<String> {
+        // This fails only if the process has already ended.
+        _ = self.process.start_kill();
+        let output = timeout(ANSWER_TIMEOUT, self.process.wait_with_output()).await.ok()?.ok()?;
+        String::from_utf8_lossy(&output.stderr).lines().next().map(str::to_owned)
+    }
+}
+
+/// Limit what the child process can do to its host. It calls this itself.
+pub(super) fn confine() -> io::Result<()> {
+    rustix::process::set_parent_process_death_signal(Some(Signal::KILL))?;
+    for (resource, bytes) in
+        [(Resource::Data, MEMORY_BYTES_MAX), (Resource::Fsize, FILE_BYTES_MAX), (Resource::Core, 0)]
+    {
+        let bytes = Some(rustix::process::getrlimit(resource).current.unwrap_or(bytes).min(bytes));
+        rustix::process::setrlimit(resource, Rlimit { current: bytes, maximum: bytes })?;
+    }
+    // The other threads of sled would wait forever for one that has panicked.
+    std::panic::set_hook(Box::new(|panic| {
+        eprintln!("internal error: {}", panic.payload_as_str().unwrap_or_default());
+        std::process::exit(1);
+    }));
+    Ok(())
+}

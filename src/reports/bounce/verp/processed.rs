@@ -1,0 +1,93 @@
+//! Lets only the first bounce for a recipient be processed.
+
+use std::collections::HashSet;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+
+use super::VerpToken;
+use crate::base::store::{Presence, Store, StoreError, Table};
+use crate::base::system::clock::wall_ms;
+
+/// How long a bounce is remembered after its token has expired, since a repetition may be queued.
+const GRACE: Duration = Duration::from_hours(24);
+
+/// The bounces that were processed, or are right now.
+#[derive(Debug)]
+pub struct ProcessedBounces {
+    store: Store,
+    /// Only in memory, so that a bounce is processed again after a crash.
+    claimed: Mutex<HashSet<String>>,
+}
+
+/// The right to process a bounce. Unless it is completed, a later bounce gets it again.
+pub(super) struct Claim<'a> {
+    bounces: &'a ProcessedBounces,
+    key: String,
+    expires_s: u32,
+}
+
+/// Why a bounce is not processed.
+#[derive(Debug)]
+pub(super) enum Denied {
+    Seen,
+    /// `verp_reports_max` is reached.
+    Full,
+    Unknown(StoreError),
+}
+
+impl ProcessedBounces {
+    pub fn new(store: Store) -> Self {
+        Self { store, claimed: Mutex::default() }
+    }
+
+    pub(super) async fn claim(&self, token: &VerpToken) -> Result<Claim<'_>, Denied> {
+        let key = format!("{} {}", token.id, token.recipient);
+        if !self.claimed.lock().insert(key.clone()) {
+            return Err(Denied::Seen);
+        }
+        let claim = Claim { bounces: self, key, expires_s: token.expires_s };
+        match self.store.check(Table::Bounces, &claim.key).await.map_err(Denied::Unknown)? {
+            Presence::Absent => Ok(claim),
+            Presence::Present => Err(Denied::Seen),
+            Presence::Full => Err(Denied::Full),
+        }
+    }
+}
+
+impl Claim<'_> {
+    pub(super) async fn complete(self) -> Result<(), StoreError> {
+        let left = Duration::from_secs(u64::from(self.expires_s).saturating_sub(wall_ms() / 1000));
+        self.bounces.store.put(Table::Bounces, &self.key, &(), left + GRACE).await
+    }
+}
+
+impl Drop for Claim<'_> {
+    fn drop(&mut self) {
+        self.bounces.claimed.lock().remove(&self.key);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::super::SigningKey;
+    use super::*;
+    use crate::base::config::Limits;
+    use crate::spool::EntryId;
+
+    #[tokio::test]
+    async fn a_bounce_is_processed_by_one_at_a_time_until_it_is_complete() {
+        let (key, id) = (SigningKey::new(1, &[1; 32]), EntryId::new(1, 1).unwrap());
+        let [token, other] = [0, 1].map(|n| VerpToken::new(&key, id, n, "a@acme.test", None, 0));
+        let limits = Limits { verp_reports_max: 1, ..Limits::default() };
+        let bounces = ProcessedBounces::new(Store::temporary(Arc::new(wall_ms), &limits));
+        let abandoned = bounces.claim(&token).await.unwrap();
+        assert!(matches!(bounces.claim(&token).await, Err(Denied::Seen)));
+        drop(abandoned);
+        bounces.claim(&token).await.unwrap().complete().await.unwrap();
+        assert!(matches!(bounces.claim(&token).await, Err(Denied::Seen)));
+        assert!(matches!(bounces.claim(&other).await, Err(Denied::Full)));
+    }
+}

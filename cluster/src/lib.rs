@@ -5,7 +5,7 @@
 //!
 //! The modules form layers. Each uses only the ones before it:
 //!
-//! - `hex`, `blob`, `codec`, `random`, `events`: formats and small tools.
+//! - `hex`, `blob`, `codec`, `file`, `random`, `events`: formats and small tools.
 //! - `state`: the tables, and the commands that change them. Pure.
 //! - `raft`: what openraft needs on this host: log, state machine, snapshots.
 //! - `identity`: the keys and certificates of this host and of the fleet.
@@ -18,6 +18,7 @@
 mod blob;
 mod codec;
 mod events;
+mod file;
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod fuzzing;
 #[cfg(test)]
@@ -42,6 +43,7 @@ mod transport;
 mod upkeep;
 
 pub use events::{Event, Observer, Proposed};
+pub use file::replace_file;
 pub use handle::gauges::{Gauges, PeerGauges};
 pub use handle::join::JoinError;
 pub use handle::peers::PeerError;

@@ -10,15 +10,15 @@
 //! raft/ raft.guard snapshots/
 //! ```
 
-use std::fs::{self, File, OpenOptions};
+use std::fs;
 use std::io::{self, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use serde::{Deserialize, Serialize};
 
+use crate::file::replace_file;
 use crate::identity::hosts::HostList;
 use crate::raft::NodeId;
 
@@ -211,20 +211,9 @@ impl Home {
         self.write(TIME, ms.to_string().as_bytes(), 0o644)
     }
 
-    /// Replace a file atomically. Secrets are private from the first byte.
     fn write(&self, name: &str, bytes: &[u8], mode: u32) -> io::Result<()> {
         fs::create_dir_all(&self.dir)?;
-        let beside = self.dir.join(format!("{name}.new"));
-        if let Err(error) = fs::remove_file(&beside)
-            && error.kind() != io::ErrorKind::NotFound
-        {
-            return Err(error);
-        }
-        let mut file = OpenOptions::new().write(true).create_new(true).mode(mode).open(&beside)?;
-        file.write_all(bytes)?;
-        file.sync_all()?;
-        fs::rename(&beside, self.dir.join(name))?;
-        File::open(&self.dir)?.sync_all()
+        replace_file(&self.dir.join(name), mode, |file| file.write_all(bytes))
     }
 }
 

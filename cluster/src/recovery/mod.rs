@@ -7,18 +7,19 @@
 
 mod takeover;
 
-use std::fs::{File, OpenOptions};
+use std::fs::File;
 use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::storage::{RaftLogStorage as _, RaftStateMachine as _};
 use openraft::{CommittedLeaderId, RaftLogReader as _};
+use parking_lot::Mutex;
 use rustls::pki_types::CertificateDer;
 use serde::{Deserialize, Serialize};
 
+use crate::file::replace_file;
 use crate::handle::{Cluster, ManageError};
 use crate::hex;
 use crate::identity::authority::{self, Authority};
@@ -88,21 +89,6 @@ fn cannot_write(path: &Path, error: &io::Error) -> io::Error {
     io::Error::new(error.kind(), format!("{} {why}", path.display()))
 }
 
-/// Write a private file atomically. `write` must sync its data.
-fn write_whole(path: &Path, write: impl FnOnce(File) -> io::Result<()>) -> io::Result<()> {
-    let mut beside = path.as_os_str().to_owned();
-    beside.push(format!(".{:x}.partial", random_id()));
-    let beside = PathBuf::from(beside);
-    let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&beside)?;
-    let written = write(file).and_then(|()| std::fs::rename(&beside, path));
-    if written.is_err() {
-        let _ = std::fs::remove_file(&beside); // the first error is reported
-    }
-    written?;
-    let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty());
-    File::open(folder.unwrap_or(Path::new(".")))?.sync_all()
-}
-
 impl Cluster {
     /// Write the replicated state, with all secrets of the fleet, to a new private file. Without
     /// `allow_stale`, this fails if the state may not be current. Returns the age of the state in
@@ -127,6 +113,9 @@ impl Cluster {
         }
         let keys = node.keyring.keys();
         let work = move || {
+            // Two operators may choose the same path.
+            static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
+            let _turn = ONE_AT_A_TIME.lock();
             if path.symlink_metadata().is_ok() {
                 return Err(cannot_write(&path, &io::ErrorKind::AlreadyExists.into()));
             }
@@ -136,10 +125,10 @@ impl Cluster {
                 authority_hex: hex::encode(&authority),
                 authority_keys: keys,
             };
-            write_whole(&path, |mut file| {
-                serde_json::to_writer(&file, &head)?;
+            replace_file(&path, 0o600, |file| {
+                serde_json::to_writer(&mut *file, &head)?;
                 file.write_all(b"\n")?;
-                snapshot::write_to(file, fleet, &SnapshotMeta::default(), &state)
+                snapshot::write_to(file.try_clone()?, fleet, &SnapshotMeta::default(), &state)
             })
             .map_err(|error| cannot_write(&path, &error))
         };
@@ -332,19 +321,4 @@ fn begin_log(disk: Arc<dyn LogDisk>, last: LogId, node: NodeId) -> io::Result<()
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_failed_write_leaves_no_file() {
-        let dir = tempfile::tempdir().unwrap();
-        let path = dir.path().join("fleet.backup");
-        let full = write_whole(&path, |mut file| {
-            file.write_all(b"half")?;
-            Err(io::ErrorKind::StorageFull.into())
-        });
-        assert_eq!(full.unwrap_err().kind(), io::ErrorKind::StorageFull);
-        assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0);
-        write_whole(&path, |mut file| file.write_all(b"whole")).unwrap();
-        assert_eq!(std::fs::read(&path).unwrap(), b"whole");
-        assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 1);
-    }
 }

@@ -5,8 +5,12 @@ use std::io::{self, BufRead as _, BufReader, BufWriter, Write as _};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
+use mxfleet_cluster::replace_file;
 use rustix::fs::Mode;
+use serde::Serialize;
 
+/// Permissions of a private file.
+pub const MODE: u32 = 0o600;
 /// Permissions of the group and others.
 const SHARED: u32 = 0o077;
 
@@ -40,6 +44,11 @@ pub fn restrict(path: &Path) -> io::Result<()> {
     faults.into_iter().next().map_or(Ok(()), Err)
 }
 
+/// Replace a private file with JSON, atomically and durably.
+pub fn write_json(path: &Path, content: &impl Serialize) -> io::Result<()> {
+    replace_file(path, MODE, |file| file.write_all(&serde_json::to_vec(content)?))
+}
+
 /// Remove the lines of a file for which `goes` is true, and return their number. The file is
 /// replaced atomically. No other process may write to it.
 pub fn erase_lines(path: &Path, goes: impl Fn(&[u8]) -> bool) -> io::Result<u64> {
@@ -51,18 +60,17 @@ pub fn erase_lines(path: &Path, goes: impl Fn(&[u8]) -> bool) -> io::Result<u64>
     if erased == 0 {
         return Ok(0);
     }
-    let draft = path.with_extension("draft");
-    let mut kept = BufWriter::new(File::create(&draft)?);
-    for line in lines()? {
-        let line = line?;
-        if !line.is_empty() && !goes(&line) {
-            kept.write_all(&line)?;
-            kept.write_all(b"\n")?;
+    replace_file(path, MODE, |file| {
+        let mut kept = BufWriter::new(file);
+        for line in lines()? {
+            let line = line?;
+            if !line.is_empty() && !goes(&line) {
+                kept.write_all(&line)?;
+                kept.write_all(b"\n")?;
+            }
         }
-    }
-    kept.into_inner()?.sync_all()?;
-    std::fs::rename(&draft, path)?;
-    path.parent().map_or(Ok(()), |folder| File::open(folder)?.sync_all())?;
+        kept.flush()
+    })?;
     Ok(erased)
 }
 

@@ -6,8 +6,7 @@
 //! goes back. When the wall clock is ahead, it jumps forward, and remembers what it skipped: that
 //! time counts for no message. The same applies to time when the host was down.
 
-use std::fs::File;
-use std::io::{self, Write as _};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -15,6 +14,7 @@ use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 
 use super::clock::{self, micros, wall_us};
+use super::private;
 
 /// Up to this difference, the wall clock is followed without a jump, so that a restart counts.
 const DIFFERENCE_MAX: Duration = Duration::from_mins(1);
@@ -116,12 +116,7 @@ impl QueueClock {
 
     /// Save the time. What passes until the next call does not count after a crash.
     pub fn save(&self) -> io::Result<()> {
-        let json = serde_json::to_vec(&self.timeline())?;
-        let beside = self.path.with_extension("new");
-        let mut file = File::create(&beside)?;
-        file.write_all(&json)?;
-        file.sync_all()?;
-        std::fs::rename(beside, &self.path)
+        private::write_json(&self.path, &self.timeline())
     }
 
     fn advanced(&self) -> MutexGuard<'_, (Timeline, Instant)> {

@@ -5,10 +5,12 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
+use mxfleet_cluster::replace_file;
 use serde::Serialize;
 
 use crate::base::config::{self, Config};
 use crate::base::system::pid_file;
+use crate::base::system::private;
 
 /// The preferred ports, so that the printed examples are the same every time.
 const FIRST_SMTP_PORT: u16 = 2525;
@@ -58,11 +60,8 @@ impl FleetFile {
 
     /// Replace the file atomically.
     pub(super) fn write(&self) -> anyhow::Result<()> {
-        let beside = self.path.with_extension("json.new");
-        let mut file = std::fs::File::create(&beside)?;
-        file.write_all(&serde_json::to_vec_pretty(self)?)?;
-        file.write_all(b"\n")?;
-        std::fs::rename(&beside, &self.path)
+        let json = serde_json::to_string_pretty(self)? + "\n";
+        replace_file(&self.path, private::MODE, |file| file.write_all(json.as_bytes()))
             .with_context(|| format!("cannot write {}", self.path.display()))
     }
 

@@ -2,12 +2,13 @@
 //! before, and whether the last process stopped cleanly.
 
 use std::collections::BTreeSet;
-use std::fs::File;
-use std::io::{self, Write as _};
+use std::io;
 use std::path::{Path, PathBuf};
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+
+use crate::base::system::private;
 
 /// The file with the hosts that had this disk before.
 const FORMER: &str = "former-hosts.json";
@@ -84,12 +85,7 @@ impl Records {
     /// Replace a file. It survives a power loss.
     fn replace(&self, path: &Path, content: &impl Serialize) -> io::Result<()> {
         std::fs::create_dir_all(&self.dir)?;
-        let draft = path.with_extension("draft");
-        let mut file = File::create(&draft)?;
-        file.write_all(&serde_json::to_vec(content)?)?;
-        file.sync_all()?;
-        std::fs::rename(draft, path)?;
-        File::open(&self.dir)?.sync_all()
+        private::write_json(path, content)
     }
 }
 

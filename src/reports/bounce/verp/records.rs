@@ -16,13 +16,11 @@ use serde::{Deserialize, Serialize};
 use super::VerpToken;
 use super::awaited::{Awaited, Deliveries};
 use crate::base::smtp::{Address, Envelope};
-use crate::base::system::private::erase_lines;
+use crate::base::system::private::{self, erase_lines};
 use crate::spool::EntryId;
 
 const DAY_S: u64 = 86_400;
 const SUFFIX: &str = ".returns";
-/// Only the node's user may read who wrote to whom.
-const PRIVATE: u32 = 0o600;
 
 /// A delivery whose sender receives a bounce if it fails later.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -179,7 +177,8 @@ impl Files {
         if self.open.as_ref().is_none_or(|(open, _)| *open != day) {
             let path = self.path(day);
             let is_new = !path.exists();
-            let mut file = File::options().create(true).append(true).mode(PRIVATE).open(&path)?;
+            let mut file =
+                File::options().create(true).append(true).mode(private::MODE).open(&path)?;
             // After a crash the last line may have no end.
             file.write_all(b"\n")?;
             if is_new {

@@ -1,8 +1,6 @@
 //! The account of this host at an ACME server.
 
-use std::fs::OpenOptions;
-use std::io::{self, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::io;
 use std::path::Path;
 
 use instant_acme::{Account, AccountCredentials, NewAccount};
@@ -10,7 +8,7 @@ use mxfleet_cluster::{State, settings};
 use serde::{Deserialize, Serialize};
 
 use super::{Acme, IssueError};
-use crate::base::system::crypto;
+use crate::base::system::{crypto, private};
 
 /// An account and the directory of its server.
 #[derive(Serialize, Deserialize)]
@@ -65,22 +63,13 @@ pub(super) async fn open(
     let created = builder()?.create(&new, directory.to_owned(), None).await?;
     let (account, credentials) = created;
     let stored = StoredAccount { directory: directory.to_owned(), credentials };
-    write(path, &stored).map_err(failed)?;
+    private::write_json(path, &stored).map_err(failed)?;
     Ok(account)
 }
 
 fn read(path: &Path) -> io::Result<StoredAccount> {
     let invalid = |error| io::Error::new(io::ErrorKind::InvalidData, error);
     serde_json::from_slice(&std::fs::read(path)?).map_err(invalid)
-}
-
-fn write(path: &Path, stored: &StoredAccount) -> io::Result<()> {
-    let draft = path.with_extension("draft");
-    let mut options = OpenOptions::new();
-    let mut file = options.write(true).create(true).truncate(true).mode(0o600).open(&draft)?;
-    file.write_all(&serde_json::to_vec(stored)?)?;
-    file.sync_all()?;
-    std::fs::rename(draft, path)
 }
 
 #[cfg(test)]
@@ -97,7 +86,8 @@ mod tests {
             "id": "https://acme.test/1", "key_pkcs8": "AAAA", "directory": "https://acme.test/dir"
         }));
         let directory = "https://acme.test/dir".to_owned();
-        write(&path, &StoredAccount { directory, credentials: credentials.unwrap() }).unwrap();
+        private::write_json(&path, &StoredAccount { directory, credentials: credentials.unwrap() })
+            .unwrap();
         assert_eq!(std::fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
         assert_eq!(read(&path).unwrap().directory, "https://acme.test/dir");
     }

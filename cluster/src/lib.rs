@@ -5,7 +5,7 @@
 //!
 //! The modules form layers. Each uses only the ones before it:
 //!
-//! - `hex`, `blob`, `codec`, `file`, `random`, `events`: formats and small tools.
+//! - `hex`, `blob`, `codec`, `duration`, `file`, `random`, `events`: formats and small tools.
 //! - `state`: the tables, and the commands that change them. Pure.
 //! - `raft`: what openraft needs on this host: log, state machine, snapshots.
 //! - `identity`: the keys and certificates of this host and of the fleet.
@@ -17,6 +17,7 @@
 
 mod blob;
 mod codec;
+mod duration;
 mod events;
 mod file;
 #[cfg(any(test, feature = "fuzzing"))]
@@ -42,6 +43,9 @@ mod tasks;
 mod transport;
 mod upkeep;
 
+pub use duration::{
+    abbreviate_seconds, parse_duration_ms, render_duration, round_duration, spell_duration,
+};
 pub use events::{Event, Observer, Proposed};
 pub use file::replace_file;
 pub use handle::gauges::{Gauges, PeerGauges};
@@ -79,8 +83,7 @@ pub use state::{
     RejectionNote, Request, Resealed, ReturnKey, ReturnPathCommand, ReturnPaths, Route, RouteError,
     SealedSecret, SenderRule, Server, ServerProblem, ServerReport, SettingCommand, Settings,
     SmtpChange, SmtpOptions, State, Survey, SurveyRow, TRAFFIC_COUNTS_MAX, TlsPolicy, TrafficCount,
-    Ttl, Verification, Verify, WaitingChange, WaitingRules, domain_of, parse_duration_ms,
-    render_duration, settings, some_of,
+    Ttl, Verification, Verify, WaitingChange, WaitingRules, domain_of, settings, some_of,
 };
 pub use tasks::results_of;
 pub use transport::wire::Topic;

@@ -147,16 +147,6 @@ impl StatusLine {
     }
 }
 
-/// A duration for people: `42s`, `5m`, `3h`, `2d`.
-pub(super) fn age(seconds: u64) -> String {
-    match seconds {
-        0..120 => format!("{seconds}s"),
-        120..7200 => format!("{}m", seconds / 60),
-        7200..172_800 => format!("{}h", seconds / 3600),
-        _ => format!("{}d", seconds / 86_400),
-    }
-}
-
 /// The columns and rows of the terminal.
 pub(super) fn screen() -> (usize, usize) {
     let size = rustix::termios::tcgetwinsize(std::io::stdout()).ok();

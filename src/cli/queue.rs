@@ -1,11 +1,12 @@
 //! `mxfleet queue`.
 
+use mxfleet_cluster::abbreviate_seconds;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::Output;
 use super::confirm::confirm;
-use super::output::{age, brief, clean, counted, or_dash, write_json, write_out};
+use super::output::{brief, clean, counted, or_dash, write_json, write_out};
 use crate::delivery::queue::{DestinationView, EntryView};
 use crate::interface::admin::call::Call;
 use crate::interface::admin::client::AdminClient;
@@ -131,7 +132,7 @@ fn summary(found: &FromHosts<QueuesSummary>, output: Output) -> anyhow::Result<(
             count => format!("{count} without a copy on another host, "),
         },
         summary.bytes,
-        summary.oldest_seconds.map_or("-".to_owned(), age),
+        summary.oldest_seconds.map_or("-".to_owned(), abbreviate_seconds),
         counted(summary.connections as u64, "connection"),
     ))?;
     let header = [
@@ -156,8 +157,10 @@ fn summary(found: &FromHosts<QueuesSummary>, output: Output) -> anyhow::Result<(
                 d.state.to_string(),
                 d.messages.to_string(),
                 d.due.to_string(),
-                d.oldest_seconds.map_or("-".to_owned(), age),
-                d.next_probe_seconds.or(d.next_due_seconds).map_or("-".to_owned(), age),
+                d.oldest_seconds.map_or("-".to_owned(), abbreviate_seconds),
+                d.next_probe_seconds
+                    .or(d.next_due_seconds)
+                    .map_or("-".to_owned(), abbreviate_seconds),
                 or_dash(server.map(|server| &server.address)),
                 or_dash(server.map(|s| format!("{}/{}", s.connections, s.window)).as_ref()),
                 or_dash(server.map(|s| format!("{} of {}", s.share, s.limit)).as_ref()),
@@ -187,12 +190,12 @@ fn list(entries: &Vec<OnHost<EntryView>>, limit: usize, output: Output) -> anyho
                 rows.push(vec![
                     first(entry.id.to_string()),
                     first(host.clone()),
-                    first(age(entry.age_seconds)),
+                    first(abbreviate_seconds(entry.age_seconds)),
                     first(entry.bytes.to_string()),
                     first(format!("<{}>", entry.mail_from)),
                     recipient.address.clone(),
                     recipient.state.to_string(),
-                    recipient.due_seconds.map_or("-".to_owned(), age),
+                    recipient.due_seconds.map_or("-".to_owned(), abbreviate_seconds),
                     brief_reply(recipient.last_reply.as_ref()),
                 ]);
             }
@@ -210,7 +213,7 @@ fn show(found: &OnHost<EntryView>, output: Output) -> anyhow::Result<()> {
             entry.id,
             entry.mail_from,
             entry.bytes,
-            age(entry.age_seconds),
+            abbreviate_seconds(entry.age_seconds),
             entry.client.as_deref().unwrap_or("the fleet"),
         )))?;
     }
@@ -221,7 +224,7 @@ fn show(found: &OnHost<EntryView>, output: Output) -> anyhow::Result<()> {
                 recipient.address.clone(),
                 recipient.state.to_string(),
                 recipient.attempts.to_string(),
-                recipient.due_seconds.map_or("-".to_owned(), age),
+                recipient.due_seconds.map_or("-".to_owned(), abbreviate_seconds),
                 recipient.last_reply.clone().unwrap_or_default(),
             ]);
         }

@@ -5,8 +5,10 @@ use std::fmt::Write as _;
 use std::io::IsTerminal as _;
 use std::time::{Duration, Instant};
 
+use mxfleet_cluster::abbreviate_seconds;
+
 use super::Output;
-use super::output::{age, brief, clean, or_dash, screen, write_json, write_out};
+use super::output::{brief, clean, or_dash, screen, write_json, write_out};
 use crate::interface::admin::call::Call;
 use crate::interface::admin::client::AdminClient;
 use crate::interface::admin::protocol::OnHost;
@@ -95,7 +97,7 @@ fn render(before: &FleetLoad, now: &FleetLoad, elapsed: Duration) -> String {
             &attempts("deferred"),
             &attempts("failed"),
             &row.queued.to_string(),
-            &row.oldest_seconds.map_or("-".to_owned(), age),
+            &row.oldest_seconds.map_or("-".to_owned(), abbreviate_seconds),
         ]);
     }
     for problem in &now.problems {

@@ -19,6 +19,7 @@ use parking_lot::Mutex;
 use rustls::pki_types::CertificateDer;
 use serde::{Deserialize, Serialize};
 
+use crate::duration::render_duration;
 use crate::file::replace_file;
 use crate::handle::{Cluster, ManageError};
 use crate::hex;
@@ -30,7 +31,7 @@ use crate::raft::machine::Machine;
 use crate::raft::snapshot::{self, SnapshotDir};
 use crate::raft::{LogId, Membership, NodeId, Peer, SnapshotMeta, Vote};
 use crate::random::random_id;
-use crate::state::{NewHost, State, render_duration};
+use crate::state::{NewHost, State};
 
 const FORMAT: u32 = 1;
 /// How long a backup waits for a current state. An election takes two seconds.
@@ -316,9 +317,4 @@ fn begin_log(disk: Arc<dyn LogDisk>, last: LogId, node: NodeId) -> io::Result<()
         let vote = Vote::new(last.leader_id.term, node);
         log.save_vote(&vote).await.map_err(io::Error::other)
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
 }

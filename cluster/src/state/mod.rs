@@ -88,7 +88,7 @@ pub use return_paths::{ReturnKey, ReturnPathCommand, ReturnPaths};
 pub use secrets::SealedSecret;
 use settings::ConfiguredFilters;
 use settings::callout;
-pub use settings::{SettingCommand, Settings, parse_duration_ms, render_duration};
+pub use settings::{SettingCommand, Settings};
 pub use text::{domain_of, some_of};
 
 /// All replicated tables. Clones are cheap: they share what did not change.

@@ -14,7 +14,7 @@ use crate::interface::admin::queue::{
     FromHosts, QueueCall, QueueChanged, QueuesCall, QueuesSummary, Selection,
 };
 use crate::interface::site::layout::{Level, mark};
-use crate::interface::site::when::length;
+use crate::interface::site::when::age;
 
 /// Destinations that are shown, those with the most mail.
 const SHOWN_MAX: usize = 100;
@@ -28,7 +28,6 @@ async fn show(session: Session) -> Shown {
     let call = Call::Queues(QueuesCall { host: None, call: QueueCall::Summary });
     let FromHosts { result: queue, problems }: FromHosts<QueuesSummary> =
         session.call(call).await?;
-    let age = |seconds: u64| length(seconds * 1000).unwrap_or("less than a minute".to_owned());
     let waiting = queue.destinations.iter().filter(|found| found.row.messages > 0);
     let content = html! {
         h1 { "Queue" }

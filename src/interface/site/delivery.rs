@@ -5,11 +5,10 @@ use axum::extract::State;
 use axum::http::HeaderMap;
 use axum::response::Response;
 use maud::{Markup, html};
-use mxfleet_cluster::settings;
+use mxfleet_cluster::{round_duration, settings};
 
 use super::board::{Board, Level};
 use super::layout::{Page, mark};
-use super::when::length;
 use super::{Shared, for_all_sites};
 use crate::service::customers::onboarding::{DeliveryHosts, Guide, guides};
 
@@ -38,7 +37,8 @@ pub(super) fn render_text(hosts: &DeliveryHosts) -> String {
 
 pub(super) fn render(board: &Board, hosts: &DeliveryHosts) -> Markup {
     let guides = guides(&hosts.addresses, EXAMPLE, false);
-    let notice = length(board.snapshot.state.settings().ms(settings::delivery::ADDRESS_NOTICE));
+    let notice =
+        round_duration(board.snapshot.state.settings().ms(settings::delivery::ADDRESS_NOTICE));
     let content = html! {
         h1 { "Let your mail server accept our mail" }
         p {

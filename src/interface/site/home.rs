@@ -1,11 +1,11 @@
 //! The first page: the current state, planned work, the servers, and recent notices.
 
 use maud::{Markup, html};
-use mxfleet_cluster::{Notice, NoticeStatus};
+use mxfleet_cluster::{Notice, NoticeStatus, round_duration};
 
 use super::board::{Board, Level, Server, ended_ms};
 use super::layout::{Page, class, mark, paragraphs, time};
-use super::when::{ago, ahead, length, rfc3339, span};
+use super::when::{ago, ahead, rfc3339, span};
 use crate::fleet::copies::Takeover;
 
 /// The newest updates that are shown with a notice; its own page has all of them.
@@ -189,7 +189,7 @@ pub(super) fn updates(notice: &Notice, most: usize) -> Markup {
 
 /// A resolved notice in one line.
 pub(super) fn past(notice: &Notice) -> Markup {
-    let lasted = length(ended_ms(notice).saturating_sub(notice.starts_ms));
+    let lasted = round_duration(ended_ms(notice).saturating_sub(notice.starts_ms));
     html! {
         li {
             a href={ "/notice/" (notice.id) } { (notice.title) }

@@ -1,12 +1,9 @@
 //! Times and durations for people, always in UTC.
 
 use jiff::Timestamp;
+use mxfleet_cluster::round_duration;
 
 use crate::base::system::clock::timestamp;
-
-const MINUTE_MS: u64 = 60_000;
-const HOUR_MS: u64 = 60 * MINUTE_MS;
-const DAY_MS: u64 = 24 * HOUR_MS;
 
 /// For programs: RFC 3339, in whole seconds.
 pub(super) fn rfc3339(at_ms: u64) -> String {
@@ -37,7 +34,7 @@ pub(super) fn span(starts_ms: u64, ends_ms: u64) -> String {
 
 /// `3 minutes ago`
 pub(super) fn ago(ms: u64) -> String {
-    match length(ms) {
+    match round_duration(ms) {
         Some(length) => format!("{length} ago"),
         None => "a moment ago".to_owned(),
     }
@@ -45,20 +42,20 @@ pub(super) fn ago(ms: u64) -> String {
 
 /// `in 2 days`
 pub(super) fn ahead(ms: u64) -> String {
-    length(ms).map_or_else(|| "any moment".to_owned(), |length| format!("in {length}"))
+    round_duration(ms).map_or_else(|| "any moment".to_owned(), |length| format!("in {length}"))
 }
 
-/// Rounded to the largest unit that fits; `None` below a minute.
-pub(crate) fn length(ms: u64) -> Option<String> {
-    let units = [(DAY_MS, "day"), (HOUR_MS, "hour"), (MINUTE_MS, "minute")];
-    let (unit_ms, unit) = units.into_iter().find(|(unit_ms, _)| ms >= *unit_ms)?;
-    let count = ms.saturating_add(unit_ms / 2) / unit_ms;
-    Some(format!("{count} {unit}{}", if count == 1 { "" } else { "s" }))
+/// `3 minutes`, of a message that waits
+pub(crate) fn age(seconds: u64) -> String {
+    round_duration(seconds.saturating_mul(1000)).unwrap_or_else(|| "less than a minute".to_owned())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    const HOUR_MS: u64 = 3_600_000;
+    const DAY_MS: u64 = 24 * HOUR_MS;
 
     #[test]
     fn times_are_formatted_for_people() {
@@ -71,13 +68,6 @@ mod tests {
         let two_days = "28 Apr 2010, 14:00 to 30 Apr 2010, 14:00 UTC";
         assert_eq!(span(at_ms, at_ms + 2 * DAY_MS), two_days);
         assert_eq!(moment(u64::MAX), "30 Dec 9999, 22:00 UTC");
-    }
-
-    #[test]
-    fn durations_have_one_unit() {
-        let lengths = [59_999, MINUTE_MS, 119 * MINUTE_MS, 25 * HOUR_MS, 400 * DAY_MS].map(length);
-        let texts = lengths.map(|length| length.unwrap_or_default());
-        assert_eq!(texts, ["", "1 minute", "2 hours", "1 day", "400 days"]);
         assert_eq!((ago(0), ahead(2 * DAY_MS)), ("a moment ago".into(), "in 2 days".into()));
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
-use mxfleet_cluster::{Cause, Customer, Incident, ProblemKind, State, render_duration, settings};
+use mxfleet_cluster::{Cause, Customer, Incident, ProblemKind, State, settings, spell_duration};
 
 use crate::service::customers::mail::{Letter, moment, paragraph};
 
@@ -150,7 +150,7 @@ fn lifetime(state: &State, incidents: &[Incident<'_>], since_ms: u64) -> String 
         "We keep each message for {}, try again regularly, and deliver everything as soon as your \
          server accepts it. From {} on, messages that still cannot be delivered expire; we notify \
          their senders where possible. We will email you again when the problem is resolved.",
-        span(lifetime_ms),
+        spell_duration(lifetime_ms),
         moment(since_ms.saturating_add(lifetime_ms)),
     ));
     if let Some(site) = state.settings().get(settings::site::URL) {
@@ -165,18 +165,4 @@ fn lifetime(state: &State, incidents: &[Incident<'_>], since_ms: u64) -> String 
         let _ = write!(text, "\n\nSteps for common mail servers:\n{site}/help/delivery");
     }
     text
-}
-
-/// A duration in words, as in `5 days`.
-pub fn span(ms: u64) -> String {
-    let text = render_duration(ms);
-    let (count, unit) = text.split_at(text.len().saturating_sub(1));
-    let unit = match unit {
-        "d" => "day",
-        "h" => "hour",
-        "m" => "minute",
-        "s" => "second",
-        _ => return text,
-    };
-    format!("{count} {unit}{}", if count == "1" { "" } else { "s" })
 }

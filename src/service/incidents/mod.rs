@@ -21,7 +21,7 @@ use tokio_util::sync::CancellationToken;
 
 use self::check::ServerCheck;
 pub use self::contacts::warning;
-pub use self::letter::{span, words};
+pub use self::letter::words;
 use self::notify::IncidentNotifier;
 use self::report::IncidentReporter;
 use crate::delivery::client::Client;

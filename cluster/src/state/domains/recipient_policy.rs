@@ -5,8 +5,9 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
+use crate::duration::render_duration;
 use crate::state::CommandError;
-use crate::state::settings::{blacklist, render_duration};
+use crate::state::settings::blacklist;
 
 /// A domain's own values; `None` is the fleet's setting.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]

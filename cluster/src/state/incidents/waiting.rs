@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::state::{CommandError, Outcome, render_duration, some_of};
+use crate::duration::render_duration;
+use crate::state::{CommandError, Outcome, some_of};
 
 const HOUR_MS: u64 = 3_600_000;
 const DAY_MS: u64 = 24 * HOUR_MS;

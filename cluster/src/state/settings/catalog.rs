@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use super::dns_lists::DnsList;
 use super::value::{
-    AuthenticatedMail, CopyRule, DAY_MS, FilterFailure, FilterMode, NonCustomers, Rate, SECOND_MS,
-    SettingKind, Tlsa,
+    AuthenticatedMail, CopyRule, FilterFailure, FilterMode, NonCustomers, Rate, SettingKind, Tlsa,
 };
 use super::{Key, Setting};
+use crate::duration::{DAY_MS, SECOND_MS};
 
 const UP_TO_60_DAYS: SettingKind = SettingKind::Duration { min_ms: SECOND_MS, max_ms: 60 * DAY_MS };
 

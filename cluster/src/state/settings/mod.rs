@@ -24,10 +24,11 @@ pub use dns_lists::{DnsList, Zone};
 pub use filters::ConfiguredFilters;
 pub use value::{
     AuthenticatedMail, CopyRule, FilterFailure, FilterMode, NonCustomers, Rate, SettingKind, Tlsa,
-    Value, parse_duration_ms, render_duration,
+    Value,
 };
 
 use super::{CommandError, Outcome};
+use crate::duration::parse_duration_ms;
 
 const VALUE_BYTES_MAX: usize = 1024;
 /// The smaller and the larger setting of each pair.

@@ -89,16 +89,6 @@ fn names_and_addresses_are_checked() {
 }
 
 #[test]
-fn durations_read_back_as_they_were_written() {
-    for text in ["90s", "4h", "5d", "1ms", "7m"] {
-        assert_eq!(render_duration(parse_duration_ms(text).unwrap()), text);
-    }
-    for text in ["", "5", "d", "-1s", "1.5h", "5 d", "99999999999999999999d"] {
-        assert_eq!(parse_duration_ms(text), None, "{text:?}");
-    }
-}
-
-#[test]
 fn an_error_describes_the_valid_values() {
     let mut settings = Settings::default();
     let error = settings.set(1, "queue.lifetime", Some("5")).unwrap_err().to_string();

@@ -8,11 +8,8 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::dns_lists::{DnsList, parse_dns_lists};
+use crate::duration::{parse_duration_ms, render_duration};
 use crate::state::text::is_host_name;
-
-pub(super) const SECOND_MS: u64 = 1000;
-const HOUR_MS: u64 = 3600 * SECOND_MS;
-pub(super) const DAY_MS: u64 = 24 * HOUR_MS;
 
 /// Which texts a setting accepts.
 #[derive(Debug, Clone, Copy)]
@@ -447,21 +444,6 @@ fn parse_servers(text: &str) -> Option<Vec<SocketAddr>> {
     text.split(',').map(server).collect()
 }
 
-/// Reads `250ms`, `90s`, `4h` or `5d`; returns milliseconds.
-pub fn parse_duration_ms(text: &str) -> Option<u64> {
-    let digits = text.find(|c: char| !c.is_ascii_digit())?;
-    let (number, unit) = text.split_at(digits);
-    let unit_ms = match unit {
-        "ms" => 1,
-        "s" => SECOND_MS,
-        "m" => 60 * SECOND_MS,
-        "h" => HOUR_MS,
-        "d" => DAY_MS,
-        _ => return None,
-    };
-    number.parse::<u64>().ok()?.checked_mul(unit_ms)
-}
-
 /// Reads `100/1h`; returns the number and the period in milliseconds.
 fn parse_rate(text: &str) -> Option<(u64, u64)> {
     let (count, period) = text.split_once('/')?;
@@ -469,15 +451,4 @@ fn parse_rate(text: &str) -> Option<(u64, u64)> {
         return None;
     }
     Some((count.parse().ok()?, parse_duration_ms(period)?))
-}
-
-/// Milliseconds as the shortest exact text that [`parse_duration_ms`] reads.
-pub fn render_duration(ms: u64) -> String {
-    for (unit_ms, unit) in [(DAY_MS, "d"), (HOUR_MS, "h"), (60 * SECOND_MS, "m"), (SECOND_MS, "s")]
-    {
-        if ms >= unit_ms && ms.is_multiple_of(unit_ms) {
-            return format!("{}{unit}", ms / unit_ms);
-        }
-    }
-    format!("{ms}ms")
 }

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use mxfleet_cluster::round_duration;
+
 use super::super::protocol::OnHost;
 use super::{FleetTrace, KnownMessage, NextAttempt};
 use crate::base::smtp::DsnKind;
@@ -176,13 +178,11 @@ fn next_step(host: &str, next: &NextAttempt) -> String {
         NextAttempt { is_held: true, .. } => {
             "An operator holds it. It is delivered when the operator releases it.".to_owned()
         }
-        NextAttempt { seconds: Some(seconds), .. } if *seconds >= 60 => {
-            let minutes = seconds / 60;
-            let unit = if minutes == 1 { "minute" } else { "minutes" };
-            format!("Next, {host} tries again in {minutes} {unit}.")
-        }
-        NextAttempt { seconds: Some(_), .. } => {
-            format!("Next, {host} tries again within a minute.")
+        NextAttempt { seconds: Some(seconds), .. } => {
+            match round_duration(seconds.saturating_mul(1000)) {
+                Some(time) => format!("Next, {host} tries again in {time}."),
+                None => format!("Next, {host} tries again within a minute."),
+            }
         }
         NextAttempt { .. } => {
             format!("Next, {host} delivers it as soon as the server accepts a connection.")

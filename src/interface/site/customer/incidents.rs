@@ -1,15 +1,14 @@
 //! The parts of a customer page about a failing server: the incident, and how mail waits. Pure.
 
 use maud::{Markup, html};
-use mxfleet_cluster::{Cause, Incident, settings};
+use mxfleet_cluster::{Cause, Incident, round_duration, settings, spell_duration};
 
 use super::super::board::Level;
 use super::super::layout::{class, mark, time};
-use super::super::when::length;
 use super::Login;
 use super::gather::Gathered;
 use super::waiting::{HOURS, LIFETIMES};
-use crate::service::incidents::{span, words};
+use crate::service::incidents::words;
 
 /// The most urgent problem: mail cannot be delivered to the customer's server.
 pub(super) fn banner(login: &Login, gathered: &Gathered) -> Markup {
@@ -26,7 +25,7 @@ pub(super) fn banner(login: &Login, gathered: &Gathered) -> Markup {
             ul .findings { @for incident in &open { (row(incident, gathered)) } }
             p {
                 "We keep waiting messages for "
-                (span(tables.settings().ms(settings::queue::LIFETIME)))
+                (spell_duration(tables.settings().ms(settings::queue::LIFETIME)))
                 ", or longer if you change that below, and deliver them as soon as your server \
                  accepts them. After that time they expire, and we notify their senders where \
                  possible."
@@ -138,5 +137,5 @@ pub(super) fn domains(gathered: &Gathered, id: &str) -> Markup {
 }
 
 fn days(ms: u64) -> String {
-    length(ms).unwrap_or_default()
+    round_duration(ms).unwrap_or_default()
 }

@@ -7,7 +7,7 @@ use maud::{Markup, html};
 
 use super::super::board::Level;
 use super::super::layout::{mark, time};
-use super::super::when::length;
+use super::super::when::age;
 use super::Login;
 use super::gather::{Checked, Domain, Gathered, Refusal};
 use super::records::Changes;
@@ -36,10 +36,6 @@ fn silent(gathered: &Gathered) -> Markup {
             }
         }
     }
-}
-
-fn age(seconds: u64) -> String {
-    length(seconds.saturating_mul(1000)).unwrap_or_else(|| "less than a minute".to_owned())
 }
 
 pub(super) fn domains(login: &Login, gathered: &Gathered) -> Markup {

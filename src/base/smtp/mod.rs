@@ -9,6 +9,7 @@ pub mod date;
 pub mod destination;
 pub mod dots;
 pub mod envelope;
+pub(crate) mod field;
 pub mod generated;
 pub mod insertion;
 pub mod parameters;

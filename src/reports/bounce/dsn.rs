@@ -6,8 +6,8 @@
 
 use std::fmt::Write as _;
 
-use super::{field, original};
-use crate::base::smtp::{DsnKind, Enhanced, Envelope, Recipient, Ret, date, xtext};
+use super::original;
+use crate::base::smtp::{DsnKind, Enhanced, Envelope, Recipient, Ret, date, field, xtext};
 
 /// One recipient of a report.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -7,7 +7,6 @@
 
 pub mod budget;
 pub mod dsn;
-pub(crate) mod field;
 mod generated;
 mod local;
 pub mod notify;

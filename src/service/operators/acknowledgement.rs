@@ -1,8 +1,7 @@
 //! The automatic reply to the author of a message to a role address (RFC 3834). Pure.
 
 use super::{Mail, subject};
-use crate::base::smtp::{Address, Role};
-use crate::reports::bounce::field;
+use crate::base::smtp::{Address, Role, field};
 
 /// Local parts of automatic senders (RFC 3834 section 2 and common practice):
 const PROGRAMS: &[&str] = &[

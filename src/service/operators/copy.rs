@@ -4,8 +4,7 @@
 use std::fmt::Write as _;
 
 use super::subject;
-use crate::base::smtp::{Address, Role};
-use crate::reports::bounce::field;
+use crate::base::smtp::{Address, Role, field};
 
 /// The contents of a copy without the original message, which is streamed.
 #[derive(Debug, Clone, Copy)]

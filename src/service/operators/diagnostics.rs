@@ -5,9 +5,8 @@ use std::fmt::Write as _;
 
 use mxfleet_cluster::{Customer, CustomerStatus, Domain, MigrationStep, Notified, Survey};
 
-use crate::base::smtp::{Address, Authentication};
+use crate::base::smtp::{Address, Authentication, field};
 use crate::base::system::clock::timestamp;
-use crate::reports::bounce::field;
 
 /// Maximum number of customers for an author who is a contact of several.
 pub const CUSTOMERS_MAX: usize = 3;

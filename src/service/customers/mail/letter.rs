@@ -2,9 +2,8 @@
 
 use data_encoding::BASE64_MIME;
 
-use crate::base::smtp::{Address, date, is_unprintable};
+use crate::base::smtp::{Address, date, field, is_unprintable};
 use crate::base::system::clock::timestamp;
-use crate::reports::bounce::field;
 
 /// Paragraphs are wrapped at this many characters.
 const COLUMNS: usize = 72;

@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use data_encoding::BASE64;
 
-use crate::base::smtp::is_unprintable;
+use super::is_unprintable;
 
 /// Lines are folded at about this many bytes (RFC 5322 section 2.1.1 asks for 78).
 const LINE_BYTES: usize = 76;

@@ -1,10 +1,10 @@
-//! Makes untrusted text safe for header fields, status fields and lines.
+//! Writes the header of generated mail, and makes untrusted text safe for fields and lines.
 
 use std::fmt::Write as _;
 
 use data_encoding::BASE64;
 
-use super::is_unprintable;
+use super::{date, is_unprintable};
 
 /// Lines are folded at about this many bytes (RFC 5322 section 2.1.1 asks for 78).
 const LINE_BYTES: usize = 76;
@@ -14,6 +14,40 @@ const VALUE_BYTES_MAX: usize = 2000;
 const WIRE_LINE_BYTES_MAX: usize = 900;
 /// Bytes of text in one encoded word, which has 75 characters at most (RFC 2047 section 2).
 const WORD_BYTES_MAX: usize = 45;
+
+/// The fields that every generated message has.
+pub(crate) struct Header<'a> {
+    /// An address in angle brackets, after an optional name.
+    pub(crate) from: &'a str,
+    pub(crate) to: &'a [&'a str],
+    pub(crate) subject: &'a str,
+    /// Microseconds since 1970.
+    pub(crate) at_us: u64,
+    /// The Message-ID without angle brackets.
+    pub(crate) id: &'a str,
+    /// Whether it answers another message. Either way, autoresponders do not reply to it (RFC 3834
+    /// section 5).
+    pub(crate) is_reply: bool,
+    /// Whether characters outside ASCII are allowed.
+    pub(crate) utf8: bool,
+}
+
+impl Header<'_> {
+    /// Append the fields. The caller adds its own, such as `Content-Type`, and the empty line.
+    pub(crate) fn write(&self, out: &mut String) {
+        let utf8 = self.utf8;
+        write(out, "From", self.from, utf8);
+        // One address in each line, so that a long list is not cut.
+        let to: Vec<String> = self.to.iter().map(|to| format!("<{}>", clean(to, utf8))).collect();
+        let _ = write!(out, "To: {}\r\n", to.join(",\r\n "));
+        write(out, "Subject", self.subject, utf8);
+        write(out, "Date", &date(self.at_us), utf8);
+        write(out, "Message-ID", &format!("<{}>", self.id), utf8);
+        let kind = if self.is_reply { "auto-replied" } else { "auto-generated" };
+        write(out, "Auto-Submitted", kind, utf8);
+        write(out, "MIME-Version", "1.0", utf8);
+    }
+}
 
 /// Append `name: value` as one field, folded. Control characters become `?`, so that the value
 /// cannot end the field; so do characters outside ASCII unless `utf8` allows them.

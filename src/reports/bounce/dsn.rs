@@ -128,13 +128,10 @@ fn write_header(out: &mut String, report: &Report<'_>, boundary: &str, eight_bit
         DsnKind::Delayed => "Your message is delayed",
         DsnKind::Relayed => "Your message was relayed",
     };
-    field::write(out, "Date", &date(report.now_us), utf8);
-    field::write(out, "From", &format!("Mail Delivery System <MAILER-DAEMON@{host}>"), utf8);
-    field::write(out, "To", &format!("<{to}>"), utf8);
-    field::write(out, "Subject", subject, utf8);
-    field::write(out, "Message-ID", &format!("<{}@{host}>", report.id), utf8);
-    field::write(out, "Auto-Submitted", "auto-replied", utf8);
-    field::write(out, "MIME-Version", "1.0", utf8);
+    let from = &format!("Mail Delivery System <MAILER-DAEMON@{host}>");
+    let id = &format!("{}@{host}", report.id);
+    field::Header { from, to: &[&to], subject, at_us: report.now_us, id, is_reply: true, utf8 }
+        .write(out);
     if eight_bit {
         // RFC 2045 section 6.4: a multipart is as wide as its widest part.
         field::write(out, "Content-Transfer-Encoding", "8bit", utf8);

@@ -70,8 +70,8 @@ pub struct Acknowledgement<'a> {
     /// The queue ID of the reply, used for its Message-ID.
     pub id: &'a str,
     pub host: &'a str,
-    /// The current time in RFC 5322 format.
-    pub date: &'a str,
+    /// Microseconds since 1970.
+    pub now_us: u64,
     /// The URL of the status page, or empty.
     pub site: &'a str,
 }
@@ -87,19 +87,17 @@ impl Acknowledgement<'_> {
         let utf8 = self.needs_smtputf8();
         let (role, from) = self.from;
         let mut out = String::with_capacity(1024);
-        let mut add = |name: &str, value: &str| field::write(&mut out, name, value, utf8);
-        add("From", &format!("<{from}>"));
-        add("To", &format!("<{}>", self.to));
+        let from = &format!("<{from}>");
         // RFC 3834 section 3.1.5.
-        add("Subject", &subject::quote("Auto: ", &self.mail.subject));
-        add("Date", self.date);
-        add("Message-ID", &format!("<{}@{}>", self.id, self.host));
+        let subject = &subject::quote("Auto: ", &self.mail.subject);
+        let (to, id) = (&[self.to.as_str()], &format!("{}@{}", self.id, self.host));
+        field::Header { from, to, subject, at_us: self.now_us, id, is_reply: true, utf8 }
+            .write(&mut out);
         if let Some(about) = &self.mail.message_id {
-            add("In-Reply-To", &format!("<{about}>"));
-            add("References", &format!("<{about}>"));
+            for name in ["In-Reply-To", "References"] {
+                field::write(&mut out, name, &format!("<{about}>"), utf8);
+            }
         }
-        add("Auto-Submitted", "auto-replied");
-        add("MIME-Version", "1.0");
         out.push_str("Content-Type: text/plain; charset=us-ascii\r\n\r\n");
         let urgent = match role {
             Role::Trouble => "An alert was sent to them.\n",
@@ -170,7 +168,7 @@ mod tests {
             about: "Q1",
             id: "A1",
             host: "mx1.relay.test",
-            date: "Mon, 24 Nov 2025 16:00:01 +0000",
+            now_us: 0,
             site: "https://status.relay.test",
         };
         let text = answer.text();

@@ -21,8 +21,8 @@ pub struct Copy<'a> {
     /// The queue ID of the copy, used for its Message-ID.
     pub id: &'a str,
     pub host: &'a str,
-    /// The current time in RFC 5322 format.
-    pub date: &'a str,
+    /// Microseconds since 1970.
+    pub now_us: u64,
     /// The random MIME boundary.
     pub boundary: &'a str,
     /// The message needs SMTPUTF8 (RFC 6531).
@@ -40,23 +40,18 @@ impl Copy<'_> {
             // Identifies the copy if it comes back.
             add("Delivered-To", &address.to_string());
         }
-        if let Some((_, address)) = self.written_to.first() {
-            add("From", &format!("<{address}>"));
-        }
-        let to: Vec<String> = self.operators.iter().map(|to| format!("<{to}>")).collect();
-        add("To", &to.join(", "));
         if let Some(author) = self.author.filter(|author| utf8 || author.is_ascii()) {
             add("Reply-To", &format!("<{author}>"));
         }
-        let value = subject::quote(&format!("[{}] ", roles.join(", ")), self.subject);
-        add("Subject", &value);
-        add("Date", self.date);
-        add("Message-ID", &format!("<{}@{}>", self.id, self.host));
-        add("Auto-Submitted", "auto-generated");
-        add("MIME-Version", "1.0");
+        let from = &self.written_to.first().map(|(_, to)| format!("<{to}>")).unwrap_or_default();
+        let to = &self.operators.iter().map(Address::as_str).collect::<Vec<_>>();
+        let subject = &subject::quote(&format!("[{}] ", roles.join(", ")), self.subject);
+        let id = &format!("{}@{}", self.id, self.host);
+        field::Header { from, to, subject, at_us: self.now_us, id, is_reply: false, utf8 }
+            .write(&mut out);
         // RFC 2045 section 6.4: the encoding of a multipart covers all parts, and the original
         // message has not been read yet.
-        add("Content-Transfer-Encoding", "8bit");
+        out.push_str("Content-Transfer-Encoding: 8bit\r\n");
         let boundary = self.boundary;
         let kind = if utf8 { "message/global" } else { "message/rfc822" };
         let _ = write!(
@@ -84,8 +79,6 @@ mod tests {
 
     use super::*;
 
-    const DATE: &str = "Mon, 24 Nov 2025 16:00:01 +0000";
-
     fn address(text: &str) -> Address {
         Address::parse(text, true).unwrap()
     }
@@ -103,7 +96,7 @@ mod tests {
             diagnostics,
             id: "C1",
             host: "mx1.relay.test",
-            date: DATE,
+            now_us: 0,
             boundary: "=_role_0123",
             smtputf8: false,
         };

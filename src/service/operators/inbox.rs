@@ -21,7 +21,7 @@ use crate::base::config::Limits;
 use crate::base::smtp::dots::Unstuffer;
 use crate::base::smtp::{
     Address, Authentication, Enhanced, Envelope, Generated, GeneratedKind, OperatorMail, Reply,
-    Role, date,
+    Role,
 };
 use crate::base::store::{Presence, Store, Table};
 use crate::base::system::clock::{timestamp, wall_us};
@@ -255,7 +255,7 @@ impl Inbox {
             diagnostics: &diagnostics,
             id: &draft.id().to_string(),
             host: &self.notifier.hostname,
-            date: &date(wall_us()),
+            now_us: wall_us(),
             boundary: &boundary,
             smtputf8: forwarding.message.envelope.smtputf8
                 || !forwarding.operators.iter().all(Address::is_ascii),
@@ -349,7 +349,7 @@ impl Inbox {
             about: &id.to_string(),
             id: &draft.id().to_string(),
             host: &self.notifier.hostname,
-            date: &date(wall_us()),
+            now_us: wall_us(),
             site: view.settings().get(settings::site::URL).unwrap_or_default(),
         };
         let (text, smtputf8) = (answer.text(), answer.needs_smtputf8());

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
 use super::{Prober, Requester};
-use crate::base::smtp::{Address, Envelope, Reply, date};
+use crate::base::smtp::{Address, Envelope, Reply, field};
 use crate::base::system::clock::wall_us;
 use crate::base::system::random::random_u64;
 use crate::delivery::client::{Answer, Hop, Outgoing, Response, Text};
@@ -201,13 +201,15 @@ fn temporary(response: &Response, reply: &Reply) -> Obstacle {
 /// The message, with CRLF.
 fn message(service: &str, sender: &Address, recipient: &Address) -> (Envelope, String) {
     let envelope = Envelope { mail_from: Some(sender.clone()), ..Envelope::question(recipient) };
-    let (now, id) = (date(wall_us()), random_u64());
-    let domain = sender.domain();
+    let (from, to) = (&format!("<{sender}>"), &[recipient.as_str()]);
+    let (subject, id) =
+        ("Test message", &format!("test-{:016x}@{}", random_u64(), sender.domain()));
+    let (utf8, mut header) = (!recipient.is_ascii(), String::new());
+    field::Header { from, to, subject, at_us: wall_us(), id, is_reply: false, utf8 }
+        .write(&mut header);
     let service: String = service.chars().filter(char::is_ascii).collect();
     let text = format!(
-        "From: <{sender}>\r\nTo: <{recipient}>\r\nSubject: Test message\r\nDate: {now}\r\n\
-         Message-ID: <test-{id:016x}@{domain}>\r\nAuto-Submitted: auto-generated\r\n\
-         MIME-Version: 1.0\r\nContent-Type: text/plain; charset=us-ascii\r\n\r\n\
+        "{header}Content-Type: text/plain; charset=us-ascii\r\n\r\n\
          This message was requested to test whether your mail server accepts mail\r\n\
          that {service} relays to it. It did: there is nothing to do.\r\n\r\n\
          If you found this message in a junk folder, your server may not trust our\r\n\

@@ -2,7 +2,7 @@
 
 use data_encoding::BASE64_MIME;
 
-use crate::base::smtp::{Address, date, field, is_unprintable};
+use crate::base::smtp::{Address, field, is_unprintable};
 use crate::base::system::clock::timestamp;
 
 /// Paragraphs are wrapped at this many characters.
@@ -36,20 +36,16 @@ impl Letter {
         text.into_bytes()
     }
 
-    /// `Auto-Submitted` and `Precedence` keep autoresponders from replying (RFC 3834 section 5).
     fn header(&self, service: &str, from: &Address, to: &[Address], now_ms: u64) -> String {
-        let shown = to.iter().filter(|address| address.is_ascii() || needs_smtputf8(from, to));
-        let to: Vec<String> = shown.map(|address| format!("<{address}>")).collect();
-        format!(
-            "From: {name} <{from}>\r\nTo: {to}\r\nSubject: {subject}\r\nDate: {date}\r\n\
-             Message-ID: <{id}>\r\nAuto-Submitted: auto-generated\r\nPrecedence: bulk\r\n\
-             MIME-Version: 1.0\r\nContent-Type: text/plain; charset=utf-8\r\n",
-            name = display_name(service),
-            to = to.join(",\r\n "),
-            subject = self.subject,
-            id = self.id,
-            date = date(now_ms.saturating_mul(1000)),
-        )
+        let utf8 = needs_smtputf8(from, to);
+        let to: Vec<&str> =
+            to.iter().map(Address::as_str).filter(|to| utf8 || to.is_ascii()).collect();
+        let from = &format!("{} <{from}>", display_name(service));
+        let (subject, id, at_us) = (&self.subject, &self.id, now_ms.saturating_mul(1000));
+        let mut out = String::new();
+        field::Header { from, to: &to, subject, at_us, id, is_reply: false, utf8 }.write(&mut out);
+        // For autoresponders that do not know `Auto-Submitted`.
+        out + "Precedence: bulk\r\nContent-Type: text/plain; charset=utf-8\r\n"
     }
 }
 

@@ -5,6 +5,7 @@ pub mod client_network;
 pub mod clock;
 pub mod crypto;
 pub mod gate;
+pub mod http_client;
 pub mod pid_file;
 pub mod private;
 pub mod public_address;

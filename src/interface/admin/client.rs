@@ -6,7 +6,6 @@ use anyhow::{Context as _, bail};
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::body::Bytes;
 use hyper::{Request, StatusCode};
-use hyper_util::rt::TokioIo;
 use serde::de::DeserializeOwned;
 use tokio::net::UnixStream;
 
@@ -15,6 +14,7 @@ use super::protocol::{
     ACTOR_HEADER, ApiError, BODY_BYTES_MAX, CALL_PATH, CallOptions, EXPECTED_VERSION_HEADER,
     REQUEST_ID_HEADER,
 };
+use crate::base::system::http_client;
 
 /// The socket of a node that was installed from a package.
 const DEFAULT_SOCKET: &str = "/var/lib/mxfleet/admin.sock";
@@ -89,12 +89,6 @@ async fn post(
     body: Vec<u8>,
     options: &CallOptions,
 ) -> anyhow::Result<(StatusCode, Bytes)> {
-    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream))
-        .await
-        .context("the node does not use HTTP")?;
-    // The connection must be polled for the request to make progress. Its errors are also returned
-    // by the request.
-    let driver = tokio::spawn(connection);
     let mut request = Request::post(CALL_PATH)
         .header("host", "mxfleet")
         .header("content-type", "application/json");
@@ -108,10 +102,9 @@ async fn post(
         request = request.header(EXPECTED_VERSION_HEADER, version);
     }
     let request = request.body(Full::new(Bytes::from(body)))?;
-    let response = sender.send_request(request).await?;
+    let (response, _connection) = http_client::send(stream, request).await?;
     let status = response.status();
     let body = Limited::new(response.into_body(), BODY_BYTES_MAX).collect().await;
-    driver.abort();
     match body {
         Ok(body) => Ok((status, body.to_bytes())),
         Err(error) => bail!("{error}"),

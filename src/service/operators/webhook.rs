@@ -7,16 +7,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http_body_util::Full;
-use hyper::client::conn::http1;
 use hyper::{Request, StatusCode, Uri};
-use hyper_util::rt::TokioIo;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
-use crate::base::system::text_file;
+use crate::base::system::{http_client, text_file};
 use crate::delivery::client::{self, ClientError, Roots};
 
 /// Time limit from the connection to the status line.
@@ -98,14 +95,22 @@ impl Webhook {
     async fn ask(&self, place: &Place, json: Vec<u8>) -> Result<StatusCode, NotTaken> {
         let host = place.host.trim_matches(['[', ']']);
         let stream = TcpStream::connect((host, place.port)).await.map_err(unreached)?;
-        if !place.is_https {
-            return exchange(stream, place, json).await;
-        }
-        let unfit = |_| NotTaken::Unreached(std::io::ErrorKind::InvalidInput);
-        let name = ServerName::try_from(host.to_owned()).map_err(unfit)?;
-        let connector = TlsConnector::from(Arc::clone(&self.tls));
-        let stream = connector.connect(name, stream).await.map_err(unreached)?;
-        exchange(stream, place, json).await
+        let request = Request::post(&place.path)
+            .header("host", format!("{}:{}", place.host, place.port))
+            .header("content-type", "application/json")
+            .header("connection", "close")
+            .body(Full::new(Bytes::from(json)))
+            .map_err(|_| NotTaken::Http)?;
+        let sent = if place.is_https {
+            let unfit = |_| NotTaken::Unreached(std::io::ErrorKind::InvalidInput);
+            let name = ServerName::try_from(host.to_owned()).map_err(unfit)?;
+            let connector = TlsConnector::from(Arc::clone(&self.tls));
+            let stream = connector.connect(name, stream).await.map_err(unreached)?;
+            http_client::send(stream, request).await
+        } else {
+            http_client::send(stream, request).await
+        };
+        sent.map(|(response, _)| response.status()).map_err(|_| NotTaken::Http)
     }
 
     fn place(&self) -> Result<Place, WebhookError> {
@@ -140,27 +145,6 @@ fn place(url: &str) -> Result<Place, &'static str> {
     let path = uri.path_and_query().map_or("/", |path| path.as_str()).to_owned();
     let port = authority.port_u16().unwrap_or(if is_https { 443 } else { 80 });
     Ok(Place { host: authority.host().to_owned(), port, is_https, path })
-}
-
-async fn exchange<S>(stream: S, place: &Place, json: Vec<u8>) -> Result<StatusCode, NotTaken>
-where
-    S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
-{
-    let not_http = |_| NotTaken::Http;
-    let (mut sender, connection) =
-        http1::handshake(TokioIo::new(stream)).await.map_err(not_http)?;
-    // The connection makes progress only while this task runs.
-    let driver = tokio::spawn(connection);
-    let request = Request::post(&place.path)
-        .header("host", format!("{}:{}", place.host, place.port))
-        .header("content-type", "application/json")
-        .header("user-agent", concat!("mxfleet/", env!("CARGO_PKG_VERSION")))
-        .header("connection", "close")
-        .body(Full::new(Bytes::from(json)))
-        .map_err(|_| NotTaken::Http)?;
-    let response = sender.send_request(request).await.map_err(not_http);
-    driver.abort();
-    Ok(response?.status())
 }
 
 impl std::fmt::Debug for Webhook {

@@ -5,11 +5,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
-use http_body_util::{BodyExt as _, Empty, Limited};
-use hyper::client::conn::http1;
+use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::{Request, StatusCode};
-use hyper_util::rt::TokioIo;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use tokio::net::TcpStream;
@@ -17,6 +14,7 @@ use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
 use crate::base::resolver::Dns;
+use crate::base::system::http_client;
 use crate::base::system::public_address::AllowedAddresses;
 
 /// Time limit for a policy. RFC 8461 section 3.3 suggests a minute, but a survey has many domains.
@@ -61,18 +59,12 @@ impl PolicyReader {
         let stream = TcpStream::connect(&addresses[..]).await?;
         let connector = TlsConnector::from(Arc::clone(&self.tls));
         let stream = connector.connect(ServerName::try_from(host.clone())?, stream).await?;
-        let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
-        // The connection makes progress only while this task runs.
-        let driver = tokio::spawn(connection);
-        let request = Request::get("/.well-known/mta-sts.txt")
-            .header("host", host)
-            .header("user-agent", concat!("mxfleet/", env!("CARGO_PKG_VERSION")))
-            .body(Empty::<Bytes>::new())?;
-        let response = sender.send_request(request).await?;
+        let request =
+            Request::get("/.well-known/mta-sts.txt").header("host", host).body(Full::default())?;
+        let (response, _connection) = http_client::send(stream, request).await?;
         let status = response.status();
         anyhow::ensure!(status == StatusCode::OK, "the web server responds with {status}");
         let body = Limited::new(response.into_body(), BYTES_MAX).collect().await;
-        driver.abort();
         let body = body.map_err(|error| anyhow::anyhow!(error))?;
         Ok(String::from_utf8_lossy(&body.to_bytes()).into_owned())
     }

@@ -8,7 +8,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::codec::{self, Kind};
-use crate::raft::{Entry, Replies, Vote, snapshot};
+use crate::raft::{Entry, Outcomes, Vote, snapshot};
 use crate::state::{Command, NewHost, Part, Request, State};
 use crate::transport::wire::{Answer, Ask, Call};
 
@@ -22,7 +22,7 @@ pub fn decode(data: &[u8]) {
     round_trip::<Vec<Request>>(Kind::Batch, data);
     round_trip::<Call>(Kind::Call, data);
     round_trip::<Answer>(Kind::Answer, data);
-    round_trip::<Replies>(Kind::Answer, data);
+    round_trip::<Outcomes>(Kind::Answer, data);
     round_trip::<Part>(Kind::SnapshotPart, data);
     round_trip::<(NewHost, Vec<u8>)>(Kind::Join, data);
 }

@@ -39,9 +39,9 @@ pub trait QueryHandler: Send + Sync + 'static {
     ) -> impl Future<Output = Result<Self::Answer, String>> + Send;
 }
 
-/// The reply of one node.
+/// The answer of one node.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct PeerReply<T> {
+pub struct NodeAnswer<T> {
     /// The node's name.
     pub node: String,
     pub answer: Result<T, QueryError>,
@@ -61,13 +61,13 @@ pub enum QueryError {
     Refused(String),
 }
 
-/// The replies to a query.
+/// The answers to a query.
 #[derive(Debug)]
-pub struct Replies<T> {
+pub struct NodeAnswers<T> {
     /// The nodes that are asked, in order of name.
     pub nodes: Vec<String>,
-    /// One reply for each node, as they arrive. Dropping this cancels the query.
-    pub receiver: mpsc::Receiver<PeerReply<T>>,
+    /// One answer for each node, as they arrive. Dropping this cancels the query.
+    pub receiver: mpsc::Receiver<NodeAnswer<T>>,
 }
 
 /// Queries all nodes, and answers their queries with a handler. Clones share it.
@@ -88,10 +88,10 @@ impl<H> Clone for QueryAll<H> {
     }
 }
 
-/// A reply on the wire. JSON, so that newer nodes can add fields.
+/// An answer on the wire. JSON, so that newer nodes can add fields.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(tag = "reply", content = "value", rename_all = "snake_case")]
-enum Reply<T> {
+enum WireAnswer<T> {
     Answer(T),
     Refused(String),
 }
@@ -111,7 +111,7 @@ impl<H: QueryHandler> QueryAll<H> {
     }
 
     /// Query every node that is not retired, or every node of the fleet.
-    pub fn ask(&self, query: &H::Query, within: Duration) -> Replies<H::Answer> {
+    pub fn ask(&self, query: &H::Query, within: Duration) -> NodeAnswers<H::Answer> {
         self.ask_nodes(self.nodes(), query, within)
     }
 
@@ -121,7 +121,7 @@ impl<H: QueryHandler> QueryAll<H> {
         host: &str,
         query: &H::Query,
         within: Duration,
-    ) -> Option<Replies<H::Answer>> {
+    ) -> Option<NodeAnswers<H::Answer>> {
         let node = self.nodes().into_iter().find(|(_, name)| name == host)?;
         Some(self.ask_nodes(vec![node], query, within))
     }
@@ -147,7 +147,7 @@ impl<H: QueryHandler> QueryAll<H> {
         nodes: Vec<(Option<u64>, String)>,
         query: &H::Query,
         within: Duration,
-    ) -> Replies<H::Answer> {
+    ) -> NodeAnswers<H::Answer> {
         let (sender, receiver) = mpsc::channel(nodes.len());
         let mut tasks = JoinSet::new();
         for (id, node) in nodes.iter().cloned() {
@@ -165,7 +165,7 @@ impl<H: QueryHandler> QueryAll<H> {
                 let late = QueryError::Late(within.as_secs());
                 let answer = timeout(within, answer).await.unwrap_or(Err(late));
                 // There is room for every reply; an error means that the query was cancelled.
-                let _ = sender.send(PeerReply { node, answer }).await;
+                let _ = sender.send(NodeAnswer { node, answer }).await;
             });
         }
         tokio::spawn(async move {
@@ -174,7 +174,7 @@ impl<H: QueryHandler> QueryAll<H> {
                 () = sender.closed() => {}
             }
         });
-        Replies { nodes: nodes.into_iter().map(|(_, name)| name).collect(), receiver }
+        NodeAnswers { nodes: nodes.into_iter().map(|(_, name)| name).collect(), receiver }
     }
 }
 
@@ -196,8 +196,8 @@ impl<H: QueryHandler> Inner<H> {
             }
         };
         match serde_json::from_slice(&body) {
-            Ok(Reply::Answer(answer)) => Ok(answer),
-            Ok(Reply::Refused(why)) => Err(QueryError::Refused(why)),
+            Ok(WireAnswer::Answer(answer)) => Ok(answer),
+            Ok(WireAnswer::Refused(why)) => Err(QueryError::Refused(why)),
             Err(error) => {
                 tracing::warn!(id, %error, "a node's answer is invalid");
                 Err(QueryError::Silent)
@@ -205,16 +205,16 @@ impl<H: QueryHandler> Inner<H> {
         }
     }
 
-    async fn reply(&self, body: &[u8]) -> Reply<H::Answer> {
+    async fn reply(&self, body: &[u8]) -> WireAnswer<H::Answer> {
         if body.len() > QUERY_BYTES_MAX {
-            return Reply::Refused("the query is too long".to_owned());
+            return WireAnswer::Refused("the query is too long".to_owned());
         }
         let Ok(query) = serde_json::from_slice(body) else {
-            return Reply::Refused("this node does not support the query".to_owned());
+            return WireAnswer::Refused("this node does not support the query".to_owned());
         };
         match self.handler.answer(query).await {
-            Ok(answer) => Reply::Answer(answer),
-            Err(why) => Reply::Refused(why),
+            Ok(answer) => WireAnswer::Answer(answer),
+            Err(why) => WireAnswer::Refused(why),
         }
     }
 }

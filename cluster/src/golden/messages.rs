@@ -7,7 +7,7 @@ use super::{check, entry, host, meta, name, requests};
 use crate::codec::Kind;
 use crate::identity::hosts::{HostList, KnownHost};
 use crate::raft::replica::Difference;
-use crate::raft::{Replies, Vote};
+use crate::raft::{Outcomes, Vote};
 use crate::state::CommandError;
 use crate::transport::wire::{
     Answer, Ask, Call, Hello, JoinRequest, JoinResponse, Progress, StateReport, Topic,
@@ -69,5 +69,5 @@ fn messages_keep_their_format() {
     }
     let peers = vec![(2, vec!["192.0.2.2:7946".to_owned()])];
     check("hello", Kind::Hello, &Hello { process: 1, uptime_ms: 2, advertised: name(), peers });
-    check("replies", Kind::Answer, &Replies(vec![Ok(1), Err(refusal)]));
+    check("replies", Kind::Answer, &Outcomes(vec![Ok(1), Err(refusal)]));
 }

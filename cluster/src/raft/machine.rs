@@ -17,7 +17,7 @@ use crate::raft::log::Space;
 use crate::raft::snapshot::{self, SnapshotDir, SnapshotFile};
 use crate::raft::view::View;
 use crate::raft::{
-    Entry, LogId, Membership, Replies, SnapshotMeta, StorageError, StorageIOError, Types,
+    Entry, LogId, Membership, Outcomes, SnapshotMeta, StorageError, StorageIOError, Types,
 };
 use crate::state::State;
 
@@ -71,13 +71,13 @@ impl Machine {
         self.last.map_or(0, |id| id.index + 1)
     }
 
-    fn apply_one(&mut self, entry: Entry) -> Result<Replies, Box<StorageError>> {
+    fn apply_one(&mut self, entry: Entry) -> Result<Outcomes, Box<StorageError>> {
         let id = entry.log_id;
         let replies = match entry.payload {
-            EntryPayload::Blank => Replies::default(),
+            EntryPayload::Blank => Outcomes::default(),
             EntryPayload::Membership(membership) => {
                 self.membership = Membership::new(Some(id), membership);
-                Replies::default()
+                Outcomes::default()
             }
             EntryPayload::Normal(batch) => {
                 let (requests, bytes) = batch.read().map_err(|error| {
@@ -91,7 +91,7 @@ impl Machine {
                 // The size before compression, because it decides how long a replay takes.
                 let bytes = u64::try_from(bytes).unwrap_or(u64::MAX);
                 self.view.add_unsaved(bytes);
-                Replies(requests.iter().map(|r| self.state.apply(id.index, r)).collect())
+                Outcomes(requests.iter().map(|r| self.state.apply(id.index, r)).collect())
             }
         };
         self.state.skip_to(id.index);
@@ -108,7 +108,7 @@ impl RaftStateMachine<Types> for Machine {
         Ok((self.last, self.membership.clone()))
     }
 
-    async fn apply<I>(&mut self, entries: I) -> Result<Vec<Replies>, StorageError>
+    async fn apply<I>(&mut self, entries: I) -> Result<Vec<Outcomes>, StorageError>
     where
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,

@@ -22,7 +22,7 @@ openraft::declare_raft_types!(
     /// The types that openraft is used with.
     pub(crate) Types:
         D = Batch,
-        R = Replies,
+        R = Outcomes,
         NodeId = u64,
         Node = Peer,
         Entry = openraft::Entry<Types>,
@@ -134,4 +134,4 @@ impl Batch {
 
 /// The outcome of each request of a batch, in order; empty for Raft's own entries.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Replies(pub(crate) Vec<Outcome>);
+pub(crate) struct Outcomes(pub(crate) Vec<Outcome>);

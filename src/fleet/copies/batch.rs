@@ -9,7 +9,7 @@ use mxfleet_cluster::Topic;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
-use super::messages::{Call, Copied, Reply};
+use super::messages::{Call, CallAnswer, Copied};
 use super::{Inner, read};
 use crate::fleet::messages::{PIECES, SentMessage, send_text};
 use crate::spool::{EntryId, Message};
@@ -171,7 +171,7 @@ impl Inner {
         let (sent, reply) = tokio::join!(send, call);
         sent?;
         let reply = read(reply)?;
-        let Reply::Stored { failed } = reply else { return Err(reply.unexpected()) };
+        let CallAnswer::Stored { failed } = reply else { return Err(reply.unexpected()) };
         Ok(failed)
     }
 }

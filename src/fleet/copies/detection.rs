@@ -11,7 +11,7 @@ use tokio::io::AsyncReadExt as _;
 use tokio::net::TcpStream;
 use tokio::time::{interval, timeout};
 
-use super::messages::{Call, Reply};
+use super::messages::{Call, CallAnswer};
 use super::{Inner, has_left};
 use crate::base::system::clock::wall_ms;
 use crate::base::telemetry::metrics::METRICS;
@@ -90,7 +90,7 @@ impl Inner {
         let others = state.hosts().iter().filter(|other| ![host.id, self.node].contains(&other.id));
         for other in others {
             let call = Call::Reach { host: host.id }.encode();
-            if let Ok(Reply::Answer { yes: true }) = self.ask(other.id, call).await {
+            if let Ok(CallAnswer::Answer { yes: true }) = self.ask(other.id, call).await {
                 return true;
             }
         }

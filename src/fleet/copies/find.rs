@@ -7,7 +7,7 @@ use futures_util::future::join_all;
 
 use super::Inner;
 use super::evidence::{Activity, Found};
-use super::messages::{Call, Reply};
+use super::messages::{Call, CallAnswer};
 use crate::spool::{EntryId, Hold};
 
 /// Messages in one call, whose answer must fit into its body.
@@ -86,7 +86,7 @@ async fn ask_host(
     let mut all = Vec::new();
     for ids in ids.chunks(IDS_MAX) {
         let reply = inner.ask(host, Call::Find { owner, ids: ids.to_vec() }.encode()).await?;
-        let Reply::Found { found } = reply else { return Err(reply.unexpected()) };
+        let CallAnswer::Found { found } = reply else { return Err(reply.unexpected()) };
         all.extend(found);
     }
     Ok(all)
@@ -98,7 +98,7 @@ pub(super) async fn answer(
     caller: u16,
     owner: u16,
     ids: Vec<EntryId>,
-) -> Reply {
+) -> CallAnswer {
     let in_spool = |id: EntryId| match inner.spool.hold_of(id)? {
         Hold::No | Hold::Operator => Some((id, Found::Owner(inner.number))),
         Hold::Copy { owner: of, .. } if of == owner => {
@@ -114,7 +114,7 @@ pub(super) async fn answer(
     // In this order, because a message is in the record when it has left the spool.
     let mut found: Vec<(EntryId, Found)> = ids.iter().copied().filter_map(in_spool).collect();
     found.extend(in_record(inner, ids).await);
-    Reply::Found { found }
+    CallAnswer::Found { found }
 }
 
 /// The messages that have ended, and those of which the record may lack that.

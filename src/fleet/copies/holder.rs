@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::evidence::Activity;
-use super::messages::{Call, Listed, Reply, Waiting};
+use super::messages::{Call, CallAnswer, Listed, Waiting};
 use super::postponed::Postponed;
 use super::{Inner, find, status};
 use crate::base::telemetry::metrics::METRICS;
@@ -62,7 +62,7 @@ impl PeerHandler for Holder {
             };
             let reply = reply.unwrap_or_else(|why| {
                 METRICS.message_copies_total.with_label_values(&["refused"]).inc();
-                Reply::Refused { why }
+                CallAnswer::Refused { why }
             });
             reply.encode()
         })
@@ -71,8 +71,8 @@ impl PeerHandler for Holder {
 
 /// Do work that must not end when its caller gives up: messages would not be scheduled.
 async fn complete(
-    work: impl Future<Output = Result<Reply, String>> + Send + 'static,
-) -> Result<Reply, String> {
+    work: impl Future<Output = Result<CallAnswer, String>> + Send + 'static,
+) -> Result<CallAnswer, String> {
     tokio::spawn(work).await.map_err(|error| error.to_string())?
 }
 
@@ -101,16 +101,16 @@ impl Holder {
         owner: u16,
         body: &[u8],
         texts: Texts,
-    ) -> Result<Reply, String> {
+    ) -> Result<CallAnswer, String> {
         let (call, inner) = (serde_json::from_slice(body), Arc::clone(&self.inner));
         match call.map_err(|error| format!("the call is invalid: {error}"))? {
             Call::Store { messages } => self.store(owner, messages, texts).await,
-            Call::Text { id } => self.keep_text(owner, id, texts).await.map(|()| Reply::Done),
+            Call::Text { id } => self.keep_text(owner, id, texts).await.map(|()| CallAnswer::Done),
             Call::Test => self.test(owner, texts).await,
             Call::Update { mut messages } => {
                 messages.retain(|message| self.is_copy_of(owner, message.id));
                 messages.into_iter().for_each(|message| self.update(owner, message));
-                Ok(Reply::Done)
+                Ok(CallAnswer::Done)
             }
             Call::Active { ids } => self.activate(owner, ids),
             Call::Release { ids, ended } => self.release_all(owner, ids, ended).await,
@@ -122,7 +122,11 @@ impl Holder {
             }
             Call::Assign { to, ids } => {
                 self.assign(owner, to, ids);
-                self.spool().flush().await.map(|()| Reply::Done).map_err(|error| error.to_string())
+                self.spool()
+                    .flush()
+                    .await
+                    .map(|()| CallAnswer::Done)
+                    .map_err(|error| error.to_string())
             }
             Call::HandOver { messages } => {
                 complete(async move { self.accept(owner, messages).await }).await
@@ -130,23 +134,24 @@ impl Holder {
             Call::List { after } => self.list(owner, after).await,
             Call::TakeOver { host, epoch, is_owner } => {
                 let work = async move { self.take_over_for((host, epoch), is_owner).await };
-                complete(async { work.await.map(|()| Reply::Done) }).await
+                complete(async { work.await.map(|()| CallAnswer::Done) }).await
             }
             Call::Find { owner: of, ids } => Ok(find::answer(&inner, owner, of, ids).await),
             Call::HasEnded { period_us } => {
-                let search = move || Reply::Answer { yes: inner.ended.has_any(owner, &period_us) };
+                let search =
+                    move || CallAnswer::Answer { yes: inner.ended.has_any(owner, &period_us) };
                 tokio::task::spawn_blocking(search).await.map_err(|error| error.to_string())
             }
-            Call::Status => Ok(Reply::Status(inner.status())),
-            Call::Exposure => Ok(Reply::Count { messages: status::exposure(&inner).await }),
-            Call::Reach { host } => Ok(Reply::Answer { yes: inner.reaches(host).await }),
+            Call::Status => Ok(CallAnswer::Status(inner.status())),
+            Call::Exposure => Ok(CallAnswer::Count { messages: status::exposure(&inner).await }),
+            Call::Reach { host } => Ok(CallAnswer::Answer { yes: inner.reaches(host).await }),
         }
     }
 
-    async fn test(&self, owner: u16, texts: Texts) -> Result<Reply, String> {
+    async fn test(&self, owner: u16, texts: Texts) -> Result<CallAnswer, String> {
         texts.skip().await;
         self.check_ready(owner)?;
-        self.spool().test_disk().await.map(|()| Reply::Done).map_err(|error| error.to_string())
+        self.spool().test_disk().await.map(|()| CallAnswer::Done).map_err(|error| error.to_string())
     }
 
     /// The messages of `owner` of which this host has a copy, in order.
@@ -159,7 +164,7 @@ impl Holder {
         self.spool().hold_of(id).and_then(Hold::owner) == Some(owner)
     }
 
-    async fn list(&self, owner: u16, after: Option<EntryId>) -> Result<Reply, String> {
+    async fn list(&self, owner: u16, after: Option<EntryId>) -> Result<CallAnswer, String> {
         if after.is_none() {
             // Copies may be changing their owner. The list is valid on a full disk, too.
             let _ = self.spool().flush().await;
@@ -172,16 +177,16 @@ impl Holder {
             is_outgoing: matches!(hold, Hold::Outgoing { .. }),
         };
         let page = copies.filter(|(id, _)| Some(*id) > after).take(LISTED_MAX).map(listed);
-        Ok(Reply::Listed { copies: page.filter(|copy| copy.open > 0).collect() })
+        Ok(CallAnswer::Listed { copies: page.filter(|copy| copy.open > 0).collect() })
     }
 
-    fn activate(&self, owner: u16, ids: Vec<EntryId>) -> Result<Reply, String> {
+    fn activate(&self, owner: u16, ids: Vec<EntryId>) -> Result<CallAnswer, String> {
         // The owner may not know yet that its messages were taken over.
         self.check_not_lost(owner)?;
         let (ids, missing): (Vec<_>, Vec<_>) =
             ids.into_iter().partition(|id| self.is_copy_of(owner, *id));
         self.inner.activity.lock().extend(ids.into_iter().map(|id| (id, Activity::Active)));
-        Ok(Reply::Missing { missing, queued: 0 })
+        Ok(CallAnswer::Missing { missing, queued: 0 })
     }
 
     pub(super) fn update(&self, owner: u16, message: Waiting) {
@@ -196,14 +201,14 @@ impl Holder {
         owner: u16,
         surplus: Vec<EntryId>,
         ended: Vec<EntryId>,
-    ) -> Result<Reply, String> {
+    ) -> Result<CallAnswer, String> {
         // A copy that its owner does not want any more may still be on its way to the disk.
         if !surplus.iter().all(|id| self.is_copy_of(owner, *id)) {
             self.spool().flush().await.map_err(|error| error.to_string())?;
         }
         surplus.into_iter().for_each(|id| self.release(owner, id));
         self.release_ended(owner, ended);
-        Ok(Reply::Done)
+        Ok(CallAnswer::Done)
     }
 
     /// Record the ends of messages, and delete their copies.
@@ -225,11 +230,11 @@ impl Holder {
         owner: u16,
         ids: Vec<EntryId>,
         is_possible: bool,
-    ) -> Result<Reply, String> {
+    ) -> Result<CallAnswer, String> {
         let _turn = self.taking_over.lock().await;
         self.check_not_lost(self.inner.number)?; // others would not find the messages here
         self.deliver(owner, ids.into_iter().map(|id| (id, is_possible)).collect()).await;
-        Ok(Reply::Done)
+        Ok(CallAnswer::Done)
     }
 
     /// Hold copies of `former` for another owner.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::messages::{Call, Listed, Reply};
+use super::messages::{Call, CallAnswer, Listed};
 use super::verify::Reports;
 use super::{Inner, orphans};
 
@@ -25,7 +25,7 @@ pub(super) async fn list(
     let (mut orphans, mut is_behind) = (Vec::new(), false);
     loop {
         let reply = inner.ask(holder, Call::List { after }.encode()).await?;
-        let Reply::Listed { copies } = reply else { return Err(reply.unexpected()) };
+        let CallAnswer::Listed { copies } = reply else { return Err(reply.unexpected()) };
         let Some(last) = copies.last() else { break };
         after = Some(last.id);
         for Listed { id, activity, open, is_outgoing } in copies {

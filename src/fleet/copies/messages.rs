@@ -103,7 +103,7 @@ pub(super) struct Status {
 /// The answer.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(tag = "reply", rename_all = "snake_case")]
-pub(super) enum Reply {
+pub(super) enum CallAnswer {
     /// The call was carried out.
     Done,
     /// The copies survive a power loss, except these, with the reason.
@@ -146,7 +146,7 @@ impl Call {
     }
 }
 
-impl Reply {
+impl CallAnswer {
     pub(super) fn encode(&self) -> Vec<u8> {
         serde_json::to_vec(self).unwrap_or_default()
     }

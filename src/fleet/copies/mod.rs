@@ -67,7 +67,7 @@ use self::fitness::Fitness;
 use self::holder::Holder;
 use self::ledger::Ledger;
 use self::listing::Listing;
-use self::messages::Reply;
+use self::messages::CallAnswer;
 use self::owner::Replicator;
 use self::record::Records;
 pub use self::record::Takeover;
@@ -373,7 +373,7 @@ impl Inner {
         name.unwrap_or_else(|| format!("host {id}"))
     }
 
-    async fn ask(&self, holder: u64, call: Vec<u8>) -> Result<Reply, String> {
+    async fn ask(&self, holder: u64, call: Vec<u8>) -> Result<CallAnswer, String> {
         let call = self.cluster.ask_peer(holder, Topic::COPIES, call, None);
         read(timeout(TIMEOUT, call).await.map_err(|_| "timeout".to_owned())?)
     }
@@ -385,10 +385,10 @@ fn has_left(host: &Host) -> bool {
 }
 
 /// The answer to a call. A refusal is an error.
-fn read(reply: Result<Vec<u8>, PeerError>) -> Result<Reply, String> {
+fn read(reply: Result<Vec<u8>, PeerError>) -> Result<CallAnswer, String> {
     let reply = reply.map_err(|error| error.to_string())?;
     match serde_json::from_slice(&reply) {
-        Ok(Reply::Refused { why }) => Err(why),
+        Ok(CallAnswer::Refused { why }) => Err(why),
         Ok(reply) => Ok(reply),
         Err(error) => Err(error.to_string()),
     }

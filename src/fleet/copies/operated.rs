@@ -8,7 +8,7 @@ use tokio::time::timeout;
 
 use super::evidence::Found;
 use super::holder::Holder;
-use super::messages::{Call, IDS_MAX, Reply};
+use super::messages::{Call, CallAnswer, IDS_MAX};
 use super::{Copies, find};
 use crate::spool::{EntryId, Hold};
 
@@ -63,7 +63,7 @@ impl Holder {
         &self,
         owner: u16,
         [held, released, ended]: [Vec<EntryId>; 3],
-    ) -> Result<Reply, String> {
+    ) -> Result<CallAnswer, String> {
         self.check_not_lost(owner)?;
         for (ids, held) in [(held, true), (released, false)] {
             for id in ids {
@@ -72,6 +72,6 @@ impl Holder {
         }
         self.release_ended(owner, ended);
         self.spool().flush().await.map_err(|error| error.to_string())?;
-        Ok(Reply::Done)
+        Ok(CallAnswer::Done)
     }
 }

@@ -20,7 +20,7 @@ use tokio::time::{sleep, sleep_until, timeout};
 use super::Inner;
 use super::announce::PATIENCE;
 use super::ledger::{Release, SETTLED_AFTER};
-use super::messages::{Call, IDS_MAX, Reply, Waiting};
+use super::messages::{Call, CallAnswer, IDS_MAX, Waiting};
 use crate::base::telemetry::metrics::METRICS;
 use crate::delivery::worker::QueueManager;
 use crate::spool::{EntryId, Spool};
@@ -156,7 +156,7 @@ impl Reporter<'_> {
         };
         let start = Instant::now();
         let reply = self.inner.ask(holder, Call::Active { ids: ids.clone() }.encode()).await?;
-        let Reply::Missing { missing, .. } = reply else { return Err(reply.unexpected()) };
+        let CallAnswer::Missing { missing, .. } = reply else { return Err(reply.unexpected()) };
         let is_ours = |id: &EntryId| self.inner.spool.owns(*id);
         let missing: Vec<EntryId> = missing.into_iter().filter(is_ours).collect();
         let mut ledger = self.inner.ledger.lock();

@@ -8,7 +8,7 @@ use futures_util::future::join_all;
 use mxfleet_cluster::Member;
 use tokio::time::timeout;
 
-use super::messages::{Call, Reply, Status};
+use super::messages::{Call, CallAnswer, Status};
 use super::record::Takeover;
 use super::{Copies, Inner, detection};
 use crate::base::system::clock::wall_ms;
@@ -35,7 +35,7 @@ impl Copies {
         let inner = &self.inner;
         let ask = |host| async move {
             if host == inner.node {
-                return (host, Some(Reply::Status(inner.status())));
+                return (host, Some(CallAnswer::Status(inner.status())));
             }
             let reply = timeout(TIMEOUT, inner.ask(host, Call::Status.encode())).await;
             (host, reply.ok().and_then(Result::ok))
@@ -43,7 +43,7 @@ impl Copies {
         let hosts = members.iter().filter(|member| member.state != "down").map(|member| member.id);
         let mut all = CopyStatus::default();
         for (host, reply) in join_all(hosts.map(ask)).await {
-            if let Some(Reply::Status(Status { without_copy, takeovers, .. })) = reply {
+            if let Some(CallAnswer::Status(Status { without_copy, takeovers, .. })) = reply {
                 all.without_copy.insert(host, without_copy);
                 all.takeovers.extend(takeovers);
             }
@@ -59,7 +59,7 @@ impl Copies {
             return Ok(exposure(&self.inner).await);
         }
         let reply = self.inner.ask(host, Call::Exposure.encode()).await?;
-        let Reply::Count { messages } = reply else { return Err(reply.unexpected()) };
+        let CallAnswer::Count { messages } = reply else { return Err(reply.unexpected()) };
         Ok(messages)
     }
 }
@@ -112,7 +112,7 @@ impl Inner {
     pub(super) async fn status_of(&self, host: u64) -> Option<Status> {
         let start = Instant::now();
         let reply = timeout(detection::TIMEOUT, self.ask(host, Call::Status.encode())).await;
-        let Ok(Ok(Reply::Status(status))) = reply else { return None };
+        let Ok(Ok(CallAnswer::Status(status))) = reply else { return None };
         self.fitness.lock().record(host, status.room_bytes, start.elapsed());
         Some(status)
     }

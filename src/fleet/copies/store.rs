@@ -7,7 +7,7 @@ use tokio::time::timeout;
 
 use super::evidence::Activity;
 use super::holder::{Holder, Text};
-use super::messages::{Copied, Reply};
+use super::messages::{CallAnswer, Copied};
 use crate::base::telemetry::metrics::METRICS;
 use crate::fleet::messages::Texts;
 use crate::spool::{Draft, EntryId, Hold};
@@ -40,7 +40,7 @@ impl Holder {
         owner: u16,
         messages: Vec<Copied>,
         mut texts: Texts,
-    ) -> Result<Reply, String> {
+    ) -> Result<CallAnswer, String> {
         self.check_ready(owner)?;
         let state = self.inner.cluster.view();
         let (mut stored, mut known, mut failed) = (Vec::new(), Vec::new(), Vec::new());
@@ -100,7 +100,7 @@ impl Holder {
                 .with_label_values(&["refused"])
                 .inc_by(failed.len() as u64);
         }
-        Ok(Reply::Stored { failed })
+        Ok(CallAnswer::Stored { failed })
     }
 
     /// Receive the text of a message that is still arriving at its owner.

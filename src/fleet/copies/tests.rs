@@ -5,7 +5,7 @@ use mxfleet_cluster::{Command, HostCommand, Request};
 use serde_json::json;
 
 use super::evidence::Found;
-use super::messages::{Call, Copied, Reply, Waiting};
+use super::messages::{Call, CallAnswer, Copied, Waiting};
 use super::*;
 use crate::base::system::clock::wall_ms;
 use crate::delivery::worker::tests::{World, envelope, limits, wait_until};
@@ -48,7 +48,12 @@ fn message(micros: u64, bytes: u64) -> SentMessage {
     }
 }
 
-async fn call(holder: &Arc<Holder>, from: u16, call: &Call, texts: &[u8]) -> Result<Reply, String> {
+async fn call(
+    holder: &Arc<Holder>,
+    from: u16,
+    call: &Call,
+    texts: &[u8],
+) -> Result<CallAnswer, String> {
     let texts = Texts::new(Bytes::copy_from_slice(texts).into());
     Arc::clone(holder).reply(from, &call.encode(), texts).await
 }
@@ -71,9 +76,9 @@ async fn lose_host_2(world: &World) -> u64 {
     world.cluster.view().losses().epoch(2).unwrap()
 }
 
-fn failed(reply: Result<Reply, String>) -> Vec<EntryId> {
+fn failed(reply: Result<CallAnswer, String>) -> Vec<EntryId> {
     match reply {
-        Ok(Reply::Stored { failed }) => failed.into_iter().map(|(id, _)| id).collect(),
+        Ok(CallAnswer::Stored { failed }) => failed.into_iter().map(|(id, _)| id).collect(),
         other => panic!("{other:?}"),
     }
 }
@@ -100,7 +105,7 @@ async fn copies_are_stored_once_and_deleted_only_for_their_owner() {
     assert_eq!((world.spool.hold_of(one.id), world.spool.hold_of(two.id)), (None, Some(Hold::No)));
     wait_until("it is scheduled", || world.deliveries.ids(None) == [two.id]).await;
     let asked = Call::Find { owner: 2, ids: vec![one.id, two.id, message(3, 0).id] };
-    let Ok(Reply::Found { found }) = call(&holder, 2, &asked, &[]).await else {
+    let Ok(CallAnswer::Found { found }) = call(&holder, 2, &asked, &[]).await else {
         panic!("no answer")
     };
     assert_eq!(found, [(two.id, Found::Owner(1)), (one.id, Found::End)]);
@@ -201,7 +206,7 @@ async fn a_copy_that_is_found_to_be_damaged_is_not_an_end() {
     holder.take_over_from(2, lose_host_2(&world).await).await.unwrap();
     wait_until("the quarantine", || holder.inner.own_messages() == [sent[1].id]).await;
     let asked = Call::Find { owner: 2, ids: sent.each_ref().map(|sent| sent.id).into() };
-    let Ok(Reply::Found { found }) = call(&holder, 2, &asked, &[]).await else {
+    let Ok(CallAnswer::Found { found }) = call(&holder, 2, &asked, &[]).await else {
         panic!("no answer")
     };
     assert_eq!(found, [(sent[1].id, Found::Owner(1))], "the owner keeps the other one");
@@ -222,7 +227,7 @@ async fn a_message_is_handed_over_once_with_its_state_and_its_sender_holds_the_c
     wait_until("a new segment", || world.spool.is_writable()).await;
     for expected in [vec![unknown.id], vec![sent.id, unknown.id]] {
         let reply = call(&holder, 2, &hand_over, &[]).await;
-        assert!(matches!(&reply, Ok(Reply::Missing { missing, .. }) if *missing == expected));
+        assert!(matches!(&reply, Ok(CallAnswer::Missing { missing, .. }) if *missing == expected));
     }
     let stored = world.spool.load(sent.id).unwrap().unwrap();
     assert_eq!((stored.hold, stored.states[0].attempts), (Hold::Operator, 2));

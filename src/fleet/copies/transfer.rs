@@ -20,7 +20,7 @@ use super::Inner;
 use super::batch::Source;
 use super::evidence::Activity;
 use super::holder::Holder;
-use super::messages::{Call, Reply, Waiting};
+use super::messages::{Call, CallAnswer, Waiting};
 use super::report::{first_part, read_states};
 use crate::base::system::clock::wall_ms;
 use crate::base::telemetry::metrics::METRICS;
@@ -124,7 +124,7 @@ impl<'a> Transfer<'a> {
         messages.retain(|one| inner.activity.lock().get(&one.id) != Some(&Activity::Active));
         let is_complete = messages.len() == holds.len();
         let reply = inner.ask(host, Call::HandOver { messages }.encode()).await?;
-        let Reply::Missing { missing, queued } = reply else { return Err(reply.unexpected()) };
+        let CallAnswer::Missing { missing, queued } = reply else { return Err(reply.unexpected()) };
         self.queued.insert(host, queued);
         METRICS.messages_transferred_total.with_label_values(&["sent"]).inc_by(holds.len() as u64);
         for (id, held) in holds {
@@ -210,7 +210,7 @@ impl Holder {
         &self,
         sender: u16,
         messages: Vec<Waiting>,
-    ) -> Result<Reply, String> {
+    ) -> Result<CallAnswer, String> {
         // The sender may delete its copy soon. A damaged one here goes to the quarantine now.
         for message in messages.iter().filter(|message| self.is_copy_of(sender, message.id)) {
             if let Err(error @ ReadError::Io { .. }) = read_text(&self.queue, message.id).await {
@@ -234,6 +234,6 @@ impl Holder {
         let known: HashSet<EntryId> = acquired.iter().copied().collect();
         self.adopt(acquired).await;
         let missing = ids.into_iter().filter(|id| !known.contains(id)).collect();
-        Ok(Reply::Missing { missing, queued: self.spool().stats().messages })
+        Ok(CallAnswer::Missing { missing, queued: self.spool().stats().messages })
     }
 }

@@ -8,7 +8,7 @@ use futures_util::{StreamExt as _, stream};
 
 use super::evidence::{self, Activity, Own, Survivor};
 use super::find::Findings;
-use super::messages::{Call, Reply};
+use super::messages::{Call, CallAnswer};
 use super::{Inner, find};
 use crate::delivery::worker::{Doubt, QueueManager};
 use crate::spool::{EntryId, Hold};
@@ -122,7 +122,7 @@ pub(super) async fn check(inner: &Arc<Inner>, queue: &QueueManager, ids: &[Entry
 /// Ask a host whether this one has accepted messages of which its disk knows nothing.
 pub(super) async fn check_gap(inner: &Inner, host: u64) {
     let call = Call::HasEnded { period_us: inner.restart.gap_us() };
-    if let Ok(Reply::Answer { yes: true }) = inner.ask(host, call.encode()).await {
+    if let Ok(CallAnswer::Answer { yes: true }) = inner.ask(host, call.encode()).await {
         let host = inner.name_of(host);
         inner.restart.note_rollback(&format!("{host} knows of messages that it has forgotten"));
     }

@@ -68,7 +68,7 @@ async fn fleet(dir: &std::path::Path, names: &[&str]) -> Vec<Cluster> {
     fleet
 }
 
-async fn all(replies: Replies<String>) -> Vec<(String, Result<String, QueryError>)> {
+async fn all(replies: NodeAnswers<String>) -> Vec<(String, Result<String, QueryError>)> {
     let (nodes, mut receiver) = (replies.nodes, replies.receiver);
     let mut all = Vec::new();
     while let Some(reply) = receiver.recv().await {

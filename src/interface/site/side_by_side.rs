@@ -5,7 +5,7 @@ use maud::{Markup, html};
 use super::board::Level;
 use super::layout::{class, mark};
 use crate::delivery::client::{Grade, Speaker, Step};
-use crate::fleet::peers::PeerReply;
+use crate::fleet::peers::NodeAnswer;
 use crate::service::probe::{Details, Finding, Report, ServerReport, SideBySide, Tool};
 
 /// Begins the columns; a `</div>` ends them.
@@ -15,7 +15,7 @@ pub(super) const OPENING: &str = "<div class=\"nodes\">";
 const PLACES_MAX: usize = 10;
 
 /// The column of one node; `nodes` are all nodes in order.
-pub(super) fn section(nodes: &[String], reply: &PeerReply<Report>) -> Markup {
+pub(super) fn section(nodes: &[String], reply: &NodeAnswer<Report>) -> Markup {
     let place = nodes.iter().take_while(|node| **node != reply.node).count() + 1;
     let id = format!("node-{place}");
     html! {
@@ -53,7 +53,7 @@ fn row(finding: &Finding) -> Markup {
 }
 
 /// A summary of all replies, the differences, and a table of nodes and servers.
-pub(super) fn conclusion(tool: Tool, nodes: Vec<String>, replies: &[PeerReply<Report>]) -> Markup {
+pub(super) fn conclusion(tool: Tool, nodes: Vec<String>, replies: &[NodeAnswer<Report>]) -> Markup {
     let mut seen = SideBySide::of(nodes);
     for (node, one) in replies.iter().flat_map(|one| {
         one.answer.iter().flat_map(|report| &report.servers).map(|seen| (&one.node, seen))

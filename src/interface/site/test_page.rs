@@ -32,7 +32,7 @@ const PAGE: Duration = Duration::from_secs(60);
 const CODE_BYTES: usize = 16;
 const TOOLS: [Tool; 4] = [Tool::Mx, Tool::Smtp, Tool::Ping, Tool::Traceroute];
 
-type Replies = peers::Replies<Report>;
+type NodeAnswers = peers::NodeAnswers<Report>;
 
 /// `GET /tools/...`
 pub(super) fn router() -> Router<Shared> {
@@ -221,7 +221,12 @@ fn how_to_prove(tool: Tool, domain: &str, code: &str, fault: Option<&str>) -> Ma
 }
 
 /// Stream the replies of the nodes as they arrive.
-fn stream(tool: Tool, halves: (String, String), replies: Replies, turn: TestPermit) -> Response {
+fn stream(
+    tool: Tool,
+    halves: (String, String),
+    replies: NodeAnswers,
+    turn: TestPermit,
+) -> Response {
     let (sender, body) = Channel::<Bytes>::new(PIECES_MAX);
     tokio::spawn(async move {
         // This also ends the test if the client has gone or does not read.
@@ -236,7 +241,7 @@ async fn write(
     tool: Tool,
     mut sender: Sender<Bytes>,
     (before, after): (String, String),
-    mut replies: Replies,
+    mut replies: NodeAnswers,
 ) -> Result<(), http_body_util::channel::SendError> {
     sender.send_data(before.into()).await?;
     sender.send_data(OPENING.into()).await?;

@@ -15,7 +15,7 @@ use super::{QueueCall, QueueChanged, QueuesCall, Selection, audit, local, queue_
 use crate::delivery::queue::{DestinationView, EntryView, QueueSummary};
 use crate::delivery::worker::QueueManager;
 use crate::fleet::copies::Copies;
-use crate::fleet::peers::{QUERY_TIMEOUT, QueryError, QueryHandler};
+use crate::fleet::peers::{NodeAnswer, QUERY_TIMEOUT, QueryHandler};
 
 /// The time for a change of many messages. It goes on when nobody waits for it any more.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(55);
@@ -177,14 +177,12 @@ struct Hosts<'a> {
     actor: &'a str,
 }
 
-/// The answer of a host.
-struct Reply {
-    host: String,
-    answer: Result<QueueAnswer, QueryError>,
-}
-
 impl Hosts<'_> {
-    async fn ask(&self, call: &QueueCall, timeout: Duration) -> Result<Vec<Reply>, ApiError> {
+    async fn ask(
+        &self,
+        call: &QueueCall,
+        timeout: Duration,
+    ) -> Result<Vec<NodeAnswer<QueueAnswer>>, ApiError> {
         let query = QueueQuery { call: call.clone(), actor: self.actor.to_owned() };
         let mut replies = match self.host {
             None => self.admin.queues.ask(&query, timeout),
@@ -196,7 +194,7 @@ impl Hosts<'_> {
         };
         let mut found = Vec::new();
         while let Some(reply) = replies.receiver.recv().await {
-            found.push(Reply { host: reply.node, answer: reply.answer });
+            found.push(reply);
         }
         Ok(found)
     }
@@ -208,7 +206,7 @@ impl Hosts<'_> {
         timeout: Duration,
     ) -> Result<(Vec<(String, T, bool)>, Vec<String>), ApiError> {
         let (mut values, mut problems) = (Vec::new(), Vec::new());
-        for Reply { host, answer } in self.ask(call, timeout).await? {
+        for NodeAnswer { node: host, answer } in self.ask(call, timeout).await? {
             let (value, is_cut) = match answer {
                 Ok(QueueAnswer::Value(value)) => (value, false),
                 Ok(QueueAnswer::Beginning(value)) => (value, true),
@@ -245,7 +243,7 @@ impl Hosts<'_> {
     ) -> Result<OnHost<T>, ApiError> {
         let mut problems = Vec::new();
         let mut failed = None;
-        for Reply { host, answer } in self.ask(call, QUERY_TIMEOUT).await? {
+        for NodeAnswer { node: host, answer } in self.ask(call, QUERY_TIMEOUT).await? {
             match answer {
                 Ok(QueueAnswer::Value(value) | QueueAnswer::Beginning(value)) => {
                     let row = serde_json::from_value(value);

@@ -5,17 +5,17 @@ use std::collections::HashMap;
 
 use super::super::protocol::OnHost;
 use super::{FleetTrace, TraceAnswer, TraceCall};
-use crate::fleet::peers::PeerReply;
+use crate::fleet::peers::NodeAnswer;
 use crate::reports::trace::{Events, Outcome, TraceRow};
 
 /// One answer for the fleet with at most `limit` rows.
 pub(super) fn merge(
-    replies: Vec<PeerReply<TraceAnswer>>,
+    replies: Vec<NodeAnswer<TraceAnswer>>,
     call: &TraceCall,
     limit: usize,
 ) -> FleetTrace {
     let (mut fleet, mut events) = (FleetTrace::default(), Vec::new());
-    for PeerReply { node: host, answer } in replies {
+    for NodeAnswer { node: host, answer } in replies {
         match answer {
             Ok(TraceAnswer::Found(found)) => {
                 let rows = found.rows.into_iter().map(|row| OnHost { host: host.clone(), row });
@@ -125,10 +125,10 @@ mod tests {
         }
     }
 
-    fn reply(node: &str, rows: Vec<TraceRow>, first_day: &str) -> PeerReply<TraceAnswer> {
+    fn reply(node: &str, rows: Vec<TraceRow>, first_day: &str) -> NodeAnswer<TraceAnswer> {
         let first_day = Some(first_day.to_owned());
         let found = Found { rows, first_day, ..Found::default() };
-        PeerReply { node: node.to_owned(), answer: Ok(TraceAnswer::Found(found)) }
+        NodeAnswer { node: node.to_owned(), answer: Ok(TraceAnswer::Found(found)) }
     }
 
     #[test]
@@ -136,7 +136,7 @@ mod tests {
         let one =
             vec![row(5, "b", Some(6), Outcome::Delivered), row(1, "a", Some(2), Outcome::Deferred)];
         let two = vec![row(1, "a", Some(9), Outcome::Delivered)];
-        let silent = PeerReply { node: "mx3".to_owned(), answer: Err(QueryError::Silent) };
+        let silent = NodeAnswer { node: "mx3".to_owned(), answer: Err(QueryError::Silent) };
         let replies =
             vec![reply("mx2", two, "2010-05-31"), reply("mx1", one, "2010-05-30"), silent];
         let fleet = merge(replies, &TraceCall::default(), 10);
@@ -149,7 +149,7 @@ mod tests {
         assert_eq!(fleet.problems, ["mx3 did not answer"]);
         let records = "the records begin on 2010-05-30, on mx2 on 2010-05-31";
         assert_eq!(fleet.records().as_deref(), Some(records));
-        let silent = PeerReply { node: "mx3".to_owned(), answer: Err(QueryError::Silent) };
+        let silent = NodeAnswer { node: "mx3".to_owned(), answer: Err(QueryError::Silent) };
         let fleet = merge(vec![silent], &TraceCall::default(), 10);
         assert_eq!(fleet.records(), None, "nothing is known about them");
     }
@@ -164,7 +164,7 @@ mod tests {
             let found = Found { rows, similar: similar.clone(), ..Found::default() };
             let answer = Ok(TraceAnswer::Found(found));
             let call = TraceCall { from: Some(from.to_owned()), ..TraceCall::default() };
-            merge(vec![PeerReply { node: "mx1".to_owned(), answer }], &call, 10)
+            merge(vec![NodeAnswer { node: "mx1".to_owned(), answer }], &call, 10)
         };
         let found = merged("<carol@partner.test>", &[&rejection, &message]);
         assert_eq!((&found.rows[0].row, found.rows.len()), (&message, 2));

@@ -13,7 +13,7 @@ use super::super::wanted::{Needs, Records};
 use super::Login;
 use super::records::Changes;
 use crate::base::system::clock::wall_ms;
-use crate::fleet::peers::PeerReply;
+use crate::fleet::peers::NodeAnswer;
 use crate::interface::admin::domains::OwnershipRow;
 use crate::service::customers::portal::{MailSummary, SummaryQuery};
 use crate::service::mx::advice::NoOwnServer;
@@ -40,7 +40,7 @@ pub(super) struct Gathered {
     /// Recipients that the customer's server rejected, the newest first.
     pub(super) refused: Refusals,
     /// The reply of each node, in order of name.
-    pub(super) replies: Vec<PeerReply<MailSummary>>,
+    pub(super) replies: Vec<NodeAnswer<MailSummary>>,
 }
 
 /// One of the customer's domains.
@@ -150,7 +150,7 @@ fn newest(mut rows: Vec<(Option<u64>, u64, &str, usize)>) -> Refusals {
 }
 
 /// Add the waiting mail of all nodes. Domains with the most messages come first.
-fn add_up(domains: &mut [Domain], replies: &[PeerReply<MailSummary>]) {
+fn add_up(domains: &mut [Domain], replies: &[NodeAnswer<MailSummary>]) {
     let mut at: BTreeMap<String, &mut Domain> =
         domains.iter_mut().map(|domain| (domain.name.clone(), domain)).collect();
     for found in replies.iter().filter_map(|one| one.answer.as_ref().ok()) {
@@ -215,7 +215,7 @@ mod tests {
             oldest_seconds: Some(oldest),
             error: error.map(str::to_owned),
         };
-        let reply = |node: &str, answer| PeerReply { node: node.to_owned(), answer };
+        let reply = |node: &str, answer| NodeAnswer { node: node.to_owned(), answer };
         let found = |waiting| Ok(MailSummary { waiting, ..MailSummary::default() });
         let all = [
             reply("mx1", found(vec![waiting("acme.test", 2, 60, None)])),

@@ -13,7 +13,7 @@ use super::super::board::{Board, Snapshot};
 use super::gather::{Checked, Domain, Gathered, Refusal, Refusals};
 use super::records::Changes;
 use super::*;
-use crate::fleet::peers::{PeerReply, QueryError};
+use crate::fleet::peers::{NodeAnswer, QueryError};
 use crate::fleet::tests::new_host;
 use crate::reports::trace::Failure;
 use crate::service::customers::portal::{MailSummary, Suppressed};
@@ -102,7 +102,7 @@ fn gathered() -> Gathered {
         },
         ..MailSummary::default()
     };
-    let reply = |node: &str, answer| PeerReply { node: node.to_owned(), answer };
+    let reply = |node: &str, answer| NodeAnswer { node: node.to_owned(), answer };
     let domain = Domain {
         name: "acme.test".to_owned(),
         route: HOSTILE.to_owned(),

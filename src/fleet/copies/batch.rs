@@ -5,12 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use mxfleet_cluster::Topic;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
+use super::Inner;
 use super::messages::{Call, CallAnswer, Copied};
-use super::{Inner, read};
 use crate::fleet::messages::{PIECES, SentMessage, send_text};
 use crate::spool::{EntryId, Message};
 
@@ -167,10 +166,10 @@ impl Inner {
             }
             Ok::<(), String>(())
         };
-        let call = self.cluster.ask_peer(holder, Topic::COPIES, call.encode(), Some(tail));
+        let call = call.send(&self.cluster, holder, Some(tail));
         let (sent, reply) = tokio::join!(send, call);
         sent?;
-        let reply = read(reply)?;
+        let reply = reply?;
         let CallAnswer::Stored { failed } = reply else { return Err(reply.unexpected()) };
         Ok(failed)
     }

@@ -5,15 +5,15 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use mxfleet_cluster::Host;
 use mxfleet_cluster::settings::CopyRule;
-use mxfleet_cluster::{Host, Topic};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
+use super::Inner;
 use super::batch::timeout_of;
 use super::messages::Call;
-use super::{Inner, read};
 
 /// A host that takes longer for a small message is avoided, so that it does not delay all mail.
 pub(super) const SLOW: Duration = Duration::from_millis(500);
@@ -122,8 +122,8 @@ async fn test(inner: Arc<Inner>, holder: u64) {
     let _ = text.try_send(Bytes::from_static(&TEST_TEXT)); // the channel is empty
     drop(text);
     let start = Instant::now();
-    let call = inner.cluster.ask_peer(holder, Topic::COPIES, Call::Test.encode(), Some(tail));
-    let fault = match timeout(timeout_of(0), call).await.map_or(Err("timeout".to_owned()), read) {
+    let call = Call::Test.send(&inner.cluster, holder, Some(tail));
+    let fault = match timeout(timeout_of(0), call).await.unwrap_or(Err("timeout".to_owned())) {
         Ok(_) => (start.elapsed() > SLOW).then_some(Fault::Slow),
         Err(why) => {
             tracing::debug!(holder, "the host still cannot store copies: {why}");

@@ -89,8 +89,8 @@ impl Inner {
         let state = self.cluster.view();
         let others = state.hosts().iter().filter(|other| ![host.id, self.node].contains(&other.id));
         for other in others {
-            let call = Call::Reach { host: host.id }.encode();
-            if let Ok(CallAnswer::Answer { yes: true }) = self.ask(other.id, call).await {
+            let call = Call::Reach { host: host.id };
+            if let Ok(CallAnswer::Answer { yes: true }) = self.ask(other.id, &call).await {
                 return true;
             }
         }

@@ -85,7 +85,7 @@ async fn ask_host(
 ) -> Result<Vec<(EntryId, Found)>, String> {
     let mut all = Vec::new();
     for ids in ids.chunks(IDS_MAX) {
-        let reply = inner.ask(host, Call::Find { owner, ids: ids.to_vec() }.encode()).await?;
+        let reply = inner.ask(host, &Call::Find { owner, ids: ids.to_vec() }).await?;
         let CallAnswer::Found { found } = reply else { return Err(reply.unexpected()) };
         all.extend(found);
     }

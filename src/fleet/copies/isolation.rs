@@ -193,7 +193,7 @@ async fn give_up_taken_over(
     };
     for host in hosts.iter().copied() {
         let call = Call::TakeOver { host: lost, epoch, is_owner: true };
-        require(host, inner.ask(host, call.encode()).await.map(drop))?;
+        require(host, inner.ask(host, &call).await.map(drop))?;
     }
     let ids = inner.own_messages();
     let findings = find::ask(inner, &hosts, lost, &ids).await;

@@ -24,7 +24,7 @@ pub(super) async fn list(
     let (mut after, mut known) = (None, inner.ledger.lock().held_at(holder));
     let (mut orphans, mut is_behind) = (Vec::new(), false);
     loop {
-        let reply = inner.ask(holder, Call::List { after }.encode()).await?;
+        let reply = inner.ask(holder, &Call::List { after }).await?;
         let CallAnswer::Listed { copies } = reply else { return Err(reply.unexpected()) };
         let Some(last) = copies.last() else { break };
         after = Some(last.id);

@@ -2,7 +2,10 @@
 
 use std::ops::Range;
 
+use bytes::Bytes;
+use mxfleet_cluster::{Cluster, Topic};
 use serde::{Deserialize, Serialize};
+use tokio::sync::mpsc;
 
 use super::evidence::{Activity, Found};
 use super::record::Takeover;
@@ -140,14 +143,25 @@ pub(super) enum CallAnswer {
 }
 
 impl Call {
-    pub(super) fn encode(&self) -> Vec<u8> {
-        // Serializing plain values does not fail; an empty body would be rejected.
-        serde_json::to_vec(self).unwrap_or_default()
+    /// Call a host, without a time limit. `texts` follow the call. A refusal is an error.
+    pub(super) async fn send(
+        &self,
+        cluster: &Cluster,
+        host: u64,
+        texts: Option<mpsc::Receiver<Bytes>>,
+    ) -> Result<CallAnswer, String> {
+        let call = serde_json::to_vec(self).map_err(|error| error.to_string())?;
+        let answer = cluster.ask_peer(host, Topic::COPIES, call, texts).await;
+        match serde_json::from_slice(&answer.map_err(|error| error.to_string())?) {
+            Ok(CallAnswer::Refused { why }) => Err(why),
+            answer => answer.map_err(|error| error.to_string()),
+        }
     }
 }
 
 impl CallAnswer {
     pub(super) fn encode(&self) -> Vec<u8> {
+        // Serializing plain values does not fail; an empty body would be rejected.
         serde_json::to_vec(self).unwrap_or_default()
     }
 

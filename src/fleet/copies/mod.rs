@@ -53,7 +53,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use mxfleet_cluster::settings::{self, CopyRule};
-use mxfleet_cluster::{Cluster, Host, HostState, PeerError, Presence, Topic};
+use mxfleet_cluster::{Cluster, Host, HostState, Presence, Topic};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::timeout;
@@ -67,7 +67,7 @@ use self::fitness::Fitness;
 use self::holder::Holder;
 use self::ledger::Ledger;
 use self::listing::Listing;
-use self::messages::CallAnswer;
+use self::messages::{Call, CallAnswer};
 use self::owner::Replicator;
 use self::record::Records;
 pub use self::record::Takeover;
@@ -373,25 +373,14 @@ impl Inner {
         name.unwrap_or_else(|| format!("host {id}"))
     }
 
-    async fn ask(&self, holder: u64, call: Vec<u8>) -> Result<CallAnswer, String> {
-        let call = self.cluster.ask_peer(holder, Topic::COPIES, call, None);
-        read(timeout(TIMEOUT, call).await.map_err(|_| "timeout".to_owned())?)
+    async fn ask(&self, holder: u64, call: &Call) -> Result<CallAnswer, String> {
+        timeout(TIMEOUT, call.send(&self.cluster, holder, None)).await.map_err(|_| "timeout")?
     }
 }
 
 /// Whether a host was retired without mail. Other hosts have recorded the ends of its messages.
 fn has_left(host: &Host) -> bool {
     matches!(host.state, HostState::Retired { empty: true, .. })
-}
-
-/// The answer to a call. A refusal is an error.
-fn read(reply: Result<Vec<u8>, PeerError>) -> Result<CallAnswer, String> {
-    let reply = reply.map_err(|error| error.to_string())?;
-    match serde_json::from_slice(&reply) {
-        Ok(CallAnswer::Refused { why }) => Err(why),
-        Ok(reply) => Ok(reply),
-        Err(error) => Err(error.to_string()),
-    }
 }
 
 impl std::fmt::Debug for Copies {

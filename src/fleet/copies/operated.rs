@@ -47,7 +47,7 @@ impl Copies {
         let mut hosts = inner.others();
         hosts.retain(|host| !silent.contains(host) && ids.iter().any(|id| may_have(*host, *id)));
         let inform = async |host| {
-            let reply = timeout(TIMEOUT, inner.ask(host, call.encode())).await;
+            let reply = timeout(TIMEOUT, inner.ask(host, &call)).await;
             (!matches!(reply, Ok(Ok(_)))).then_some(host)
         };
         silent.extend(join_all(hosts.into_iter().map(inform)).await.into_iter().flatten());

@@ -39,13 +39,13 @@ pub(super) async fn resolve(
     }
     for (to, ids) in assigned {
         for ids in ids.chunks(IDS_MAX) {
-            inner.ask(holder, Call::Assign { to, ids: ids.to_vec() }.encode()).await?;
+            inner.ask(holder, &Call::Assign { to, ids: ids.to_vec() }).await?;
         }
     }
     report(inner, holder, &lost.concat());
     for (ids, is_possible) in lost.iter().zip([false, true]) {
         for ids in ids.chunks(IDS_MAX) {
-            inner.ask(holder, Call::Deliver { ids: ids.to_vec(), is_possible }.encode()).await?;
+            inner.ask(holder, &Call::Deliver { ids: ids.to_vec(), is_possible }).await?;
         }
     }
     Ok(())

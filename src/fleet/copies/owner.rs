@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use futures_util::future::BoxFuture;
+use mxfleet_cluster::State;
 use mxfleet_cluster::settings::{self, CopyRule};
-use mxfleet_cluster::{State, Topic};
 use tokio::sync::mpsc;
 
 use super::Inner;
@@ -33,9 +33,9 @@ impl Replica for Replicator {
         let turn = Arc::clone(&inner.streams).try_acquire_owned().ok()?;
         let to = inner.choose_holder(&[], CopyRule::Prefer)?;
         let (pieces, tail) = mpsc::channel(PIECES);
-        let (cluster, call) = (inner.cluster.clone(), Call::Text { id }.encode());
+        let (cluster, call) = (inner.cluster.clone(), Call::Text { id });
         tokio::spawn(async move {
-            if let Err(error) = cluster.ask_peer(to, Topic::COPIES, call, Some(tail)).await {
+            if let Err(error) = call.send(&cluster, to, Some(tail)).await {
                 tracing::debug!(%id, to, %error, "a message is copied when it is complete");
             }
             drop(turn);

@@ -155,7 +155,7 @@ impl Reporter<'_> {
             return Ok(());
         };
         let start = Instant::now();
-        let reply = self.inner.ask(holder, Call::Active { ids: ids.clone() }.encode()).await?;
+        let reply = self.inner.ask(holder, &Call::Active { ids: ids.clone() }).await?;
         let CallAnswer::Missing { missing, .. } = reply else { return Err(reply.unexpected()) };
         let is_ours = |id: &EntryId| self.inner.spool.owns(*id);
         let missing: Vec<EntryId> = missing.into_iter().filter(is_ours).collect();
@@ -208,7 +208,7 @@ impl Reporter<'_> {
         }
         if !ids.is_empty() || !ended.is_empty() {
             let call = Call::Release { ids: ids.clone(), ended: ended.clone() };
-            self.inner.ask(holder, call.encode()).await?;
+            self.inner.ask(holder, &call).await?;
             let mut ledger = self.inner.ledger.lock();
             ledger.confirm(holder, &ids, Release::Surplus);
             ledger.confirm(holder, &ended, Release::Ended);
@@ -222,7 +222,7 @@ impl Reporter<'_> {
         let mut messages = read_states(&self.inner.spool, ids).await;
         while !messages.is_empty() {
             let call = Call::Update { messages: first_part(&mut messages) };
-            self.inner.ask(holder, call.encode()).await?;
+            self.inner.ask(holder, &call).await?;
         }
         Ok(())
     }

@@ -37,7 +37,7 @@ impl Copies {
             if host == inner.node {
                 return (host, Some(CallAnswer::Status(inner.status())));
             }
-            let reply = timeout(TIMEOUT, inner.ask(host, Call::Status.encode())).await;
+            let reply = timeout(TIMEOUT, inner.ask(host, &Call::Status)).await;
             (host, reply.ok().and_then(Result::ok))
         };
         let hosts = members.iter().filter(|member| member.state != "down").map(|member| member.id);
@@ -58,7 +58,7 @@ impl Copies {
         if host == self.inner.node {
             return Ok(exposure(&self.inner).await);
         }
-        let reply = self.inner.ask(host, Call::Exposure.encode()).await?;
+        let reply = self.inner.ask(host, &Call::Exposure).await?;
         let CallAnswer::Count { messages } = reply else { return Err(reply.unexpected()) };
         Ok(messages)
     }
@@ -111,7 +111,7 @@ impl Inner {
     /// holder.
     pub(super) async fn status_of(&self, host: u64) -> Option<Status> {
         let start = Instant::now();
-        let reply = timeout(detection::TIMEOUT, self.ask(host, Call::Status.encode())).await;
+        let reply = timeout(detection::TIMEOUT, self.ask(host, &Call::Status)).await;
         let Ok(Ok(CallAnswer::Status(status))) = reply else { return None };
         self.fitness.lock().record(host, status.room_bytes, start.elapsed());
         Some(status)

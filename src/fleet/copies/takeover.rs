@@ -121,10 +121,7 @@ impl Holder {
         let others = inner.others();
         let go_first = async |host| {
             inner.status_of(host).await?;
-            inner
-                .ask(host, Call::TakeOver { host: owner, epoch, is_owner: false }.encode())
-                .await
-                .err()
+            inner.ask(host, &Call::TakeOver { host: owner, epoch, is_owner: false }).await.err()
         };
         let lower = others.iter().copied().filter(|host| *host < inner.node);
         let mut failures: Vec<String> =

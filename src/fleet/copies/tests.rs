@@ -55,7 +55,7 @@ async fn call(
     texts: &[u8],
 ) -> Result<CallAnswer, String> {
     let texts = Texts::new(Bytes::copy_from_slice(texts).into());
-    Arc::clone(holder).reply(from, &call.encode(), texts).await
+    Arc::clone(holder).reply(from, &serde_json::to_vec(&call).unwrap(), texts).await
 }
 
 fn store(messages: impl IntoIterator<Item = SentMessage>) -> Call {

@@ -123,7 +123,7 @@ impl<'a> Transfer<'a> {
         // The receiver of an active one has it. If not, it has lost the result of a delivery.
         messages.retain(|one| inner.activity.lock().get(&one.id) != Some(&Activity::Active));
         let is_complete = messages.len() == holds.len();
-        let reply = inner.ask(host, Call::HandOver { messages }.encode()).await?;
+        let reply = inner.ask(host, &Call::HandOver { messages }).await?;
         let CallAnswer::Missing { missing, queued } = reply else { return Err(reply.unexpected()) };
         self.queued.insert(host, queued);
         METRICS.messages_transferred_total.with_label_values(&["sent"]).inc_by(holds.len() as u64);

@@ -122,7 +122,7 @@ pub(super) async fn check(inner: &Arc<Inner>, queue: &QueueManager, ids: &[Entry
 /// Ask a host whether this one has accepted messages of which its disk knows nothing.
 pub(super) async fn check_gap(inner: &Inner, host: u64) {
     let call = Call::HasEnded { period_us: inner.restart.gap_us() };
-    if let Ok(CallAnswer::Answer { yes: true }) = inner.ask(host, call.encode()).await {
+    if let Ok(CallAnswer::Answer { yes: true }) = inner.ask(host, &call).await {
         let host = inner.name_of(host);
         inner.restart.note_rollback(&format!("{host} knows of messages that it has forgotten"));
     }

@@ -30,6 +30,7 @@ mod message;
 mod quarantine;
 mod queue;
 mod read;
+#[cfg(test)]
 mod reader;
 mod record;
 mod recover;
@@ -64,6 +65,7 @@ pub use fs::{OsFs, SpoolFile, SpoolFs};
 pub use hold::Hold;
 pub use id::{EntryId, IdError};
 pub use message::{Message, TextReader};
+#[cfg(test)]
 pub use reader::{SegmentContent, read_segment};
 pub use recover::RecoveryReport;
 pub use recovered::Recovered;

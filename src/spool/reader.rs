@@ -1,4 +1,4 @@
-//! Reads a whole segment from memory, for fuzzing.
+//! Reads a whole segment from memory, for tests.
 
 use super::EntryId;
 use super::format::{Kind, RECORD_HEADER_BYTES, SEGMENT_HEADER_BYTES, SegmentHeader};

@@ -42,11 +42,6 @@ pub enum OperatorMail {
 }
 
 impl OperatorMail {
-    /// Whether the operators are its recipients.
-    pub fn is_for_operators(self) -> bool {
-        self != Self::Acknowledgement
-    }
-
     /// The name in metrics.
     pub fn as_str(self) -> &'static str {
         match self {

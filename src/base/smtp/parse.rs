@@ -178,7 +178,8 @@ impl ReplyParser {
     }
 }
 
-/// Parse the first reply in `bytes`, for tools and fuzz targets.
+/// Parse the first reply in `bytes`.
+#[cfg(test)]
 pub fn parse_reply(bytes: &[u8]) -> Result<Option<Reply>, Garbage> {
     ReplyParser::new(64 * 1024, 1024).push(bytes).map(|(_, reply)| reply)
 }

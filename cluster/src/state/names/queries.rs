@@ -63,6 +63,7 @@ impl<'a> NamesView<'a> {
     }
 
     /// Names in DNS whose host accepts no mail. There are none unless an operator forced it.
+    #[cfg(test)]
     pub fn stranded(self, now_ms: u64) -> impl Iterator<Item = &'a MxName> {
         let accepts_mail = move |host| self.state.accepts_mail(host, now_ms);
         self.iter().filter(move |name| name.observed_host.is_some_and(|host| !accepts_mail(host)))

@@ -1,4 +1,4 @@
-//! Runs every command of the operator's guide verbatim.
+//! Runs every command of the installation and of the how-to guides verbatim.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -16,28 +16,28 @@ fn root(path: &str) -> PathBuf {
 /// A block of commands and its hosts.
 #[derive(Debug)]
 struct Block {
-    section: String,
+    page: String,
     hosts: Vec<String>,
     script: String,
 }
 
-fn blocks() -> Vec<Block> {
-    let guide = std::fs::read_to_string(root("ops/README.md")).unwrap();
+/// The installation and the how-to guides, by their paths below `ops/docs`.
+fn pages() -> Vec<String> {
+    let guides = std::fs::read_dir(root("ops/docs/guides")).unwrap();
+    let guides = guides.map(|entry| format!("guides/{}", entry.unwrap().file_name().display()));
+    guides.chain([INSTALL.to_owned()]).collect()
+}
+
+fn blocks(page: &str) -> Vec<Block> {
+    let text = std::fs::read_to_string(root("ops/docs").join(page)).unwrap();
     let mut blocks: Vec<Block> = Vec::new();
-    let mut section = String::new();
     let mut inside = false;
-    for line in guide.lines() {
-        if let Some(title) = line.strip_prefix("## ").filter(|_| !inside) {
-            title.clone_into(&mut section);
-        } else if line == "```sh" {
-            blocks.push(Block {
-                section: section.clone(),
-                hosts: Vec::new(),
-                script: String::new(),
-            });
+    for line in text.lines() {
+        if line == "```sh" {
+            blocks.push(Block { page: page.to_owned(), hosts: Vec::new(), script: String::new() });
             inside = true;
         } else if line.starts_with("```") {
-            assert!(inside, "a block that is not run: {line}");
+            assert!(inside, "{page} has a block that is not run: {line}");
             inside = false;
         } else if let Some(hosts) = line.strip_prefix("# On ").filter(|_| inside) {
             blocks.last_mut().unwrap().hosts = hosts.split(", ").map(str::to_owned).collect();
@@ -47,7 +47,7 @@ fn blocks() -> Vec<Block> {
             script.push('\n');
         }
     }
-    assert!(blocks.iter().all(|block| !block.hosts.is_empty()), "each block names its hosts");
+    assert!(blocks.iter().all(|block| !block.hosts.is_empty()), "{page}: a block names no host");
     blocks
 }
 
@@ -70,14 +70,15 @@ impl Site {
         let sink = ["smtp-sink", "-u", "nobody", "-d", &dump, "192.0.2.99:25", "100"];
         words.extend(sink.map(str::to_owned));
         let _customer = Process::start(&words, &mail.path().join("log"));
-        Self { hosts, blocks: blocks(), mail, sent: 0, _customer }
+        let blocks = pages().iter().flat_map(|page| blocks(page)).collect();
+        Self { hosts, blocks, mail, sent: 0, _customer }
     }
 
-    /// Run the blocks of a section; only the first `number` if given.
-    fn follow(&self, section: &str, which: std::ops::Range<usize>) {
-        let blocks = self.blocks.iter().filter(|block| block.section == section);
+    /// Run the blocks of a page that have these positions.
+    fn follow(&self, page: &str, which: std::ops::Range<usize>) {
+        let blocks = self.blocks.iter().filter(|block| block.page == page);
         let blocks: Vec<&Block> = blocks.collect();
-        assert!(which.end <= blocks.len(), "{section} has {} blocks", blocks.len());
+        assert!(which.end <= blocks.len(), "{page} has {} blocks", blocks.len());
         for block in &blocks[which] {
             for host in &block.hosts {
                 self.hosts.run(host, &block.script);
@@ -153,23 +154,23 @@ impl Site {
     }
 }
 
-const INSTALL: &str = "Install the fleet";
-const CUSTOMER: &str = "Add a customer";
-const OPERATORS: &str = "Receive mail to postmaster and support";
-const UPGRADE: &str = "Upgrade";
-const BACKUP: &str = "Back up and restore";
-const NAMES: &str = "Set up MX names in DNS";
-const FILTERS: &str = "Filter spam and malware";
-const RESULTS: &str = "Let customers rely on our results";
-const CERTIFICATES: &str = "Install certificates";
-const MOVE: &str = "Move an MX name";
-const DRAIN: &str = "Drain a host";
-const MIGRATION: &str = "Announce a migration";
-const BY_HAND: &str = "Publish DNS records by hand";
-const LOST_HOST: &str = "Replace a lost host";
-const ADD_HOST: &str = "Add a host";
-const STOLEN: &str = "Respond to a stolen host or backup";
-const LOST_QUORUM: &str = "Recover from a lost quorum";
+const INSTALL: &str = "install.md";
+const CUSTOMER: &str = "guides/add-customer.md";
+const OPERATORS: &str = "guides/operator-mail.md";
+const UPGRADE: &str = "guides/upgrade.md";
+const BACKUP: &str = "guides/backup.md";
+const NAMES: &str = "guides/mx-names.md";
+const FILTERS: &str = "guides/filters.md";
+const RESULTS: &str = "guides/authentication-results.md";
+const CERTIFICATES: &str = "guides/certificates.md";
+const MOVE: &str = "guides/move-name.md";
+const DRAIN: &str = "guides/drain.md";
+const MIGRATION: &str = "guides/migration.md";
+const BY_HAND: &str = "guides/manual-dns.md";
+const LOST_HOST: &str = "guides/lost-host.md";
+const ADD_HOST: &str = "guides/add-host.md";
+const STOLEN: &str = "guides/stolen-host.md";
+const LOST_QUORUM: &str = "guides/lost-quorum.md";
 
 #[test]
 fn every_command_of_the_guide_works() {

@@ -124,9 +124,9 @@ fn every_alert_has_a_severity_a_description_and_a_runbook() {
 
 #[test]
 fn commands_in_documents_exist() {
-    let runbooks = files("runbooks").into_iter().map(|(_, path)| path);
+    let pages = ["runbooks", "docs/guides"].into_iter().flat_map(files).map(|(_, path)| path);
     let mut commands = BTreeSet::new();
-    for path in runbooks.chain([ops("README.md")]) {
+    for path in pages.chain([ops("docs/install.md")]) {
         let text = read(&path).replace("\\\n", " ");
         let joined = |code: &str| code.split_whitespace().collect::<Vec<_>>().join(" ");
         // Code blocks and the text around them alternate. In the text, code may span lines.

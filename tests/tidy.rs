@@ -261,8 +261,8 @@ fn modules_do_not_form_cycles() {
 #[test]
 fn texts_use_standard_terms() {
     let mut texts = files(&["rs", "md", "toml", "yml", "py", "service", "socket"]);
-    // These list the phrases themselves, and old names.
-    texts.retain(|text| !["tests/tidy/language.rs", "CHANGELOG.md"].contains(&text.path.as_str()));
+    // It lists the phrases themselves.
+    texts.retain(|text| text.path != "tests/tidy/language.rs");
     assert_none(&texts.iter().flat_map(language::faults).collect::<Vec<_>>());
 }
 

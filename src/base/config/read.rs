@@ -6,6 +6,9 @@ use std::time::Duration;
 
 use toml_edit::{Document, Item, TableLike};
 
+/// The only key with a unit in its name. Its value is a number.
+const IDLE_TIMEOUT_MS: &str = "connection_idle_timeout_ms";
+
 /// A problem in a configuration file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Problem {
@@ -74,12 +77,12 @@ impl<'s> Section<'s> {
         let Some(table) = self.table else { return };
         for (key, item) in table.iter() {
             let name = option_name(key);
-            if options.contains(&name.as_str()) {
+            if options.contains(&name) {
                 continue;
             }
             let nearest = options
                 .iter()
-                .map(|option| (strsim::damerau_levenshtein(option, &name), option))
+                .map(|option| (strsim::damerau_levenshtein(option, name), option))
                 .filter(|(distance, _)| *distance <= 1 + name.len() / 3)
                 .min_by_key(|(distance, _)| *distance);
             let hint = match nearest {
@@ -195,11 +198,9 @@ impl<'s> Section<'s> {
         self.in_range(option, Some(self.text(option, parse)?))
     }
 
-    /// A duration such as `"90s"`. A number is accepted if the option's name has the unit, as in
-    /// `reply_timeout_ms = 500`.
+    /// A duration such as `"90s"`.
     pub(super) fn duration(&self, option: &str) -> Option<Duration> {
-        let (key, item) = self.find(option)?;
-        if item.is_integer() && key.ends_with("_ms") {
+        if self.find(option)?.0 == IDLE_TIMEOUT_MS {
             return self.number(option).map(Duration::from_millis);
         }
         let parse = |text: &str| {
@@ -234,10 +235,9 @@ impl<'s> Section<'s> {
     }
 }
 
-/// The option that a key sets. A key may end in the unit of a duration, and may have octets for
-/// bytes: `reply_timeout_ms` sets `reply_timeout`.
-fn option_name(key: &str) -> String {
-    key.strip_suffix("_ms").unwrap_or(key).replace("octets", "bytes")
+/// The option that a key sets.
+fn option_name(key: &str) -> &str {
+    if key == IDLE_TIMEOUT_MS { "connection_idle_timeout" } else { key }
 }
 
 fn parse_size(text: &str) -> Option<u64> {

@@ -114,13 +114,12 @@ format = "xml"
 }
 
 #[test]
-fn an_option_may_have_its_unit_in_its_name() {
-    let limits = "[limits]\nreply_timeout_ms = 500\ndata_timeout_ms = \"2s\"\n\
-                  segment_octets = \"1MiB\"\ndisk_reserve_octets = 5\n";
-    let config = check(&GOOD.replace("[limits]\n", limits)).unwrap();
-    assert_eq!(config.limits.reply_timeout, Duration::from_millis(500));
-    assert_eq!(config.limits.data_timeout, Duration::from_secs(2));
-    assert_eq!((config.limits.segment_bytes, config.limits.disk_reserve_bytes), (1 << 20, 5));
+fn only_the_idle_timeout_may_have_its_unit_in_its_name() {
+    let with = |line: &str| GOOD.replace("[limits]\n", &format!("[limits]\n{line}\n"));
+    let config = check(&with("connection_idle_timeout_ms = 500")).unwrap();
+    assert_eq!(config.limits.connection_idle_timeout, Duration::from_millis(500));
+    let found = problems(&with("reply_timeout_ms = 500"));
+    assert!(found[0].ends_with("did you mean reply_timeout?"), "{found:?}");
 }
 
 #[test]

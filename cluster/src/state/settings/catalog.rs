@@ -476,17 +476,3 @@ settings! {
         }
     }
 }
-
-/// The present name of a setting that had another one before the first release.
-pub(super) fn current_name(name: &str) -> std::borrow::Cow<'_, str> {
-    match name {
-        "customer.link_life" => "customer.link_lifetime".into(),
-        "rotation.quiet" => "mx.unused_after".into(),
-        "rotation.survey_every" => "mx.survey_interval".into(),
-        "rotation.ttl_low" => "mx.ttl_during_move".into(),
-        _ => match name.strip_prefix("rotation.") {
-            Some(rest) => format!("mx.{rest}").into(),
-            None => name.into(),
-        },
-    }
-}

@@ -185,8 +185,7 @@ pub fn without_secrets<'a>(name: &str, value: &'a str) -> Cow<'a, str> {
 
 /// The setting with this name.
 pub fn find(name: &str) -> Option<&'static Setting> {
-    let name = catalog::current_name(name);
-    let at = SETTINGS.binary_search_by_key(&name.as_ref(), |setting| setting.name).ok()?;
+    let at = SETTINGS.binary_search_by_key(&name, |setting| setting.name).ok()?;
     SETTINGS.get(at).copied()
 }
 

@@ -306,7 +306,6 @@ pub enum ReturnPath {
     Plain,
     /// An address of the fleet for each recipient. If the server bounces mail to unknown recipients
     /// instead of rejecting it, the fleet receives the bounces and blacklists the recipients
-    #[value(alias = "tagged")] // its name in scripts for earlier builds
     Verp,
 }
 

@@ -106,8 +106,10 @@ enum Subject {
     #[command(flatten)]
     Call(Call),
     /// Classify SMTP replies, one a line; prints a JSON object for each
+    #[command(hide = true)]
     Classify(classify::ClassifyArgs),
     /// Classify delivery status notifications; prints a JSON object for each recipient
+    #[command(hide = true)]
     ClassifyDsn(classify::ClassifyDsnArgs),
     /// Print a completion script for a shell
     Completions(generate::CompletionsArgs),

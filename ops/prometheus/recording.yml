@@ -2,12 +2,8 @@
 groups:
   - name: mxfleet_recording
     rules:
-      - record: cluster:mxfleet_messages_accepted:rate5m
-        expr: sum by (cluster) (rate(mxfleet_message_size_bytes_count[5m]))
       - record: cluster:mxfleet_delivery_attempts:rate5m
         expr: sum by (cluster, outcome) (rate(mxfleet_delivery_attempts_total[5m]))
-      - record: cluster_provider:mxfleet_delivery_attempts:rate5m
-        expr: sum by (cluster, provider, outcome) (rate(mxfleet_delivery_attempts_total[5m]))
       # Permanent failures without unknown recipients, which are normal.
       - record: cluster:mxfleet_delivery_failures:ratio5m
         expr: |
@@ -17,18 +13,10 @@ groups:
         expr: sum by (cluster, check, decision) (rate(mxfleet_policy_decisions_total[5m]))
       - record: cluster:mxfleet_spool_messages:sum
         expr: sum by (cluster, state) (mxfleet_spool_messages)
-      - record: cluster:mxfleet_smtp_transaction_seconds:p99_5m
+      - record: instance:mxfleet_smtp_transaction_seconds:p99_5m
         expr: |
           histogram_quantile(0.99,
-            sum by (cluster, le) (rate(mxfleet_smtp_transaction_duration_seconds_bucket[5m])))
-      - record: instance:mxfleet_spool_fsync_seconds:p99_5m
-        expr: |
-          histogram_quantile(0.99,
-            sum by (cluster, instance, le) (rate(mxfleet_spool_fsync_duration_seconds_bucket[5m])))
-      - record: instance:mxfleet_raft_log_sync_seconds:p99_5m
-        expr: |
-          histogram_quantile(0.99,
-            sum by (cluster, instance, le) (rate(mxfleet_raft_log_sync_duration_seconds_bucket[5m])))
+            sum by (cluster, instance, le) (rate(mxfleet_smtp_transaction_duration_seconds_bucket[5m])))
 
   # Service level objectives: accepted within a second, delivered within five minutes. Prometheus 2
   # stores the bucket of one second as le="1", version 3 as le="1.0".

@@ -25,6 +25,52 @@ tests:
       - {series: 'mxfleet_spool_reserve_bytes{cluster="main", instance="mx1:9090", job="mxfleet"}', values: '268435456x20'}
     alert_rule_test:
       - {eval_time: 10m, alertname: SpoolNotWritable, exp_alerts: []}
+  - name: SpoolDamaged fires
+    interval: 1m
+    input_series:
+      - {series: 'mxfleet_spool_quarantined_records_total{cluster="main", instance="mx1:9090", job="mxfleet"}', values: '0x5 1x20'}
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: SpoolDamaged
+        exp_alerts:
+          - exp_labels: {cluster: "main", instance: "mx1:9090", job: "mxfleet", severity: "critical"}
+            exp_annotations:
+              description: >-
+                Spool records had a wrong checksum, or a sync failed. Replace the disk.
+              runbook_url: "https://docs.example/mxfleet/runbooks/SpoolDamaged.md"
+              summary: "The disk of mx1:9090 loses or corrupts data"
+  - name: SpoolDamaged is silent
+    interval: 1m
+    input_series:
+      - {series: 'mxfleet_spool_quarantined_records_total{cluster="main", instance="mx1:9090", job="mxfleet"}', values: '3x30'}
+      - {series: 'mxfleet_spool_fsync_errors_total{cluster="main", instance="mx1:9090", job="mxfleet"}', values: '0x30'}
+    alert_rule_test:
+      - {eval_time: 20m, alertname: SpoolDamaged, exp_alerts: []}
+  - name: DiskWentBack fires
+    interval: 1m
+    input_series:
+      - series: 'mxfleet_disk_rollbacks_total{job="mxfleet", instance="mx2", cluster="relay"}'
+        values: "1x10"
+      - series: 'process_start_time_seconds{job="mxfleet", instance="mx2", cluster="relay"}'
+        values: "0x10"
+    alert_rule_test:
+      - eval_time: 5m
+        alertname: DiskWentBack
+        exp_alerts:
+          - exp_labels: {severity: critical, cluster: relay, instance: mx2, job: mxfleet}
+            exp_annotations:
+              summary: "The disk of mx2 has gone back in time or lost data"
+              description: "Other hosts know of messages or results that it lacks. They deliver the messages that they have copies of."
+              runbook_url: "https://docs.example/mxfleet/runbooks/DiskWentBack.md"
+  - name: DiskWentBack is silent
+    interval: 1m
+    input_series:
+      - series: 'mxfleet_disk_rollbacks_total{job="mxfleet", instance="mx2", cluster="relay"}'
+        values: "1x80"
+      - series: 'process_start_time_seconds{job="mxfleet", instance="mx2", cluster="relay"}'
+        values: "0x80"
+    alert_rule_test:
+      - {eval_time: 70m, alertname: DiskWentBack, exp_alerts: []}
   - name: SpoolDiskLow fires
     interval: 1m
     input_series:
@@ -37,15 +83,38 @@ tests:
           - exp_labels: {cluster: "main", instance: "mx1:9090", job: "mxfleet", severity: "warning"}
             exp_annotations:
               description: >-
-                When less than limits.disk_reserve_bytes is free, new mail is answered with 452, and
-                senders retry.
+                It has little free space or few free inodes, or will be full within 4 hours at the
+                rate of the last hour. Then new mail is answered with 452, and senders retry.
               runbook_url: "https://docs.example/mxfleet/runbooks/SpoolDiskLow.md"
-              summary: "The spool of mx1:9090 has 953.7MiB of free space"
+              summary: "The disk of mx1:9090 will soon be full"
+  - name: SpoolDiskLow fires (inodes)
+    interval: 1m
+    input_series:
+      - {series: 'mxfleet_spool_free_inodes{cluster="main", instance="mx1:9090", job="mxfleet"}', values: '10x20'}
+      - {series: 'mxfleet_spool_inodes{cluster="main", instance="mx1:9090", job="mxfleet"}', values: '1000x20'}
+    alert_rule_test:
+      - eval_time: 15m
+        alertname: SpoolDiskLow
+        exp_alerts:
+          - exp_labels: {cluster: "main", instance: "mx1:9090", job: "mxfleet", severity: "warning"}
+            exp_annotations:
+              description: >-
+                It has little free space or few free inodes, or will be full within 4 hours at the
+                rate of the last hour. Then new mail is answered with 452, and senders retry.
+              runbook_url: "https://docs.example/mxfleet/runbooks/SpoolDiskLow.md"
+              summary: "The disk of mx1:9090 will soon be full"
   - name: SpoolDiskLow is silent
     interval: 1m
     input_series:
       - {series: 'mxfleet_spool_free_bytes{cluster="main", instance="mx1:9090", job="mxfleet"}', values: '5e9x20'}
       - {series: 'mxfleet_spool_reserve_bytes{cluster="main", instance="mx1:9090", job="mxfleet"}', values: '268435456x20'}
+    alert_rule_test:
+      - {eval_time: 15m, alertname: SpoolDiskLow, exp_alerts: []}
+  - name: SpoolDiskLow is silent (inodes)
+    interval: 1m
+    input_series:
+      - {series: 'mxfleet_spool_free_inodes{cluster="main", instance="mx1:9090", job="mxfleet"}', values: '0x20'}
+      - {series: 'mxfleet_spool_inodes{cluster="main", instance="mx1:9090", job="mxfleet"}', values: '0x20'}
     alert_rule_test:
       - {eval_time: 15m, alertname: SpoolDiskLow, exp_alerts: []}
   - name: SpoolShareFull fires
@@ -69,29 +138,6 @@ tests:
       - {series: 'mxfleet_spool_shares_full{cluster="main", instance="mx1:9090", job="mxfleet"}', values: '0x5 1x2 0x15'}
     alert_rule_test:
       - {eval_time: 15m, alertname: SpoolShareFull, exp_alerts: []}
-  - name: SpoolInodesLow fires
-    interval: 1m
-    input_series:
-      - {series: 'mxfleet_spool_free_inodes{cluster="main", instance="mx1:9090", job="mxfleet"}', values: '10x20'}
-      - {series: 'mxfleet_spool_inodes{cluster="main", instance="mx1:9090", job="mxfleet"}', values: '1000x20'}
-    alert_rule_test:
-      - eval_time: 15m
-        alertname: SpoolInodesLow
-        exp_alerts:
-          - exp_labels: {cluster: "main", instance: "mx1:9090", job: "mxfleet", severity: "warning"}
-            exp_annotations:
-              description: >-
-                When none are left, new mail is answered with 452. mxfleet needs only a few inodes,
-                so something else has created many small files.
-              runbook_url: "https://docs.example/mxfleet/runbooks/SpoolInodesLow.md"
-              summary: "The spool of mx1:9090 has 1% of its inodes left"
-  - name: SpoolInodesLow is silent
-    interval: 1m
-    input_series:
-      - {series: 'mxfleet_spool_free_inodes{cluster="main", instance="mx1:9090", job="mxfleet"}', values: '0x20'}
-      - {series: 'mxfleet_spool_inodes{cluster="main", instance="mx1:9090", job="mxfleet"}', values: '0x20'}
-    alert_rule_test:
-      - {eval_time: 15m, alertname: SpoolInodesLow, exp_alerts: []}
   - name: SpoolOldMail fires
     interval: 1m
     input_series:
@@ -112,70 +158,49 @@ tests:
       - {series: 'mxfleet_spool_oldest_message_age_seconds{cluster="main", instance="mx1:9090", job="mxfleet"}', values: '200000x30'}
     alert_rule_test:
       - {eval_time: 20m, alertname: SpoolOldMail, exp_alerts: []}
-  - name: SpoolSyncSlow fires
+  - name: MessagesWithoutCopy fires
     interval: 1m
     input_series:
-      - {series: 'mxfleet_spool_fsync_duration_seconds_bucket{cluster="main", instance="mx1:9090", job="mxfleet", le="0.5"}', values: '0+0x30'}
-      - {series: 'mxfleet_spool_fsync_duration_seconds_bucket{cluster="main", instance="mx1:9090", job="mxfleet", le="1"}', values: '0+10x30'}
-      - {series: 'mxfleet_spool_fsync_duration_seconds_bucket{cluster="main", instance="mx1:9090", job="mxfleet", le="+Inf"}', values: '0+10x30'}
+      - series: 'mxfleet_messages_without_copy{job="mxfleet", instance="mx1", cluster="relay"}'
+        values: "0 7x20"
     alert_rule_test:
-      - eval_time: 25m
-        alertname: SpoolSyncSlow
+      - eval_time: 12m
+        alertname: MessagesWithoutCopy
         exp_alerts:
-          - exp_labels: {cluster: "main", instance: "mx1:9090", severity: "warning"}
+          - exp_labels: {severity: "warning", cluster: "relay"}
             exp_annotations:
               description: >-
-                Senders wait for the sync before they get a reply. The duration is the 99th
-                percentile.
-              runbook_url: "https://docs.example/mxfleet/runbooks/SpoolSyncSlow.md"
-              summary: "Syncing the spool of mx1:9090 takes 995ms"
-  - name: SpoolSyncSlow is silent
+                No other host could store a copy before the reply 250, or queued messages have had
+                no copy for ten minutes. They would be lost with the disk of their host.
+              runbook_url: "https://docs.example/mxfleet/runbooks/MessagesWithoutCopy.md"
+              summary: "Fleet relay has accepted mail that is on one disk only"
+  - name: MessagesWithoutCopy fires (at the 250)
     interval: 1m
     input_series:
-      - {series: 'mxfleet_spool_fsync_duration_seconds_bucket{cluster="main", instance="mx1:9090", job="mxfleet", le="0.01"}', values: '0+10x30'}
-      - {series: 'mxfleet_spool_fsync_duration_seconds_bucket{cluster="main", instance="mx1:9090", job="mxfleet", le="0.5"}', values: '0+10x30'}
-      - {series: 'mxfleet_spool_fsync_duration_seconds_bucket{cluster="main", instance="mx1:9090", job="mxfleet", le="+Inf"}', values: '0+10x30'}
+      - series: 'mxfleet_messages_accepted_without_copy_total{job="mxfleet", instance="mx1", cluster="relay"}'
+        values: "0x5 1x10"
     alert_rule_test:
-      - {eval_time: 25m, alertname: SpoolSyncSlow, exp_alerts: []}
-  - name: SpoolDamaged fires
-    interval: 1m
-    input_series:
-      - {series: 'mxfleet_spool_quarantined_records_total{cluster="main", instance="mx1:9090", job="mxfleet"}', values: '0x5 1x20'}
-    alert_rule_test:
-      - eval_time: 20m
-        alertname: SpoolDamaged
+      - eval_time: 7m
+        alertname: MessagesWithoutCopy
         exp_alerts:
-          - exp_labels: {cluster: "main", instance: "mx1:9090", job: "mxfleet", severity: "critical"}
+          - exp_labels: {severity: "warning", cluster: "relay"}
             exp_annotations:
               description: >-
-                Spool records had a wrong checksum, or a sync failed. Replace the disk.
-              runbook_url: "https://docs.example/mxfleet/runbooks/SpoolDamaged.md"
-              summary: "The disk of mx1:9090 loses or corrupts data"
-  - name: SpoolDamaged is silent
+                No other host could store a copy before the reply 250, or queued messages have had
+                no copy for ten minutes. They would be lost with the disk of their host.
+              runbook_url: "https://docs.example/mxfleet/runbooks/MessagesWithoutCopy.md"
+              summary: "Fleet relay has accepted mail that is on one disk only"
+  - name: MessagesWithoutCopy is silent
     interval: 1m
     input_series:
-      - {series: 'mxfleet_spool_quarantined_records_total{cluster="main", instance="mx1:9090", job="mxfleet"}', values: '3x30'}
-      - {series: 'mxfleet_spool_fsync_errors_total{cluster="main", instance="mx1:9090", job="mxfleet"}', values: '0x30'}
+      - series: 'mxfleet_messages_without_copy{job="mxfleet", instance="mx1", cluster="relay"}'
+        values: "0x5 9x3 0x10"
     alert_rule_test:
-      - {eval_time: 20m, alertname: SpoolDamaged, exp_alerts: []}
-  - name: LogLinesDropped fires
+      - {eval_time: 12m, alertname: MessagesWithoutCopy, exp_alerts: []}
+  - name: MessagesWithoutCopy is silent (at the 250)
     interval: 1m
     input_series:
-      - {series: 'mxfleet_log_lines_dropped_total{cluster="main", instance="mx1:9090", job="mxfleet"}', values: '0x5 7x20'}
+      - series: 'mxfleet_messages_accepted_without_copy_total{job="mxfleet", instance="mx1", cluster="relay"}'
+        values: "0x5 1x30"
     alert_rule_test:
-      - eval_time: 15m
-        alertname: LogLinesDropped
-        exp_alerts:
-          - exp_labels: {cluster: "main", instance: "mx1:9090", job: "mxfleet", severity: "warning"}
-            exp_annotations:
-              description: >-
-                The disk of the log is slow, full or failing. Mail is not affected.
-              runbook_url: "https://docs.example/mxfleet/runbooks/LogLinesDropped.md"
-              summary: "mx1:9090 lost records of its delivery log or trace"
-  - name: LogLinesDropped is silent
-    interval: 1m
-    input_series:
-      - {series: 'mxfleet_log_lines_dropped_total{cluster="main", instance="mx1:9090", job="mxfleet"}', values: '7x30'}
-      - {series: 'mxfleet_trace_records_dropped_total{cluster="main", instance="mx1:9090", job="mxfleet"}', values: '0x30'}
-    alert_rule_test:
-      - {eval_time: 15m, alertname: LogLinesDropped, exp_alerts: []}
+      - {eval_time: 20m, alertname: MessagesWithoutCopy, exp_alerts: []}

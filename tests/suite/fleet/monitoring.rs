@@ -136,7 +136,7 @@ fn a_healthy_fleet_is_fully_monitored_and_raises_no_alert() {
     }
     assert_eq!(prometheus.targets(), (6, Vec::new()));
     let (rules, sick) = prometheus.rule_health();
-    assert!(rules > 50 && sick.is_empty(), "{rules} rules, {sick:?}");
+    assert!(rules > 40 && sick.is_empty(), "{rules} rules, {sick:?}");
     assert_eq!(prometheus.query(r#"probe_success{job="mxfleet-smtp"} == 1"#).len(), 3);
     let mut alerts = prometheus.alerts();
     alerts.retain(|(name, _)| !OF_THE_MACHINE.contains(&name.as_str()));
@@ -195,14 +195,7 @@ fn series_are_few_and_name_nobody(metrics: &str) {
 }
 
 /// Alerts about a slow machine or a shared disk, which the test machine may cause.
-const OF_THE_MACHINE: &[&str] = &[
-    "AcceptSlow",
-    "PeerSlow",
-    "RaftSyncSlow",
-    "RuntimeSaturated",
-    "SpoolGrowing",
-    "SpoolSyncSlow",
-];
+const OF_THE_MACHINE: &[&str] = &["HostOverloaded", "SpoolDiskLow"];
 
 #[test]
 fn urgent_problems_raise_alerts_and_an_hour_of_health_does_not() {

@@ -91,7 +91,7 @@ fn every_alert_is_tested_to_fire_and_to_be_silent() {
 fn every_alert_has_a_severity_a_description_and_a_runbook() {
     let rules = read(&ops("prometheus/alerts.yml"));
     let alerts = alerts();
-    assert!(alerts.len() > 35, "{alerts:?}");
+    assert!(alerts.len() > 30, "{alerts:?}");
     for rule in rules.split("- alert: ").skip(1) {
         let name = rule.lines().next().unwrap();
         for word in ["severity: ", "summary: ", "description: "] {

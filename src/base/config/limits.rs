@@ -44,11 +44,13 @@ limits! {
     // Sessions: what one client may do.
     /// Longest command line, CRLF included. RFC 5321 requires 512; extensions add to it.
     command_bytes_max: usize = 2 * KIB, 512..;
-    /// Longer command lines are answered 500 up to this length, and 421 beyond it.
+    /// Longer command lines are answered 500 up to this length, and 421 beyond it, so that a line
+    /// cannot be endless.
     command_discard_bytes_max: u64 = MIB, 0..;
-    /// Commands in one session before 421.
+    /// Commands in one session before 421, so that no session lasts forever.
     session_commands_max: u32 = 100_000, 1..;
-    /// Rejected or unknown commands in one session before 421.
+    /// Rejected or unknown commands in one session before 421, as in Postfix. It slows down
+    /// dictionary attacks; a lower value hurts mailing lists with old addresses.
     session_errors_max: u32 = 20, 0..;
     /// Messages in one session before 421, announced with MAILMAX (RFC 9422).
     session_messages_max: u32 = 25_000, 1..;
@@ -60,7 +62,8 @@ limits! {
     /// Memory of all envelopes being received, not counting the first 4 KiB of each. When it is
     /// used up, long lists of recipients are answered 452 and other mail passes.
     all_envelopes_bytes_max: usize = 64 * KIB * KIB, 0..;
-    /// Concurrent sessions; more are greeted with 421.
+    /// Concurrent sessions; more are greeted with 421. Each needs a file descriptor and 20 to
+    /// 300 KiB of memory.
     sessions_max: usize = 5000, 1..;
     /// Concurrent sessions of one client (IPv4 address or IPv6 /64) while the host is crowded; more
     /// are greeted with 421. The networks around it have a multiple: IPv4 /24 and IPv6 /56 twice,
@@ -73,9 +76,9 @@ limits! {
     /// applies, and silent clients are closed after `crowded_timeout`. Below it, large providers
     /// may use as many sessions as they want.
     sessions_crowded_percent: usize = 80, 0..=100;
-    /// Longest silence of a client while the host is crowded.
+    /// Longest silence of a client while the host is crowded, as in Postfix under stress.
     crowded_timeout: Duration = 10 * SECOND, MILLISECOND..;
-    /// Size of one message, announced with SIZE.
+    /// Size of one message, announced with SIZE. With a higher value the disk fills sooner.
     message_bytes_max: u64 = 50 * MIB, MIB / 16..;
     /// Size of the header of a message, as in Exchange. DKIM and filters need it in memory, and
     /// what they cannot see must not be delivered.
@@ -86,17 +89,19 @@ limits! {
     /// Memory of all headers being received, not counting the first 64 KiB of each. When it is used
     /// up, messages with larger headers are answered 452 and other mail passes.
     all_headers_bytes_max: usize = 64 * KIB * KIB, 0..;
-    /// Longer messages are answered 552 up to this many bytes too many, and 421 beyond that.
+    /// A message that is too long is read to its end, so that the client gets the reply 552. If it
+    /// is too long by more than this, the session ends with 421.
     discard_bytes_max: u64 = GIB, 0..;
     /// Received fields in a message before it is rejected as a loop (RFC 5321 section 6.3).
     hops_max: usize = 100, 1..;
-    /// Received fields written by this host before a message is rejected as a loop.
+    /// Received fields written by this host before a message is rejected as a loop. Forwarded mail
+    /// can pass more than once.
     own_hops_max: usize = 4, 0..;
     /// Pause before the banner for new clients. One that sends something during it is disconnected.
     greet_pause: Duration = 2 * MILLISECOND, Duration::ZERO..;
-    /// Time for one command line, from our last reply to its CRLF.
+    /// Time for one command line, from our last reply to its CRLF (RFC 5321 section 4.5.3.2.7).
     command_timeout: Duration = 5 * MINUTE, MILLISECOND..;
-    /// Longest silence during DATA or BDAT.
+    /// Longest silence during DATA or BDAT, so that a dead client frees its session.
     data_idle_timeout: Duration = 3 * MINUTE, MILLISECOND..;
     /// How long a client may send the text of a message slower than `data_rate_min`. Faster phases
     /// make up for slower ones.
@@ -106,31 +111,32 @@ limits! {
     /// After closing a session we discard what the client still sends for this time. Otherwise a
     /// TCP reset could destroy our last reply.
     linger_timeout: Duration = 2 * SECOND, Duration::ZERO..;
-    /// Pause after `accept` failed for lack of file descriptors or memory.
+    /// Pause after `accept` failed for lack of file descriptors or memory. It prevents a busy loop.
     accept_pause: Duration = 100 * MILLISECOND, MILLISECOND..;
-    /// Time for a TLS handshake.
+    /// Time for a TLS handshake, so that a stalled one frees its connection.
     tls_handshake_timeout: Duration = 30 * SECOND, MILLISECOND..;
-    /// Time for running transactions to finish when the node stops.
+    /// Time for running transactions to finish when the node stops. Keep it well below the time
+    /// after which the supervisor kills the node.
     shutdown_timeout: Duration = 30 * SECOND, Duration::ZERO..;
     /// A starting node waits this long for the latest replicated state before it accepts mail. An
     /// election takes two seconds. Without a quorum it then uses the last state it has.
     catch_up_timeout: Duration = 5 * SECOND, Duration::ZERO..;
 
     // Spool: disk and memory of queued messages.
-    /// Size of one segment file, preallocated.
+    /// Size of one segment file, preallocated. The spool takes and frees disk space in such steps.
     segment_bytes: u64 = 64 * MIB, MIB..;
-    /// Free disk space below which mail is answered 452.
+    /// Free disk space below which mail is answered 452, so that results can still be recorded.
     disk_reserve_bytes: u64 = 256 * MIB, 0..;
     /// Percentage of the disk space not used by others that the queued mail of one customer may
     /// use. Beyond it its recipients are answered 452, so that one failing server cannot block all.
     spool_share_percent: u64 = 20, 0..=100;
     /// Queued mail to our own role addresses. Anybody can write to them.
     role_waiting_bytes_max: u64 = 64 * MIB, 0..;
-    /// Size of a message to our own postmaster while no operators are configured.
+    /// Size of a message to our own postmaster while no operators are configured to read it.
     unread_message_bytes_max: u64 = MIB, 0..;
     /// Messages up to this size are one record, and are first delivered from memory.
     inline_message_bytes_max: usize = 64 * KIB, 0..;
-    /// Memory for the texts of messages that were just received.
+    /// Memory for the texts of messages that were just received. It saves reading them from disk.
     fresh_cache_bytes_max: usize = 64 * KIB * KIB, 0..;
     /// Text waiting to be written to disk; beyond it clients wait.
     spool_queue_bytes_max: usize = 64 * KIB * KIB, 0..;
@@ -139,7 +145,8 @@ limits! {
     /// Status updates waiting for a failing disk. Beyond it, updates that only postpone a retry
     /// are dropped.
     status_updates_waiting_max: usize = 100_000, 0..;
-    /// Segments with a smaller percentage of live data are compacted.
+    /// Segments with a smaller percentage of live data are compacted. More saves disk space, and
+    /// costs writes.
     compact_live_percent: u64 = 50, 0..=100;
     /// Text of delivered messages is removed from the disk after this time. Compaction takes up to
     /// 15 minutes more, so that no text is left an hour after delivery.
@@ -147,54 +154,55 @@ limits! {
     /// Size of the record of ended messages, 16 bytes for each one of this host and each copy. A
     /// host that is away until its copies are no longer in the record delivers them again.
     ended_bytes_max: u64 = 128 * MIB, 64 * KIB as u64..;
-    /// Bytes per second that compaction may write.
+    /// Bytes per second that compaction may write, so that it does not delay new mail.
     compact_bytes_per_second: u64 = 16 * MIB, 1..;
 
     // Delivery.
-    /// Concurrent connections to customers' servers.
+    /// Concurrent connections to all customers' servers together. Each needs a file descriptor.
     outbound_connections_max: usize = 2000, 1..;
-    /// Concurrent connections to a destination before its capacity is known.
+    /// Concurrent connections to a destination before its capacity is known, as in Postfix.
     initial_destination_concurrency: u32 = 5, 1..;
-    /// Messages on one connection before it is closed.
+    /// Messages on one connection before it is closed, so that no connection lasts forever.
     messages_per_connection_max: u32 = 1000, 1..;
     /// Recipients that a server may reject on one connection before we close it. Servers slow down
     /// clients with many unknown recipients: Postfix does from the tenth error on.
     rejections_per_connection_max: usize = 8, 1..;
-    /// An idle connection is closed after this time.
+    /// An idle connection is closed after this time, as in Postfix. Until then new mail reuses it.
     connection_idle_timeout: Duration = 2 * SECOND, Duration::ZERO..;
-    /// Time for a TCP connect.
+    /// Time for a TCP connect, as in Postfix.
     connect_timeout: Duration = 30 * SECOND, MILLISECOND..;
     /// Time for the banner and the replies to EHLO, MAIL and RCPT (RFC 5321 section 4.5.3.2).
     reply_timeout: Duration = 5 * MINUTE, MILLISECOND..;
-    /// Time for the reply to DATA.
+    /// Time for the reply to DATA (RFC 5321 section 4.5.3.2.4).
     data_reply_timeout: Duration = 2 * MINUTE, MILLISECOND..;
-    /// Time for sending one block of text.
+    /// Time for sending one block of text (RFC 5321 section 4.5.3.2.5).
     data_block_timeout: Duration = 3 * MINUTE, MILLISECOND..;
-    /// Time for the reply to the final dot.
+    /// Time for the reply to the final dot (RFC 5321 section 4.5.3.2.6). Less causes duplicates.
     final_reply_timeout: Duration = 10 * MINUTE, MILLISECOND..;
-    /// Size of one reply, all lines together.
+    /// Size of one reply, all lines together, so that a server cannot fill the memory.
     reply_bytes_max: usize = 8 * KIB, 512..;
-    /// Lines of one reply.
+    /// Lines of one reply, so that it cannot be endless.
     reply_lines_max: usize = 128, 1..;
     /// Commands sent before their replies are read. With more, both sides could wait for each other
     /// with full buffers (RFC 2920 section 3.1).
     pipelined_commands_max: usize = 100, 1..;
-    /// Time for a last reply after QUIT or a failed write.
+    /// Time for a last reply after QUIT or a failed write. It is short, since it rarely matters.
     last_reply_timeout: Duration = 2 * SECOND, MILLISECOND..;
     /// First pause before an unreachable destination is tried again; it doubles each time.
     probe_pause_min: Duration = 5 * SECOND, MILLISECOND..;
-    /// Longest pause before an unreachable destination is tried again.
+    /// Longest pause before an unreachable destination is tried again. After a repair, its mail
+    /// can wait this long.
     probe_pause_max: Duration = 5 * MINUTE, MILLISECOND..;
     /// Delivery results waiting to be recorded by the blacklist; beyond it connections wait.
     results_waiting_max: usize = 1000, 1..;
-    /// Servers tried in one attempt to deliver a message.
+    /// Servers tried in one attempt to deliver a message. Each can cost a timeout.
     servers_per_attempt_max: usize = 10, 1..;
     /// Lines waiting to be written to the delivery log, and to the log of the node; more are
     /// dropped and counted.
     log_lines_max: usize = 10_000, 1..;
-    /// Addresses tried for one server name.
+    /// Addresses tried for one server name, so that other servers get a turn.
     addresses_per_host_max: usize = 4, 1..;
-    /// Time for one DNS lookup with all its retries.
+    /// Time for one DNS lookup with all its retries. Then it fails temporarily.
     dns_timeout: Duration = 10 * SECOND, MILLISECOND..;
     /// Memory for DNS answers, which senders can fill. It is enough for 25,000 usual ones.
     dns_cache_bytes_max: usize = 32 * KIB * KIB, 64 * KIB..;
@@ -207,7 +215,8 @@ limits! {
     /// DNS lookups for one message. RFC 7208 section 4.6.4 allows SPF ten terms, some of which need
     /// several.
     authentication_lookups_max: usize = 40, 0..;
-    /// DKIM signatures verified, those of the author's and the sender's domain first.
+    /// DKIM signatures verified, those of the author's and the sender's domain first. Each costs a
+    /// DNS lookup and processor time.
     authentication_signatures_max: usize = 5, 0..;
     /// DKIM keys of all messages that are looked up beside the first key of each. Then the keys
     /// of a message are looked up in turn. Each lookup needs up to three sockets.
@@ -235,7 +244,7 @@ limits! {
     /// Calls of the webhook per hour; the next one then reports how many were left out. Customers
     /// are counted separately.
     webhook_alerts_max: usize = 10, 0..;
-    /// How much of a message operators receive.
+    /// How much of a message operators receive. Anybody can write to them.
     role_copy_bytes_max: usize = KIB * KIB, 0..;
 
     // Monitoring.
@@ -248,11 +257,12 @@ limits! {
     // Callouts.
     /// Time for a callout, connection included. Then the recipient is accepted.
     callout_timeout: Duration = 5 * SECOND, MILLISECOND..;
-    /// Concurrent connections for callouts to the servers of one domain.
+    /// Concurrent connections for callouts to the servers of one domain. More means more load
+    /// there during a dictionary attack.
     callout_connections_max: usize = 4, 1..;
     /// Callouts waiting for the servers of one domain; further recipients are accepted.
     callouts_waiting_max: usize = 100, 0..;
-    /// Pause in callouts to a server that did not answer.
+    /// Pause in callouts to a server that did not answer, so that clients do not wait for it.
     callout_pause: Duration = 30 * SECOND, Duration::ZERO..;
 
     // Trace, logs and VERP reports.
@@ -261,7 +271,7 @@ limits! {
     /// Size of the trace, which also uses at most a tenth of the disk. The oldest days are deleted
     /// before `trace.retention` if it is larger.
     trace_bytes_max: u64 = 20 * GIB, MIB..;
-    /// A stopping node waits this long for each log to be written.
+    /// A stopping node waits this long for each log to be written, in case its reader hangs.
     log_flush_timeout: Duration = 5 * SECOND, Duration::ZERO..;
     /// Remembered reports to VERP return paths, so that none counts twice. More are ignored.
     verp_reports_max: usize = 1_000_000, 0..;
@@ -275,23 +285,23 @@ limits! {
     /// Connections of one client network, with multiples as in `sessions_per_network_max`; a
     /// browser opens six. Behind a proxy, concurrent requests.
     http_connections_per_network_max: usize = 16, 1..;
-    /// Time for a request header.
+    /// Time for a request header, so that slow clients cannot occupy the connections.
     http_header_timeout: Duration = 30 * SECOND, MILLISECOND..;
 
     // Blacklist.
     /// Rejections waiting to be reported to the fleet; beyond it the oldest are dropped, counted.
     blacklist_backlog_max: usize = 200_000, 1..;
-    /// Rejections are collected for this time and reported together.
+    /// Rejections are collected for this time and reported together, which saves Raft commands.
     blacklist_batch_delay: Duration = 20 * MILLISECOND, Duration::ZERO..;
     /// Blacklisted recipients waiting for a check whether their server accepts them again, for each
     /// server. More are dropped; the next message for them starts another check.
     blacklist_checks_waiting_max: usize = 200, 0..;
-    /// Pause between two such checks of one server.
+    /// Pause between two such checks of one server, to limit its load.
     blacklist_check_pause: Duration = 500 * MILLISECOND, Duration::ZERO..;
     /// Time between a recipient's last rejection and its check, so that a short outage of the
     /// server's directory is over.
     blacklist_check_delay: Duration = 10 * SECOND, Duration::ZERO..;
-    /// Time between two checks of the same recipient.
+    /// Time between two checks of the same recipient. A new mailbox can stay blocked this long.
     blacklist_check_interval: Duration = HOUR, Duration::ZERO..;
     /// Other observations about recipients waiting to be reported to the fleet; more are dropped
     /// and counted.

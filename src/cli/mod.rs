@@ -121,6 +121,11 @@ enum Subject {
     LocalStore { folder: PathBuf },
 }
 
+/// All commands with their options and help texts.
+pub fn command() -> clap::Command {
+    Cli::command()
+}
+
 /// Run the command line.
 pub fn main() -> ExitCode {
     private::restrict_new_files();
@@ -133,8 +138,8 @@ pub fn main() -> ExitCode {
         Subject::Cluster(cluster::Verb::Offline(verb)) => return cluster::run_offline(&verb),
         Subject::Classify(args) => return finish(classify::classify(&args)),
         Subject::ClassifyDsn(args) => return finish(classify::dsn(&args)),
-        Subject::Completions(args) => return finish(generate::completions(Cli::command(), &args)),
-        Subject::Man(args) => return finish(generate::man(Cli::command(), &args)),
+        Subject::Completions(args) => return finish(generate::completions(command(), &args)),
+        Subject::Man(args) => return finish(generate::man(command(), &args)),
         Subject::LocalStore { folder } => return finish(store::serve(&folder).map_err(Into::into)),
         Subject::Cluster(cluster::Verb::Call(call)) => Call::Cluster(call),
         Subject::Call(call) => call,

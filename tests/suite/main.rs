@@ -78,6 +78,7 @@ mod operations {
     mod operator_mistakes;
     mod packages;
     mod queues;
+    mod reference;
     mod stop;
     mod supervision;
     mod trace;

@@ -3,8 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use crate::support::node::PROGRAM;
-use crate::support::process::{attempt, output, stderr};
+use crate::support::process::output;
 use crate::support::scratch;
 use mxfleet::base::telemetry::metrics::NAMES;
 use serde_json::Value;
@@ -120,54 +119,6 @@ fn every_alert_has_a_severity_a_description_and_a_runbook() {
             assert!(book.contains(part), "{name} has no {part}");
         }
     }
-}
-
-#[test]
-fn commands_in_documents_exist() {
-    let pages = ["runbooks", "docs/guides"].into_iter().flat_map(files).map(|(_, path)| path);
-    let mut commands = BTreeSet::new();
-    for path in pages.chain([ops("docs/install.md")]) {
-        let text = read(&path).replace("\\\n", " ");
-        let joined = |code: &str| code.split_whitespace().collect::<Vec<_>>().join(" ");
-        // Code blocks and the text around them alternate. In the text, code may span lines.
-        let lines = text.split("```").enumerate().flat_map(|(number, part)| match number % 2 {
-            0 => part.split('`').skip(1).step_by(2).map(joined).collect::<Vec<_>>(),
-            _ => part.lines().map(|line| line.trim().to_owned()).collect(),
-        });
-        for line in lines {
-            let Some(command) = line.strip_prefix("mxfleet ") else { continue };
-            commands.insert(command.split(['#', '>']).next().unwrap().trim().to_owned());
-        }
-    }
-    assert!(commands.len() > 15, "{commands:?}");
-    for command in commands {
-        let words = words(&command);
-        let words: Vec<&str> = words.iter().map(String::as_str).collect();
-        let done = attempt(PROGRAM, &[&["--admin", "/nobody/listens"], &words[..]].concat());
-        // Exit code 2 is a usage error. Without a node the code is 1, and without the file 78.
-        // The text may name a command without its arguments, or a group of commands.
-        let error = stderr(&done);
-        let is_known =
-            ["required arguments", "\nCommands:\n"].iter().any(|part| error.contains(part));
-        let is_valid = done.status.code() != Some(2) || is_known;
-        assert!(is_valid, "mxfleet {command}: {error}");
-        assert!(!done.status.success(), "mxfleet {command} did something");
-    }
-}
-
-/// Split a command line; quotes group words.
-fn words(line: &str) -> Vec<String> {
-    let mut words = vec![String::new()];
-    let mut quoted = false;
-    for c in line.chars() {
-        match c {
-            '"' => quoted = !quoted,
-            ' ' if !quoted => words.push(String::new()),
-            c => words.last_mut().unwrap().push(c),
-        }
-    }
-    words.retain(|word| !word.is_empty());
-    words
 }
 
 /// Metrics of the process library, of Prometheus and of the exporter.

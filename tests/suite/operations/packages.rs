@@ -46,6 +46,7 @@ fn the_debian_package_is_complete_and_works() {
         "./usr/share/zsh/vendor-completions/_mxfleet",
         "./usr/share/fish/vendor_completions.d/mxfleet.fish",
         "./usr/share/doc/mxfleet/ops/runbooks/MxfleetNodeDown.md",
+        "./usr/share/doc/mxfleet/ops/docs/reference/limits.md",
         "./usr/share/doc/mxfleet/changelog.gz",
     ] {
         let owned = |line: &str| line.ends_with(path) && line.contains(" root/root ");

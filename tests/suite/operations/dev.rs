@@ -1,4 +1,4 @@
-//! `mxfleet dev`, as described in the README.
+//! `mxfleet dev`, as described in the quick start.
 
 use std::path::Path;
 use std::time::Duration;
@@ -129,7 +129,7 @@ fn a_fleet_of_three_relays_through_every_node_and_survives_a_kill() {
     let reply = Smtp::greeted(smtp).envelope("a@sender.test", &["user@elsewhere.test"]);
     assert_eq!(reply[1].code, 550, "{reply:?}");
 
-    // Kill a node and start it again, as described in the README.
+    // Kill a node and start it again, as described in the quick start.
     let old = dev.node(1)["pid"].as_u64().unwrap();
     assert_succeeds("kill", &attempt("kill", &["-9", &old.to_string()]));
     eventually("fleet.json without it", UP, || dev.node(1)["pid"].is_null());

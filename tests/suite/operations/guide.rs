@@ -168,6 +168,7 @@ const DRAIN: &str = "guides/drain.md";
 const MIGRATION: &str = "guides/migration.md";
 const BY_HAND: &str = "guides/manual-dns.md";
 const LOST_HOST: &str = "guides/lost-host.md";
+const COPIES: &str = "guides/copies.md";
 const ADD_HOST: &str = "guides/add-host.md";
 const STOLEN: &str = "guides/stolen-host.md";
 const LOST_QUORUM: &str = "guides/lost-quorum.md";
@@ -218,7 +219,7 @@ fn every_command_of_the_guide_works() {
     site.follow(LOST_HOST, 0..1);
     site.follow(ADD_HOST, 0..2);
     site.await_voters("mx3", 3);
-    site.follow(LOST_HOST, 1..2);
+    site.follow(COPIES, 0..1);
     site.follow(STOLEN, 0..1);
     site.mail_passes("192.0.2.3");
     site.follow(BY_HAND, 0..2);

@@ -1,4 +1,4 @@
-//! Stage 4: the durable queue of one host.
+//! The durable queue of one host.
 //!
 //! One writer thread appends messages to segment files and syncs once for all waiting messages
 //! (group commit). Changes of state are appended as well and are covered by the next sync. Memory

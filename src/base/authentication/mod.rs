@@ -1,8 +1,8 @@
-//! Between stages 2 and 4: is a message from its sender's domain? SPF (RFC 7208) of MAIL FROM, DKIM
+//! Is a message from its sender's domain? SPF (RFC 7208) of MAIL FROM, DKIM
 //! (RFC 6376) and DMARC.
 //!
 //! Customers' servers can rely on the result, and it decides whether a bounce would reach the real
-//! sender (stage 9a). No message is rejected for it. After an error or a timeout the result is
+//! sender. No message is rejected for it. After an error or a timeout the result is
 //! `temperror`. An operator can restrict the checks to mail for which the bounce policy may need
 //! them (`filter.authentication`).
 //!

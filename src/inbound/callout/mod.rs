@@ -1,4 +1,4 @@
-//! Stage 3, for domains that want it: callout verification. The customer's server is asked whether
+//! Callout verification, for domains that want it. The customer's server is asked whether
 //! a recipient exists while the client waits.
 //!
 //! A callout is MAIL FROM:<> and RCPT TO, by the route and TLS policy of the domain, on connections

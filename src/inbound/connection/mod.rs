@@ -1,4 +1,4 @@
-//! Stage 1: accepts connections within their limits, and connects each socket with a
+//! Accepts connections within their limits, and connects each socket with a
 //! [`Session`](crate::inbound::session::Session).
 
 mod conversation;

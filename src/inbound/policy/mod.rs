@@ -1,4 +1,4 @@
-//! Stage 3: decides which recipients are accepted. An ordered list of pure checks is run, and the
+//! Decides which recipients are accepted. An ordered list of pure checks is run, and the
 //! first that fails decides. `mxfleet explain rcpt` shows its name.
 //!
 //! **Invariant:** mail is accepted only for customers' domains, for role addresses of the service

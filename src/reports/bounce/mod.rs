@@ -1,4 +1,4 @@
-//! What follows a delivery (stage 9): DSNs to senders, and bounces from customers' servers.
+//! What follows a delivery: DSNs to senders, and bounces from customers' servers.
 //!
 //! [`ResultReporter`] receives the results from the queue manager. [`policy`] decides whether a
 //! sender is notified, [`dsn`] composes the message, and [`Notifier`] stores it. [`CrashRecovery`]

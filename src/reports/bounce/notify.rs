@@ -1,4 +1,4 @@
-//! Notifies the sender of a message about its recipients (stage 9).
+//! Notifies the sender of a message about its recipients.
 //!
 //! [`policy`] decides whether the sender is notified. The DSN is stored in the spool and then
 //! delivered as any other message. The trace records whether the sender was notified.

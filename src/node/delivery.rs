@@ -86,7 +86,7 @@ impl Delivery {
         let connections = Arc::new(FleetConnections::new(cluster.clone()));
         let queue = QueueManager::new(worker::Parts {
             connections: Arc::<FleetConnections>::clone(&connections),
-            results: Arc::new(ResultReporter::new(
+            reporter: Arc::new(ResultReporter::new(
                 Arc::clone(&notifier),
                 blacklist.clone(),
                 cluster.clone(),

@@ -16,8 +16,8 @@ pub mod parameters;
 pub mod parse;
 pub mod rejections;
 pub mod reply;
-pub mod response;
 pub mod role;
+pub mod stage;
 pub mod xtext;
 
 pub use address::{Address, AddressError};
@@ -32,8 +32,8 @@ pub use insertion::{Inserter, Insertion};
 pub use parse::{Garbage, ReplyParser};
 pub use rejections::{RejectionKind, RejectionLog};
 pub use reply::{Enhanced, Reply, is_unprintable};
-pub use response::{Answer, Response, Stage};
 pub use role::Role;
+pub use stage::{Answer, Response, Stage};
 
 /// What follows the hostname in the greeting of every host. Hosts recognize each other by it.
 pub const GREETING: &str = "ESMTP mxfleet";

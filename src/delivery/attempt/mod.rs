@@ -111,7 +111,7 @@ pub struct Unavailable {
 }
 
 /// The replies to one attempt.
-pub struct Replies {
+pub struct AttemptResults {
     /// The recipients that the server replied to.
     pub results: Vec<RecipientResult>,
     /// Recipients that the server was not asked about.
@@ -132,7 +132,7 @@ pub struct Replies {
     pub generated: Vec<Queued>,
 }
 
-impl Replies {
+impl AttemptResults {
     /// No replies yet.
     pub fn none(recipients: &[u32]) -> Self {
         Self {
@@ -164,7 +164,7 @@ impl Replies {
 
     /// Add what earlier servers replied about recipients that have no result here. `earlier` has no
     /// final results.
-    pub fn merge(&mut self, earlier: Replies) {
+    pub fn merge(&mut self, earlier: AttemptResults) {
         for earlier in earlier.results {
             let recipient = earlier.recipient;
             if let Some(result) = self.results.iter_mut().find(|r| r.recipient == recipient) {
@@ -235,8 +235,8 @@ mod tests {
 
     /// Rejections at RCPT, and positive replies to the final dot. `untried`: the recipients that
     /// the server was not asked about.
-    pub(super) fn replies(codes: &[u16], untried: &[u32]) -> Replies {
-        let mut replies = Replies::none(untried);
+    pub(super) fn replies(codes: &[u16], untried: &[u32]) -> AttemptResults {
+        let mut replies = AttemptResults::none(untried);
         for (recipient, code) in (0..).zip(codes) {
             let reply = Reply { code: *code, enhanced: None, lines: vec!["text".to_owned()] };
             let stage = if *code < 400 { Stage::FinalDot } else { Stage::Rcpt };

@@ -1,6 +1,6 @@
 //! Decides which recipients are offered to which server during one attempt. Pure.
 
-use super::{RecipientResult, Replies};
+use super::{AttemptResults, RecipientResult};
 
 /// The most servers that may reject this relay before the attempt ends.
 const REJECTIONS_MAX: u32 = 2;
@@ -65,7 +65,7 @@ impl Progress {
     }
 
     /// Decide what follows a transaction.
-    pub fn advance(&mut self, replies: &Replies) -> NextStep {
+    pub fn advance(&mut self, replies: &AttemptResults) -> NextStep {
         self.server.recipients_max = recipients_max(replies).or(self.server.recipients_max);
         self.rejections += u32::from(replies.rejects_relay());
         let ended = replies.results.iter().filter(|result| !result.verdict.may_try_next_server());
@@ -78,8 +78,8 @@ impl Progress {
         step
     }
 
-    fn step(&mut self, replies: &Replies) -> NextStep {
-        let Replies { results, untried, .. } = replies;
+    fn step(&mut self, replies: &AttemptResults) -> NextStep {
+        let AttemptResults { results, untried, .. } = replies;
         let is_open = |result: &RecipientResult| result.verdict.may_try_next_server();
         if self.open.is_empty() || results.iter().any(RecipientResult::is_unconfirmed) {
             return NextStep::Finish;
@@ -105,7 +105,7 @@ impl Progress {
 
 /// How many recipients the server seems to accept in one transaction: it accepted some, and
 /// deferred all others after them. Some servers reply `451` instead of `452 4.5.3` for that.
-fn recipients_max(replies: &Replies) -> Option<usize> {
+fn recipients_max(replies: &AttemptResults) -> Option<usize> {
     let accepted = replies.results.iter().filter(|result| result.is_delivered()).count();
     (accepted > 0 && replies.results.last().is_some_and(RecipientResult::is_deferred))
         .then_some(accepted)

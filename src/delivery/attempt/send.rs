@@ -2,7 +2,7 @@
 
 use futures_util::future::BoxFuture;
 
-use super::{LoadedMessage, Replies};
+use super::{AttemptResults, LoadedMessage};
 use crate::base::smtp::Envelope;
 use crate::delivery::client::{Answer, Connection, Outgoing};
 use crate::spool::EntryId;
@@ -31,8 +31,8 @@ pub async fn send(
     connection: &mut Connection,
     message: &LoadedMessage,
     recipients: &[u32],
-) -> Replies {
-    let mut replies = Replies::none(recipients);
+) -> AttemptResults {
+    let mut replies = AttemptResults::none(recipients);
     let envelope = message.envelope_for(&message.envelope).await;
     loop {
         let outgoing = Outgoing {
@@ -65,8 +65,8 @@ pub async fn send_separately(
     id: EntryId,
     message: &LoadedMessage,
     recipients: &[u32],
-) -> Replies {
-    let mut replies = Replies::none(recipients);
+) -> AttemptResults {
+    let mut replies = AttemptResults::none(recipients);
     while let Some(recipient) = replies.untried.first().copied() {
         let envelope: Envelope = return_paths.envelope(id, message, recipient).await;
         let envelope = message.envelope_for(&envelope).await;

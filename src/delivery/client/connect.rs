@@ -25,7 +25,7 @@ const SILENCE: Duration = Duration::from_secs(1);
 const LATE_REPLIES_MAX: usize = 50;
 
 /// Why a connection could not be opened.
-pub(super) enum Failure {
+pub(super) enum OpenError {
     /// The response for every recipient.
     Final(Response),
     /// EHLO failed. The client retries with HELO, which old servers and firewalls support.
@@ -35,17 +35,17 @@ pub(super) enum Failure {
     Tls(TlsFault),
 }
 
-impl From<Response> for Failure {
+impl From<Response> for OpenError {
     fn from(response: Response) -> Self {
         Self::Final(response)
     }
 }
 
-impl From<Failure> for Response {
-    fn from(failure: Failure) -> Self {
+impl From<OpenError> for Response {
+    fn from(failure: OpenError) -> Self {
         match failure {
-            Failure::Final(response) | Failure::Ehlo(response) => response,
-            Failure::Tls(fault) => Self::broken(Stage::StartTls, fault.why),
+            OpenError::Final(response) | OpenError::Ehlo(response) => response,
+            OpenError::Tls(fault) => Self::broken(Stage::StartTls, fault.why),
         }
     }
 }
@@ -109,18 +109,18 @@ impl Client {
                     let no_tls = no_tls.filter(|_| workarounds.lacks(StartTls));
                     return Ok(Opened { no_tls, is_trial: workarounds != first, ..opened });
                 }
-                Err(Failure::Ehlo(response)) if is_opportunistic && no_ehlo.is_none() => {
+                Err(OpenError::Ehlo(response)) if is_opportunistic && no_ehlo.is_none() => {
                     no_ehlo = Some(response);
                     workarounds = workarounds.without(Ehlo);
                 }
                 // EHLO may have failed only once, and some servers do not accept HELO.
-                Err(Failure::Final(Response { stage: Stage::Helo, .. }))
+                Err(OpenError::Final(Response { stage: Stage::Helo, .. }))
                     if workarounds.lacks(Ehlo) && no_ehlo.is_none() =>
                 {
                     self.known.forget(hop);
                     workarounds = workarounds.with(Ehlo);
                 }
-                Err(Failure::Final(response) | Failure::Ehlo(response)) => {
+                Err(OpenError::Final(response) | OpenError::Ehlo(response)) => {
                     // Some servers allow one connection, and notice late that the last one ended.
                     let is_new = client.is_none() && workarounds != self.known_workarounds(hop);
                     if response.stage <= Stage::Banner && is_new {
@@ -128,7 +128,7 @@ impl Client {
                     }
                     return Err(no_ehlo.unwrap_or(response));
                 }
-                Err(Failure::Tls(fault)) => {
+                Err(OpenError::Tls(fault)) => {
                     let why = match no_tls.take() {
                         Some(first) if first != fault.why => format!("{first}; {}", fault.why),
                         _ => fault.why,
@@ -158,7 +158,7 @@ impl Client {
         workarounds: Workarounds,
         client: Option<IpAddr>,
         observer: Observer<'_>,
-    ) -> Result<Opened, Failure> {
+    ) -> Result<Opened, OpenError> {
         let stream = self.dial(hop.address).await.map_err(broken(Stage::Connect))?;
         observer(Progress::Connected);
         let mut wire = Wire::new(Socket::Plain(stream), &self.limits);
@@ -170,11 +170,11 @@ impl Client {
         }
         let banner = self.read(&mut wire, Stage::Banner, observer).await?;
         if !banner.is_positive() {
-            return Err(Failure::Final(Response::reply(Stage::Banner, banner)));
+            return Err(OpenError::Final(Response::reply(Stage::Banner, banner)));
         }
         let greeting = banner.lines.first().map_or("", String::as_str);
         if self.loops.as_ref().is_some_and(|loops| loops.detect(hop.address, greeting)) {
-            return Err(Failure::Final(Response::loops_back()));
+            return Err(OpenError::Final(Response::loops_back()));
         }
         observer(Progress::Banner(&banner));
         let without = workarounds.without.and(hop.smtp.without);
@@ -195,15 +195,15 @@ impl Client {
             // The extensions before the handshake are void (RFC 3207 section 4.2).
             let greeted = self.greet(&mut wire, &self.hostname, without, observer).await;
             capabilities = greeted.map_err(|failure| match failure {
-                Failure::Ehlo(response) | Failure::Final(response) => {
+                OpenError::Ehlo(response) | OpenError::Final(response) => {
                     let why = format!("EHLO after the TLS handshake: {}", response.answer);
-                    Failure::Tls(why.into())
+                    OpenError::Tls(why.into())
                 }
-                failure @ Failure::Tls(_) => failure,
+                failure @ OpenError::Tls(_) => failure,
             })?;
         } else if must {
             let response = tls_required(Enhanced(4, 7, 4), "the server does not offer STARTTLS");
-            return Err(Failure::Final(response));
+            return Err(OpenError::Final(response));
         }
         let capabilities = capabilities.without(without);
         Ok(Opened { wire, capabilities, workarounds, is_trial: false, no_tls: None })
@@ -229,22 +229,22 @@ impl Client {
         name: &str,
         without: Extensions,
         observer: Observer<'_>,
-    ) -> Result<Capabilities, Failure> {
-        let mut failure: fn(Response) -> Failure = Failure::Final;
+    ) -> Result<Capabilities, OpenError> {
+        let mut failure: fn(Response) -> OpenError = OpenError::Final;
         let mut are_unknown = false;
         if !without.contains(Ehlo) {
             let ehlo = format!("EHLO {name}\r\n");
             let hello =
-                self.ask(wire, &ehlo, Stage::Helo, observer).await.map_err(Failure::Ehlo)?;
+                self.ask(wire, &ehlo, Stage::Helo, observer).await.map_err(OpenError::Ehlo)?;
             if hello.is_positive() {
                 return Ok(Capabilities::parse(&hello));
             }
             if hello.code == 421 {
-                return Err(Failure::Final(Response::reply(Stage::Helo, hello)));
+                return Err(OpenError::Final(Response::reply(Stage::Helo, hello)));
             }
             // Some servers hang up after they have rejected EHLO (RFC 1869 section 4.7).
             if hello.is_permanent() {
-                failure = Failure::Ehlo;
+                failure = OpenError::Ehlo;
             }
             are_unknown = hello.is_transient();
         }
@@ -253,7 +253,7 @@ impl Client {
         if hello.is_positive() {
             return Ok(Capabilities { are_unknown, ..Capabilities::default() });
         }
-        Err(Failure::Final(Response::reply(Stage::Helo, hello)))
+        Err(OpenError::Final(Response::reply(Stage::Helo, hello)))
     }
 
     async fn start_tls(
@@ -262,15 +262,17 @@ impl Client {
         hop: &Hop,
         is_old: bool,
         observer: Observer<'_>,
-    ) -> Result<Wire, Failure> {
+    ) -> Result<Wire, OpenError> {
         let reply = self.ask(&mut wire, "STARTTLS\r\n", Stage::StartTls, observer).await;
         match reply {
             Ok(reply) if reply.is_positive() => {
-                self.secure(wire, hop, is_old).await.map_err(Failure::Tls)
+                self.secure(wire, hop, is_old).await.map_err(OpenError::Tls)
             }
-            Ok(reply) => Err(Failure::Tls(format!("the server rejected STARTTLS: {reply}").into())),
-            Err(Response { answer: Answer::Broken(why), .. }) => Err(Failure::Tls(why.into())),
-            Err(response) => Err(Failure::Final(response)),
+            Ok(reply) => {
+                Err(OpenError::Tls(format!("the server rejected STARTTLS: {reply}").into()))
+            }
+            Err(Response { answer: Answer::Broken(why), .. }) => Err(OpenError::Tls(why.into())),
+            Err(response) => Err(OpenError::Final(response)),
         }
     }
 

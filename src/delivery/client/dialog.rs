@@ -17,7 +17,7 @@ pub(crate) const MISMATCH: &str = "the server's replies do not match the command
 
 /// What the connection does next.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Step {
+pub(crate) enum Action {
     /// Write the commands in the buffer.
     Send,
     /// Read one reply and pass it to [`Transaction::answer`].
@@ -197,16 +197,16 @@ impl<'a> Transaction<'a> {
     }
 
     /// The next step. Commands are appended to `out`.
-    pub(crate) fn next(&mut self, out: &mut Vec<u8>) -> Step {
+    pub(crate) fn next(&mut self, out: &mut Vec<u8>) -> Action {
         if self.closed {
-            return Step::Done;
+            return Action::Done;
         }
         if let Some(last) = &self.doubtful {
-            return Step::ReadSurplus { is_deferred: last.is_transient() && self.refusals == 1 };
+            return Action::ReadSurplus { is_deferred: last.is_transient() && self.refusals == 1 };
         }
         if let Some(command) = self.pending.front() {
             self.text_sent |= *command == Command::Text;
-            return Step::Read(command.stage());
+            return Action::Read(command.stage());
         }
         if self.mail_refused.is_some() {
             self.script.clear();
@@ -215,12 +215,12 @@ impl<'a> Transaction<'a> {
             self.script.retain(|command| !matches!(command, Command::Rcpt(_)));
         }
         match self.script.front() {
-            None => Step::Done,
+            None => Action::Done,
             Some(Command::Text) => {
                 self.pending.extend(self.script.pop_front());
-                Step::SendText
+                Action::SendText
             }
-            Some(Command::Data) if !self.accepted.contains(&true) => Step::Done,
+            Some(Command::Data) if !self.accepted.contains(&true) => Action::Done,
             Some(_) => {
                 // The more recipients are accepted, the more are sent together.
                 let accepted = self.accepted.iter().filter(|accepted| **accepted).count();
@@ -237,7 +237,7 @@ impl<'a> Transaction<'a> {
                     self.write(command, out);
                     self.pending.push_back(command);
                 }
-                Step::Send
+                Action::Send
             }
         }
     }

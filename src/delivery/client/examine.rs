@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 
 use super::capabilities::Capabilities;
-use super::connect::{Failure, Progress};
+use super::connect::{OpenError, Progress};
 use super::connection::Connection;
 use super::socket::Socket;
 use super::tls::old_chain;
@@ -27,7 +27,7 @@ pub(super) const BOUNCES_REJECTED: &str =
 /// A step of the dialog.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Step {
+pub enum DialogStep {
     /// The DNS lookup.
     Resolve,
     /// The TCP connection.
@@ -58,7 +58,7 @@ pub enum Grade {
 /// The finding of one step.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Finding {
-    pub step: Step,
+    pub step: DialogStep,
     /// Its result.
     pub grade: Grade,
     /// The server's reply or a description, without control characters. It is not trusted.
@@ -67,7 +67,7 @@ pub struct Finding {
 
 impl Finding {
     /// A finding. Long text is cut.
-    pub fn new(step: Step, grade: Grade, text: &str) -> Self {
+    pub fn new(step: DialogStep, grade: Grade, text: &str) -> Self {
         let plain = text.chars().take(WORDS_MAX).map(|c| if is_unprintable(c) { '?' } else { c });
         Self { step, grade, text: plain.collect() }
     }
@@ -95,7 +95,7 @@ impl Client {
         let examination = Examination { client: self, hop, findings };
         if tokio::time::timeout(within, examination.run(question)).await.is_err() {
             let text = format!("timed out after {} seconds", within.as_secs());
-            examination.report(Step::Quit, Grade::Bad, &text);
+            examination.report(DialogStep::Quit, Grade::Bad, &text);
         }
     }
 }
@@ -107,7 +107,7 @@ struct Examination<'a> {
 }
 
 impl Examination<'_> {
-    fn report(&self, step: Step, grade: Grade, text: &str) {
+    fn report(&self, step: DialogStep, grade: Grade, text: &str) {
         // The channel has room for all steps. An error means that the receiver was dropped.
         let _ = self.findings.try_send(Finding::new(step, grade, text));
     }
@@ -128,20 +128,20 @@ impl Examination<'_> {
                 }
             };
             match self.client.open(&any, workarounds, None, &observer).await {
-                Err(Failure::Ehlo(response)) if !workarounds.lacks(Ehlo) => {
+                Err(OpenError::Ehlo(response)) if !workarounds.lacks(Ehlo) => {
                     let why = format!("{}: mail is sent after HELO", response.answer);
-                    self.report(Step::Helo, Grade::Fair, &why);
+                    self.report(DialogStep::Helo, Grade::Fair, &why);
                     workarounds = workarounds.without(Ehlo);
                 }
-                Err(Failure::Tls(fault)) if fault.is_old && !workarounds.old_tls => {
-                    self.report(Step::StartTls, Grade::Fair, &fault.why);
+                Err(OpenError::Tls(fault)) if fault.is_old && !workarounds.old_tls => {
+                    self.report(DialogStep::StartTls, Grade::Fair, &fault.why);
                     workarounds.old_tls = true;
                 }
-                Err(Failure::Tls(fault))
+                Err(OpenError::Tls(fault))
                     if !self.must_be_secure() && !workarounds.lacks(StartTls) =>
                 {
                     let why = format!("{}: mail is sent without encryption", fault.why);
-                    self.report(Step::StartTls, Grade::Fair, &why);
+                    self.report(DialogStep::StartTls, Grade::Fair, &why);
                     workarounds = workarounds.without(StartTls);
                 }
                 opened => break opened,
@@ -152,28 +152,30 @@ impl Examination<'_> {
                 let connection = Connection::new(self.client.clone(), any, opened);
                 self.ask(connection, question).await;
             }
-            Err(Failure::Final(response) | Failure::Ehlo(response)) => {
+            Err(OpenError::Final(response) | OpenError::Ehlo(response)) => {
                 self.report(step(response.stage), grade(&response), &response.answer.to_string());
             }
-            Err(Failure::Tls(fault)) => self.report(Step::StartTls, Grade::Bad, &fault.why),
+            Err(OpenError::Tls(fault)) => self.report(DialogStep::StartTls, Grade::Bad, &fault.why),
         }
     }
 
     fn observe(&self, progress: &Progress<'_>) {
         match progress {
             Progress::Connected => {
-                self.report(Step::Connect, Grade::Good, &self.hop.address.to_string());
+                self.report(DialogStep::Connect, Grade::Good, &self.hop.address.to_string());
             }
-            Progress::Banner(banner) => self.report(Step::Banner, Grade::Good, &banner.to_string()),
+            Progress::Banner(banner) => {
+                self.report(DialogStep::Banner, Grade::Good, &banner.to_string())
+            }
             Progress::Extensions(capabilities) => {
                 let (grade, offers) = extensions(capabilities);
-                self.report(Step::Helo, grade, &offers);
+                self.report(DialogStep::Helo, grade, &offers);
                 match (capabilities.starttls, self.must_be_secure()) {
                     (true, _) => {}
-                    (false, true) => self.report(Step::StartTls, Grade::Bad, "not offered"),
+                    (false, true) => self.report(DialogStep::StartTls, Grade::Bad, "not offered"),
                     (false, false) => {
                         let text = "not offered: mail is sent without encryption";
-                        self.report(Step::StartTls, Grade::Fair, text);
+                        self.report(DialogStep::StartTls, Grade::Fair, text);
                     }
                 }
             }
@@ -186,12 +188,12 @@ impl Examination<'_> {
         let chain = match wire.socket() {
             Socket::Plain(_) => return,
             Socket::Tls(stream) => {
-                self.report(Step::StartTls, Grade::Good, &version(wire));
+                self.report(DialogStep::StartTls, Grade::Good, &version(wire));
                 stream.get_ref().1.peer_certificates().unwrap_or_default().to_vec()
             }
             Socket::OldTls(stream) => {
                 let what = format!("{} with an outdated cipher", version(wire));
-                self.report(Step::StartTls, Grade::Fair, &what);
+                self.report(DialogStep::StartTls, Grade::Fair, &what);
                 old_chain(stream)
             }
         };
@@ -200,7 +202,7 @@ impl Examination<'_> {
             Err(why) if self.must_be_secure() => (Grade::Bad, why),
             Err(why) => (Grade::Fair, why),
         };
-        self.report(Step::Certificate, grade, &finding);
+        self.report(DialogStep::Certificate, grade, &finding);
     }
 
     async fn ask(&self, mut connection: Connection, question: &Question<'_>) {
@@ -210,11 +212,11 @@ impl Examination<'_> {
             let sender = format!("postmaster@{}", self.client.hostname);
             if let Ok(sender) = Address::parse(&sender, false) {
                 let text = format!("{} ({BOUNCES_REJECTED})", response.answer);
-                self.report(Step::Mail, Grade::Fair, &text);
+                self.report(DialogStep::Mail, Grade::Fair, &text);
                 response = connection.verify_from(Some(sender), question.recipient).await;
             }
         } else if response.stage != Stage::Mail {
-            self.report(Step::Mail, Grade::Good, "MAIL FROM:<> is accepted");
+            self.report(DialogStep::Mail, Grade::Good, "MAIL FROM:<> is accepted");
         }
         let (grade, remark) = (question.judge)(&response);
         let text = match remark {
@@ -223,7 +225,7 @@ impl Examination<'_> {
         };
         self.report(step(response.stage), grade, &text);
         if connection.quit().await {
-            self.report(Step::Quit, Grade::Good, "nothing was sent");
+            self.report(DialogStep::Quit, Grade::Good, "nothing was sent");
         }
     }
 }
@@ -266,14 +268,14 @@ fn extensions(capabilities: &Capabilities) -> (Grade, String) {
     }
 }
 
-fn step(stage: Stage) -> Step {
+fn step(stage: Stage) -> DialogStep {
     match stage {
-        Stage::Connect => Step::Connect,
-        Stage::Banner => Step::Banner,
-        Stage::Helo => Step::Helo,
-        Stage::StartTls => Step::StartTls,
-        Stage::Mail => Step::Mail,
-        Stage::Rcpt | Stage::Data | Stage::FinalDot => Step::Rcpt,
+        Stage::Connect => DialogStep::Connect,
+        Stage::Banner => DialogStep::Banner,
+        Stage::Helo => DialogStep::Helo,
+        Stage::StartTls => DialogStep::StartTls,
+        Stage::Mail => DialogStep::Mail,
+        Stage::Rcpt | Stage::Data | Stage::FinalDot => DialogStep::Rcpt,
     }
 }
 

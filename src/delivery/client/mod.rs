@@ -39,7 +39,7 @@ pub use crate::base::smtp::{Answer, Response, Stage};
 use crate::base::system::clock;
 use crate::base::telemetry::metrics::METRICS;
 pub use connection::{Connection, broke_over_tls};
-pub use examine::{Finding, Grade, Question, Step};
+pub use examine::{DialogStep, Finding, Grade, Question};
 pub(crate) use tls::verified;
 pub use transcript::{Speaker, TranscriptLine};
 pub use wire::TIMED_OUT;

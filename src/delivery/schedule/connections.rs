@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::time::Instant;
 
-use super::pace::{Failure, Pace};
+use super::pace::{Pace, Setback};
 use super::server::Server;
 use super::suspension::entropy;
 use super::{Id, Next, Permit, Schedule, Start};
@@ -200,7 +200,7 @@ impl<I: Id> Schedule<I> {
         let Some(number) = server_at(&self.open, permit) else { return };
         let newest = self.serial;
         self.servers.record(number, |pace, bounds| {
-            let failure = Failure { bounds, error, now_ms, entropy };
+            let failure = Setback { bounds, error, now_ms, entropy };
             pace.failure(permit.serial, newest, &failure);
         });
         // The destination may wait for another server in the meantime.

@@ -63,7 +63,8 @@ pub use suspended::Suspended;
 pub use suspension::{set_addressing, suspend};
 pub use sweep::Swept;
 pub use terms::{
-    Addressing, Arrival, Bounds, Cause, Due, Fault, Id, Limit, Next, Permit, Rest, Start, Ticket,
+    Addressing, Arrival, Bounds, DeferredBy, Due, Fault, Id, Limit, Next, Permit, Rest, Start,
+    Ticket,
 };
 
 /// The queued jobs, and the connections that deliver them.
@@ -165,12 +166,12 @@ impl<I: Id> Schedule<I> {
     #[expect(clippy::needless_pass_by_value, reason = "a ticket is used once")]
     pub fn finish(&mut self, ticket: Ticket<I>, rest: Option<Rest>, now: Instant) {
         let (number, now_ms) = (self.jobs.slab[ticket.slot].destination, self.epoch.floor_ms(now));
-        if let Some(Rest { recipients, due, cause }) = rest {
+        if let Some(Rest { recipients, due, deferred_by }) = rest {
             let is_repeated = self.jobs.is_repeated(ticket.slot);
-            let (lane, due_ms) = match cause {
+            let (lane, due_ms) = match deferred_by {
                 _ if is_repeated => (Lane::Backlog, now_ms),
-                Cause::Message => (Lane::Waiting, self.epoch.ceil_ms(due)),
-                Cause::Server => (Lane::Blocked, self.epoch.ceil_ms(due)),
+                DeferredBy::Message => (Lane::Waiting, self.epoch.ceil_ms(due)),
+                DeferredBy::Server => (Lane::Blocked, self.epoch.ceil_ms(due)),
             };
             self.jobs.set_recipients(ticket.slot, recipients);
             self.stop(ticket.slot, lane, due_ms, now_ms);

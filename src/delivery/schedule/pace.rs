@@ -279,8 +279,8 @@ impl Pace {
     }
 
     /// The connection `serial` failed because of the server.
-    pub(super) fn failure(&mut self, serial: u64, newest_serial: u64, event: &Failure<'_>) {
-        let Failure { bounds, error, now_ms, entropy } = *event;
+    pub(super) fn failure(&mut self, serial: u64, newest_serial: u64, event: &Setback<'_>) {
+        let Setback { bounds, error, now_ms, entropy } = *event;
         self.answered(now_ms);
         let window_before = self.failing().map_or(self.window, |failing| failing.window_before);
         self.window = self.window.min(self.connections.saturating_sub(1)).max(1);
@@ -322,7 +322,7 @@ impl Pace {
 }
 
 /// A failure of a connection.
-pub(super) struct Failure<'a> {
+pub(super) struct Setback<'a> {
     pub(super) bounds: &'a PaceBounds,
     pub(super) error: &'a str,
     pub(super) now_ms: u64,
@@ -339,8 +339,8 @@ mod tests {
         probe_pause_max: Duration::from_mins(5),
     };
 
-    fn failure(now_ms: u64) -> Failure<'static> {
-        Failure { bounds: &BOUNDS, error: "refused", now_ms, entropy: now_ms }
+    fn failure(now_ms: u64) -> Setback<'static> {
+        Setback { bounds: &BOUNDS, error: "refused", now_ms, entropy: now_ms }
     }
 
     fn busy(connections: u32, limit: u32) -> Pace {

@@ -8,7 +8,7 @@
 use std::time::Instant;
 
 use super::destination::Throttle;
-use super::pace::{Failure, Pace};
+use super::pace::{Pace, Setback};
 use super::{Addressing, Fault, Id, Permit, Schedule};
 
 /// Record how a destination addresses its servers. Call this before [`Schedule::enter`].
@@ -30,7 +30,7 @@ pub fn suspend<I: Id>(
     let Some(destination) = schedule.jobs.destinations.get_mut(permit.number) else { return };
     let new = || Throttle { pace: Pace::in_use(&bounds, destination.connections), fault };
     let mut throttle = destination.throttle.take().unwrap_or_else(|| Box::new(new()));
-    let failure = Failure { bounds: &bounds, error, now_ms, entropy };
+    let failure = Setback { bounds: &bounds, error, now_ms, entropy };
     throttle.pace.failure(permit.serial, schedule.serial, &failure);
     throttle.fault = fault;
     if throttle.pace.is_dead() {

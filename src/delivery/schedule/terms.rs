@@ -95,12 +95,12 @@ pub struct Rest {
     /// The next attempt.
     pub due: Instant,
     /// Why they were deferred.
-    pub cause: Cause,
+    pub deferred_by: DeferredBy,
 }
 
 /// Why a message was deferred.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Cause {
+pub enum DeferredBy {
     /// The message or its recipients: it keeps its retry time, whatever happens to others.
     Message,
     /// The server: the message is due when it accepts mail again, and may be used to probe it.

@@ -119,7 +119,7 @@ impl DelaySearch {
         let wait = job.ticket.due.saturating_duration_since(clock::now());
         let due_us = wall_us().saturating_add(u64::try_from(wait.as_micros()).unwrap_or(u64::MAX));
         let late = Delayed { recipients: job.ticket.recipients.as_slice(), due_us, error };
-        let report = engine.parts.results.report_delay(&attempt, late).await;
+        let report = engine.parts.reporter.report_delay(&attempt, late).await;
         if let Some(DelayReport { updates, .. }) = &report {
             engine.parts.spool.record(id, updates.clone());
         }

@@ -20,11 +20,11 @@ use super::{Clearance, Engine};
 use crate::base::system::clock::{self, micros};
 use crate::base::telemetry::delivery_log::Delays;
 use crate::delivery::attempt::{
-    self, Attempt, LoadedMessage, NextStep, Progress, Replies, ReturnPaths, Unavailable,
+    self, Attempt, AttemptResults, LoadedMessage, NextStep, Progress, ReturnPaths, Unavailable,
 };
 use crate::delivery::client::Hop;
 use crate::delivery::route::{RouteFailure, RouteInUse};
-use crate::delivery::schedule::{self, Cause, Fault, Permit, Rest};
+use crate::delivery::schedule::{self, DeferredBy, Fault, Permit, Rest};
 use crate::delivery::verdict::{Reason, Scope, Verdict};
 use crate::spool::{EntryId, ReadError};
 
@@ -101,7 +101,7 @@ impl Engine {
         };
         let mut progress =
             Progress::new(job.ticket.recipients.as_slice(), |one| message.attempts(one));
-        let mut last: Option<(Attempt, Replies)> = None;
+        let mut last: Option<(Attempt, AttemptResults)> = None;
         let origin = &message.envelope.origin;
         while let Some(server) = servers.next(self, permit, origin, &mut tried).await {
             if last.is_none() && !self.announce(permit, &job, &message).await {
@@ -120,7 +120,7 @@ impl Engine {
             let mut attempt = self.attempt_of(&job, Arc::clone(&message), relay, began);
             attempt.offers_dsn = server.connection.offers_dsn();
             replies.consider_last(&message);
-            replies.error = self.parts.results.interpret(&attempt, &mut replies.results);
+            replies.error = self.parts.reporter.interpret(&attempt, &mut replies.results);
             let goes_on = match progress.advance(&replies) {
                 NextStep::Finish => false,
                 NextStep::SameServer => true,
@@ -135,7 +135,7 @@ impl Engine {
                 let works = replies.shows_working_server && replies.error.is_none();
                 self.update(|state, now| record_server(state, permit, works, now));
             }
-            last = Some((attempt, Replies { is_interrupted: goes_on, ..replies }));
+            last = Some((attempt, AttemptResults { is_interrupted: goes_on, ..replies }));
             if !goes_on {
                 break;
             }
@@ -252,8 +252,11 @@ impl Engine {
         };
         self.update(|state, now| {
             let recipients = job.ticket.recipients.clone();
-            let retry =
-                pause.map(|pause| Rest { recipients, due: now + pause, cause: Cause::Message });
+            let retry = pause.map(|pause| Rest {
+                recipients,
+                due: now + pause,
+                deferred_by: DeferredBy::Message,
+            });
             state.schedule.finish(job.ticket, retry, now);
             state.next(permit, sent, now)
         })
@@ -276,7 +279,10 @@ impl Engine {
         let verdict =
             Verdict::Retry { dsn: why.dsn, text: why.text.clone(), scope: Scope::Destination };
         let recipients = job.ticket.recipients.as_slice();
-        Replies::same(recipients, &verdict).results.iter().for_each(|r| self.log(&attempt, r));
+        AttemptResults::same(recipients, &verdict)
+            .results
+            .iter()
+            .for_each(|r| self.log(&attempt, r));
         self.update(|state, now| state.schedule.give_back(job.ticket, now));
     }
 
@@ -296,8 +302,10 @@ impl Engine {
             Err(error) => return drop(self.skip(permit, job, &error, None)),
         };
         let reason = Reason::Unroutable;
-        let replies =
-            Replies::same(job.ticket.recipients.as_slice(), &Verdict::Fail { reason, dsn, text });
+        let replies = AttemptResults::same(
+            job.ticket.recipients.as_slice(),
+            &Verdict::Fail { reason, dsn, text },
+        );
         let attempt = self.attempt_of(&job, message, None, clock::now());
         self.finish(permit, job, attempt, replies, None).await;
     }
@@ -336,7 +344,7 @@ async fn send(
     id: EntryId,
     message: &LoadedMessage,
     recipients: &[u32],
-) -> Replies {
+) -> AttemptResults {
     let connection = &mut server.connection;
     let replies = if return_paths.applies(message) {
         attempt::send_separately(connection, return_paths, id, message, recipients).await

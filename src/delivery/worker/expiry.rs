@@ -12,7 +12,7 @@ use super::delivery::LoadError;
 use super::state::Job;
 use crate::base::smtp::Destination;
 use crate::delivery::attempt::Attempt;
-use crate::delivery::schedule::{Cause, Rest};
+use crate::delivery::schedule::{DeferredBy, Rest};
 use crate::spool::EntryId;
 
 /// How often the queue is searched.
@@ -106,7 +106,7 @@ async fn expire(engine: Arc<Engine>, mut job: Job, destination_error: Option<Str
                 let rest = (!is_gone).then(|| Rest {
                     recipients: job.ticket.recipients.clone(),
                     due: now + UNREADABLE_PAUSE,
-                    cause: Cause::Message,
+                    deferred_by: DeferredBy::Message,
                 });
                 state.schedule.finish(job.ticket, rest, now);
             });

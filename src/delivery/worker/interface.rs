@@ -10,17 +10,19 @@ use futures_util::future::BoxFuture;
 
 use super::QueueManager;
 use crate::base::smtp::{Destination, Envelope};
-use crate::delivery::attempt::{Attempt, LoadedMessage, RecipientResult, Replies, Unavailable};
+use crate::delivery::attempt::{
+    Attempt, AttemptResults, LoadedMessage, RecipientResult, Unavailable,
+};
 use crate::spool::{EntryId, Message, Queued, RecoveredEntry, StatusUpdate};
 
 /// Interprets and reports the results of deliveries: relay rejections, bounces, the blacklist.
-pub trait Results: Send + Sync + 'static {
+pub trait Reporter: Send + Sync + 'static {
     /// Compare a server's replies with its earlier ones, and defer what may be a rejection of this
     /// relay. Returns the reply of a server that rejects all mail for the domain, so that this
     /// domain is probed instead of receiving every message.
     fn interpret(&self, attempt: &Attempt, results: &mut [RecipientResult]) -> Option<String>;
 
-    /// Whether [`Results::report`] must run before the result is recorded.
+    /// Whether [`Reporter::report`] must run before the result is recorded.
     fn must_report(&self, attempt: &Attempt, result: &RecipientResult) -> bool;
 
     /// Notify the sender and the fleet. When it completes, everything it wrote is on stable
@@ -116,7 +118,7 @@ pub trait LocalDelivery: Send + Sync + 'static {
         id: EntryId,
         message: &'a LoadedMessage,
         recipients: &'a [u32],
-    ) -> BoxFuture<'a, Result<Replies, Unavailable>>;
+    ) -> BoxFuture<'a, Result<AttemptResults, Unavailable>>;
 }
 
 /// Limits the connections of the whole fleet to a server.

@@ -9,8 +9,8 @@ use super::Engine;
 use super::state::Job;
 use crate::base::smtp::{Destination, Enhanced};
 use crate::base::system::clock::{self, timestamp, wall_ms};
-use crate::delivery::attempt::Replies;
-use crate::delivery::schedule::{Cause, Permit, Recipients, Rest};
+use crate::delivery::attempt::AttemptResults;
+use crate::delivery::schedule::{DeferredBy, Permit, Recipients, Rest};
 use crate::delivery::verdict::{Scope, Verdict};
 
 /// Maintenance may end early, so a message waits no longer than this at a time.
@@ -44,11 +44,11 @@ impl Engine {
         let text = format!("the customer announced maintenance until {}", timestamp(ends_ms));
         let why = Verdict::Retry { dsn: NOT_ACCEPTING, text, scope: Scope::Destination };
         let recipients = job.ticket.recipients.as_slice();
-        Replies::same(recipients, &why).results.iter().for_each(|r| self.log(&attempt, r));
+        AttemptResults::same(recipients, &why).results.iter().for_each(|r| self.log(&attempt, r));
         let remaining = Recipients::new(recipients);
         self.update(|state, now| {
             let due = now + left.min(WAIT_MAX);
-            let rest = |recipients| Rest { recipients, due, cause: Cause::Message };
+            let rest = |recipients| Rest { recipients, due, deferred_by: DeferredBy::Message };
             state.schedule.finish(job.ticket, remaining.map(rest), now);
         });
     }

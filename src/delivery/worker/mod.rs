@@ -58,7 +58,7 @@ use expiry::Expiry;
 
 pub use interface::{
     Clearance, ConnectionShares, DelayReport, Delayed, Doubt, Holders, LocalDelivery, Recovery,
-    Rejection, Reported, Results,
+    Rejection, Reported, Reporter,
 };
 pub use operate::OperateError;
 pub use results::excerpt;
@@ -82,7 +82,7 @@ pub struct Parts {
     /// Has the settings, and the limits of domains.
     pub cluster: Cluster,
     /// Interprets and reports results.
-    pub results: Arc<dyn Results>,
+    pub reporter: Arc<dyn Reporter>,
     /// Completes what a crash interrupted.
     pub recovery: Arc<dyn Recovery>,
     /// Delivers mail to this host's own addresses.
@@ -220,7 +220,7 @@ impl QueueManager {
 
     /// The customers' servers that reject this relay, by domain.
     pub fn rejecting_servers(&self) -> std::collections::HashMap<String, Rejection> {
-        self.engine.parts.results.rejecting_servers()
+        self.engine.parts.reporter.rejecting_servers()
     }
 
     /// The time by which messages get older.

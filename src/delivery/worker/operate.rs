@@ -125,7 +125,7 @@ impl QueueManager {
         let loaded = Arc::new(LoadedMessage::from_spool(message.clone()));
         let age = self.engine.parts.clock.age(id.micros());
         let attempt = Attempt::without_server(id, loaded, age);
-        let reported = self.engine.parts.results.report(&attempt, results).await;
+        let reported = self.engine.parts.reporter.report(&attempt, results).await;
         let failed = reported.results.iter().find(|result| result.outcome().is_none());
         if let Some(failed) = failed {
             self.engine.schedule(&only(message.pending(), &recipients));

@@ -16,8 +16,10 @@ use crate::base::smtp::Destination;
 use crate::base::system::clock::{self, wall_us};
 use crate::base::telemetry::attempts;
 use crate::base::telemetry::delivery_log::{self, Status};
-use crate::delivery::attempt::{Attempt, LoadedMessage, RecipientResult, Replies, expired};
-use crate::delivery::schedule::{Cause, Fault, Permit, Recipients, Rest, Ticket, retry, suspend};
+use crate::delivery::attempt::{Attempt, AttemptResults, LoadedMessage, RecipientResult, expired};
+use crate::delivery::schedule::{
+    DeferredBy, Fault, Permit, Recipients, Rest, Ticket, retry, suspend,
+};
 use crate::delivery::verdict::{Scope, Verdict, pause_after_unconfirmed};
 use crate::spool::{EntryId, Queued, StatusUpdate};
 
@@ -28,7 +30,7 @@ const REPLY_LOGGED_MAX: usize = 300;
 
 /// The next attempt for recipients that were deferred.
 struct Retry {
-    cause: Cause,
+    deferred_by: DeferredBy,
     attempts: u32,
     due: Instant,
     due_us: u64,
@@ -60,13 +62,14 @@ impl Engine {
         permit: &Permit,
         job: Job,
         attempt: Attempt,
-        mut replies: Replies,
+        mut replies: AttemptResults,
         sent: Option<u32>,
     ) -> Next {
         let (error, works) = (replies.error.take(), replies.shows_working_server);
         let (sent, is_recorded) = (sent.filter(|_| error.is_none()), replies.is_interrupted);
         let mut unrecorded = self.begin_recording(job.ticket, attempt, replies);
-        unrecorded.retry.cause = if error.is_some() { Cause::Server } else { Cause::Message };
+        unrecorded.retry.deferred_by =
+            if error.is_some() { DeferredBy::Server } else { DeferredBy::Message };
         let record = |state: &mut QueueState, now: Instant| {
             if !is_recorded {
                 record_server(state, permit, works && error.is_none(), now);
@@ -99,7 +102,11 @@ impl Engine {
 
     /// Record the final results of one server before the message is offered to the next one, and
     /// keep the others in `replies`. Returns `false` if a bounce could not be stored.
-    pub(super) async fn settle(self: &Arc<Self>, attempt: &Attempt, replies: &mut Replies) -> bool {
+    pub(super) async fn settle(
+        self: &Arc<Self>,
+        attempt: &Attempt,
+        replies: &mut AttemptResults,
+    ) -> bool {
         let results = std::mem::take(&mut replies.results);
         let (left, done): (Vec<_>, Vec<_>) =
             results.into_iter().partition(|result| result.verdict.may_try_next_server());
@@ -110,7 +117,7 @@ impl Engine {
         if unreported.is_empty() {
             return true;
         }
-        let Reported { results, generated } = self.parts.results.report(attempt, unreported).await;
+        let Reported { results, generated } = self.parts.reporter.report(attempt, unreported).await;
         let (done, failed): (Vec<_>, Vec<_>) =
             results.into_iter().partition(|result| result.outcome().is_some());
         self.record_reported(attempt, &done, &retry);
@@ -133,7 +140,7 @@ impl Engine {
         let result =
             |recipient: &u32| RecipientResult::new(*recipient, expired(&error(*recipient)));
         let results = recipients.map(result).collect();
-        let replies = Replies { results, ..Replies::none(&[]) };
+        let replies = AttemptResults { results, ..AttemptResults::none(&[]) };
         let unrecorded = self.begin_recording(ticket, attempt, replies);
         self.report_and_conclude(unrecorded).await
     }
@@ -143,9 +150,9 @@ impl Engine {
         &self,
         ticket: Ticket<EntryId>,
         attempt: Attempt,
-        replies: Replies,
+        replies: AttemptResults,
     ) -> Unrecorded {
-        let Replies { mut results, untried, has_progress, generated, .. } = replies;
+        let AttemptResults { mut results, untried, has_progress, generated, .. } = replies;
         let retry = self.retry(&attempt, &results);
         if self.is_expired(&attempt, &results) {
             results.iter_mut().for_each(RecipientResult::expire);
@@ -167,7 +174,7 @@ impl Engine {
     async fn report_and_conclude(self: &Arc<Self>, mut unrecorded: Unrecorded) -> bool {
         let unreported = std::mem::take(&mut unrecorded.unreported);
         let attempt = &unrecorded.attempt;
-        let Reported { results, generated } = self.parts.results.report(attempt, unreported).await;
+        let Reported { results, generated } = self.parts.reporter.report(attempt, unreported).await;
         self.record_reported(attempt, &results, &unrecorded.retry);
         unrecorded.recorded.extend(results);
         unrecorded.generated.extend(generated);
@@ -208,7 +215,7 @@ impl Engine {
         let remaining = Recipients::new(&untried).map(|recipients| Rest {
             recipients,
             due,
-            cause: retry.cause,
+            deferred_by: retry.deferred_by,
         });
         let is_done = remaining.is_none();
         // Most messages have one destination, which is done.
@@ -242,7 +249,7 @@ impl Engine {
         retry: &Retry,
     ) -> (Vec<RecipientResult>, Vec<RecipientResult>) {
         let must_report =
-            |result: &RecipientResult| self.parts.results.must_report(attempt, result);
+            |result: &RecipientResult| self.parts.reporter.must_report(attempt, result);
         let (unreported, ready): (Vec<_>, Vec<_>) = results.into_iter().partition(must_report);
         let delivered = unreported.iter().filter(|result| result.is_delivered());
         self.record(attempt, ready.iter().chain(delivered), retry);
@@ -263,7 +270,7 @@ impl Engine {
         let updates: Vec<StatusUpdate> = results
             .map(|result| {
                 self.log(attempt, result);
-                self.parts.results.recorded(attempt, result);
+                self.parts.reporter.recorded(attempt, result);
                 status_update(&attempt.message, result, retry)
             })
             .collect();
@@ -295,12 +302,12 @@ impl Engine {
         let pause = unconfirmed_pause(&attempt.message, results, pause);
         let pause_us = u64::try_from(pause.as_micros()).unwrap_or(u64::MAX);
         let due_us = wall_us().saturating_add(pause_us);
-        Retry { cause: Cause::Message, attempts, due: clock::now() + pause, due_us }
+        Retry { deferred_by: DeferredBy::Message, attempts, due: clock::now() + pause, due_us }
     }
 
     /// Log and count a result.
     pub(super) fn log(&self, attempt: &Attempt, result: &RecipientResult) {
-        self.parts.results.attempted(attempt, result);
+        self.parts.reporter.attempted(attempt, result);
         let (verdict, relay) = (&result.verdict, attempt.relay.as_deref());
         let (status, reply) = match (verdict, result.no_bounce) {
             (Verdict::Delivered { .. }, _) => {

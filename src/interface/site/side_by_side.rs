@@ -4,7 +4,7 @@ use maud::{Markup, html};
 
 use super::board::Level;
 use super::layout::{class, mark};
-use crate::delivery::client::{Grade, Speaker, Step};
+use crate::delivery::client::{DialogStep, Grade, Speaker};
 use crate::fleet::peers::NodeAnswer;
 use crate::service::probe::{Details, Finding, Report, ServerReport, SideBySide, Tool};
 
@@ -151,15 +151,15 @@ fn kind(details: &Details) -> &'static str {
 fn label(details: &Details) -> String {
     let word = match details {
         Details::Step { step } => match step {
-            Step::Resolve => "Address",
-            Step::Connect => "Connection",
-            Step::Banner => "Greeting",
-            Step::Helo => "Extensions",
-            Step::StartTls => "Encryption",
-            Step::Certificate => "Certificate",
-            Step::Mail => "Sender",
-            Step::Rcpt => "Postmaster",
-            Step::Quit => "Goodbye",
+            DialogStep::Resolve => "Address",
+            DialogStep::Connect => "Connection",
+            DialogStep::Banner => "Greeting",
+            DialogStep::Helo => "Extensions",
+            DialogStep::StartTls => "Encryption",
+            DialogStep::Certificate => "Certificate",
+            DialogStep::Mail => "Sender",
+            DialogStep::Rcpt => "Postmaster",
+            DialogStep::Quit => "Goodbye",
         },
         Details::Line { by: Speaker::Node } => "We",
         Details::Line { by: Speaker::Server } => "Server",

@@ -19,14 +19,14 @@ use crate::base::telemetry::metrics::METRICS;
 use crate::delivery::attempt::{Attempt, LoadedMessage, RecipientResult};
 use crate::delivery::queue::{Observation, ServerMonitor};
 use crate::delivery::verdict::{Reason, Scope, Verdict};
-use crate::delivery::worker::{DelayReport, Delayed, Rejection, Reported, Results, excerpt};
+use crate::delivery::worker::{DelayReport, Delayed, Rejection, Reported, Reporter, excerpt};
 use crate::reports::blacklist::{Event, EventRecorder};
 use crate::spool::StatusUpdate;
 
 /// RFC 3463 section 3.4: mail system full.
 const NOT_STORED: Enhanced = Enhanced(4, 3, 1);
 
-/// Implements [`Results`].
+/// Implements [`Reporter`].
 pub struct ResultReporter {
     /// Notifies senders.
     pub notifier: Arc<Notifier>,
@@ -165,7 +165,7 @@ impl ResultReporter {
     }
 }
 
-impl Results for ResultReporter {
+impl Reporter for ResultReporter {
     fn interpret(&self, attempt: &Attempt, results: &mut [RecipientResult]) -> Option<String> {
         let domain = self.customer_domain(&attempt.message, results.first()?.recipient)?;
         self.reputation.interpret(domain, &attempt.message, results)

@@ -9,7 +9,7 @@ use super::alert;
 use super::inbox::{Inbox, defer};
 use super::webhook::NotTaken;
 use crate::base::smtp::{Destination, Enhanced, Reply, Role};
-use crate::delivery::attempt::{LoadedMessage, RecipientResult, Replies, Unavailable};
+use crate::delivery::attempt::{AttemptResults, LoadedMessage, RecipientResult, Unavailable};
 use crate::delivery::verdict::Verdict;
 use crate::delivery::worker::{LocalDelivery, QueueManager};
 use crate::reports::bounce::verp::VerpReceiver;
@@ -30,11 +30,12 @@ impl LocalMail {
         id: EntryId,
         message: &LoadedMessage,
         recipients: &[u32],
-    ) -> Replies {
+    ) -> AttemptResults {
         let role = |recipient: u32| {
             Role::of(&message.envelope.recipients.get(recipient as usize)?.address)
         };
-        let mut replies = Replies { shows_working_server: true, ..Replies::none(&[]) };
+        let mut replies =
+            AttemptResults { shows_working_server: true, ..AttemptResults::none(&[]) };
         let generated = &mut replies.generated;
         let (roles, others): (Vec<u32>, Vec<u32>) =
             recipients.iter().partition(|recipient| role(**recipient).is_some());
@@ -54,7 +55,7 @@ impl LocalMail {
         &self,
         message: &LoadedMessage,
         recipients: &[u32],
-    ) -> Result<Replies, Unavailable> {
+    ) -> Result<AttemptResults, Unavailable> {
         let verdict = match &self.inbox.webhook {
             None => defer("this host has no webhook (service.webhook_url_file)"),
             Some(webhook) => {
@@ -77,7 +78,10 @@ impl LocalMail {
                 }
             }
         };
-        Ok(Replies { shows_working_server: true, ..Replies::same(recipients, &verdict) })
+        Ok(AttemptResults {
+            shows_working_server: true,
+            ..AttemptResults::same(recipients, &verdict)
+        })
     }
 }
 
@@ -96,7 +100,7 @@ impl LocalDelivery for LocalMail {
         id: EntryId,
         message: &'a LoadedMessage,
         recipients: &'a [u32],
-    ) -> BoxFuture<'a, Result<Replies, Unavailable>> {
+    ) -> BoxFuture<'a, Result<AttemptResults, Unavailable>> {
         Box::pin(async move {
             if message.envelope.is_generated() {
                 return self.post_alert(message, recipients).await;

@@ -7,7 +7,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::base::smtp::is_unprintable;
-use crate::delivery::client::{self, Grade, Speaker, Step, TranscriptLine};
+use crate::delivery::client::{self, DialogStep, Grade, Speaker, TranscriptLine};
 
 /// Maximum length of a finding, part of which may come from a foreign server.
 const TEXT_LENGTH_MAX: usize = 300;
@@ -84,7 +84,7 @@ pub struct Finding {
 #[serde(tag = "kind", rename_all = "lowercase")]
 pub enum Details {
     /// A step of a delivery.
-    Step { step: Step },
+    Step { step: DialogStep },
     /// A line of a dialog.
     Line {
         /// Its author.
@@ -143,7 +143,8 @@ impl Finding {
 impl ServerReport {
     /// A server that cannot be tested.
     pub(super) fn nowhere(server: String, why: &str) -> Self {
-        let finding = Finding::new(Details::Step { step: Step::Resolve }, Some(Grade::Bad), why);
+        let finding =
+            Finding::new(Details::Step { step: DialogStep::Resolve }, Some(Grade::Bad), why);
         Self { server, address: None, findings: vec![finding] }
     }
 

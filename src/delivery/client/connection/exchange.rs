@@ -6,7 +6,7 @@ use bytes::{Buf as _, Bytes};
 
 use super::Connection;
 use crate::base::smtp::{Enhanced, Garbage, Reply, Response, Stage};
-use crate::delivery::client::dialog::{Before, Ending, MISMATCH, Step, Transaction};
+use crate::delivery::client::dialog::{Action, Before, Ending, MISMATCH, Transaction};
 use crate::delivery::client::wire::WireError;
 use crate::delivery::client::{Text, TextError};
 
@@ -25,18 +25,18 @@ impl Connection {
         loop {
             self.out.clear();
             let sent = match transaction.next(&mut self.out) {
-                Step::Done => break,
-                Step::Read(stage) => {
+                Action::Done => break,
+                Action::Read(stage) => {
                     self.receive(stage, &mut transaction).await;
                     continue;
                 }
-                Step::ReadSurplus { is_deferred } => {
+                Action::ReadSurplus { is_deferred } => {
                     let usual = self.limits.last_reply_timeout;
                     let within = if is_deferred { usual.min(AFTER_DEFERRAL) } else { usual };
                     transaction.surplus(self.wire.read_reply(within).await.ok());
                     continue;
                 }
-                Step::Send => {
+                Action::Send => {
                     // A rejection before a surplus reply may belong to another recipient. If the
                     // client has waited for late replies, the server repeats those to RCPT.
                     let has_surplus = self.wire.skip_surplus();
@@ -46,7 +46,7 @@ impl Connection {
                     }
                     self.wire.write(&self.out[..], self.limits.reply_timeout).await
                 }
-                Step::SendText => match self.send_text(text.take()).await {
+                Action::SendText => match self.send_text(text.take()).await {
                     Ok(()) => Ok(()),
                     Err(TextFailure::Wire(error)) => Err(error),
                     Err(TextFailure::Source(error)) => {

@@ -44,19 +44,19 @@ fn play(mut transaction: Transaction<'_>, replies: &[&str]) -> (String, Vec<Stri
     let mut out = Vec::new();
     loop {
         match transaction.next(&mut out) {
-            Step::Done => break,
-            Step::Send => {
+            Action::Done => break,
+            Action::Send => {
                 let verbs = out.split(|b| *b == b'\n').filter_map(|line| line.get(..4));
                 let verbs: Vec<_> = verbs.map(String::from_utf8_lossy).collect();
                 trace += &format!("[{}]", verbs.join(" "));
                 out.clear();
             }
-            Step::SendText => trace += "[text]",
-            Step::Read(_) => match replies.next() {
+            Action::SendText => trace += "[text]",
+            Action::Read(_) => match replies.next() {
                 Some(reply) => transaction.answer(reply),
                 None => transaction.hang_up("lost connection"),
             },
-            Step::ReadSurplus { .. } => transaction.surplus(replies.next()),
+            Action::ReadSurplus { .. } => transaction.surplus(replies.next()),
         }
     }
     let (responses, ending) = transaction.finish();

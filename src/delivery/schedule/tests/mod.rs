@@ -117,7 +117,7 @@ fn all(_: SocketAddr, limit: u32) -> u32 {
 
 /// What is left of a job that was deferred because of its message.
 fn rest(recipients: Recipients, due: Instant) -> Rest {
-    Rest { recipients, due, cause: Cause::Message }
+    Rest { recipients, due, deferred_by: DeferredBy::Message }
 }
 
 #[test]

@@ -49,7 +49,7 @@ fn a_running_job_that_is_retried_gets_another_attempt_at_once() {
         retry(&mut world);
         world.schedule.record_failure(&permit, "421 4.3.2 closing", world.now);
         let due = world.now + Duration::from_hours(1);
-        let rest = Rest { cause: Cause::Server, ..rest(Recipients::One(0), due) };
+        let rest = Rest { deferred_by: DeferredBy::Server, ..rest(Recipients::One(0), due) };
         world.schedule.finish(ticket, Some(rest), world.now);
         world.schedule.closed(permit, world.now);
         let (permit, ticket) = world.open_one();

@@ -165,7 +165,16 @@ fn without_reply(recipient: u32, slot: Slot) -> StatusUpdate {
         None => {
             let (attempts, due_us, warned) = (slot.attempts(), slot.due_us(), slot.warned);
             let dsn = Enhanced(4, 0, 0);
-            StatusUpdate::Deferred { recipient, attempts, due_us, dsn, reply, at_us, warned }
+            StatusUpdate::Deferred {
+                recipient,
+                attempts,
+                due_us,
+                dsn,
+                reply,
+                at_us,
+                failure: None,
+                warned,
+            }
         }
     }
 }

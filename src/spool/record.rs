@@ -7,7 +7,7 @@ use super::codec::{Input, put_counted};
 use super::format::{Kind, RECORD_HEADER_BYTES, RecordHeader};
 use super::state::{Outcome, RecipientState, StatusUpdate};
 use super::{EntryId, Hold, codec};
-use crate::base::smtp::Enhanced;
+use crate::base::smtp::{Cause, Enhanced, FailureKind, Stage};
 
 /// Longest reply text in an update. Longer ones are cut.
 const REPLY_BYTES_MAX: usize = 4096;
@@ -17,6 +17,8 @@ const TAG_DEFERRED: u8 = 2;
 const TAG_HOLD: u8 = 3;
 /// Like `TAG_DEFERRED`, and the sender was notified of the delay.
 const TAG_WARNED: u8 = 4;
+/// Stage and cause of a failure, followed by `TAG_DEFERRED` or `TAG_WARNED` and its fields.
+const TAG_FAILURE: u8 = 5;
 
 /// A chunk of a large message: the position of its record and the size of its text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -172,7 +174,19 @@ fn encode_update(update: &StatusUpdate, out: &mut Vec<u8>) {
             out.push(outcome_code(*outcome));
             encode_reply(*dsn, *at_us, reply, out);
         }
-        StatusUpdate::Deferred { recipient, attempts, due_us, dsn, reply, at_us, warned } => {
+        StatusUpdate::Deferred {
+            recipient,
+            attempts,
+            due_us,
+            dsn,
+            reply,
+            at_us,
+            failure,
+            warned,
+        } => {
+            if let Some(FailureKind { stage, cause }) = *failure {
+                out.extend_from_slice(&[TAG_FAILURE, stage as u8, cause as u8]);
+            }
             out.push(if *warned { TAG_WARNED } else { TAG_DEFERRED });
             out.extend_from_slice(&recipient.to_le_bytes());
             out.extend_from_slice(&attempts.to_le_bytes());
@@ -196,7 +210,12 @@ fn encode_reply(dsn: Enhanced, at_us: u64, reply: &str, out: &mut Vec<u8>) {
 
 fn decode_update(bytes: &[u8]) -> Option<StatusUpdate> {
     let mut input = Input(bytes);
-    let tag = input.u8()?;
+    let (mut tag, mut failure) = (input.u8()?, None);
+    if tag == TAG_FAILURE {
+        // A later version may know more of them.
+        let known = Stage::from_number(input.u8()?).zip(Cause::from_number(input.u8()?));
+        (tag, failure) = (input.u8()?, known.map(|(stage, cause)| FailureKind { stage, cause }));
+    }
     match tag {
         TAG_FINAL => {
             let (recipient, outcome) = (input.u32()?, outcome_of(input.u8()?)?);
@@ -207,7 +226,16 @@ fn decode_update(bytes: &[u8]) -> Option<StatusUpdate> {
             let warned = tag == TAG_WARNED;
             let (recipient, attempts, due_us) = (input.u32()?, input.u32()?, input.u64()?);
             let (dsn, at_us, reply) = decode_reply(&mut input)?;
-            Some(StatusUpdate::Deferred { recipient, attempts, due_us, dsn, reply, at_us, warned })
+            Some(StatusUpdate::Deferred {
+                recipient,
+                attempts,
+                due_us,
+                dsn,
+                reply,
+                at_us,
+                failure,
+                warned,
+            })
         }
         TAG_HOLD => Some(StatusUpdate::Hold(Hold::decode(&mut input)?)),
         _ => None,
@@ -280,6 +308,7 @@ mod tests {
                 dsn: Enhanced(4, 2, 999),
                 reply: String::new(),
                 at_us: u64::MAX,
+                failure: None,
                 warned: false,
             },
             StatusUpdate::Deferred {
@@ -289,6 +318,7 @@ mod tests {
                 dsn: Enhanced(4, 2, 1),
                 reply: "busy".into(),
                 at_us: 7,
+                failure: Some(FailureKind { stage: Stage::FinalDot, cause: Cause::Timeout }),
                 warned: true,
             },
             StatusUpdate::Hold(Hold::Operator),
@@ -349,6 +379,7 @@ mod tests {
             dsn: Enhanced(4, 0, 0),
             reply: "ü".repeat(REPLY_BYTES_MAX),
             at_us: 0,
+            failure: None,
             warned: false,
         };
         let (_, read) = decode_update_meta(&encode_update_meta(1, &update)).unwrap();

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{EntryId, Hold};
-use crate::base::smtp::{Destination, Enhanced, Envelope, Generated};
+use crate::base::smtp::{Destination, Enhanced, Envelope, FailureKind, Generated};
 
 /// The final outcome of a recipient. Each accepted recipient gets exactly one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -52,6 +52,8 @@ pub enum StatusUpdate {
         reply: String,
         /// Wall time, microseconds since 1970.
         at_us: u64,
+        /// How the last attempt failed; `None` if there was none.
+        failure: Option<FailureKind>,
         /// The sender was notified of the delay.
         warned: bool,
     },
@@ -73,6 +75,9 @@ pub struct RecipientState {
     pub last_reply: Option<String>,
     /// Time of the last reply: microseconds since 1970, UTC.
     pub at_us: Option<u64>,
+    /// How the last attempt failed; `None` before the first attempt and after the end.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failure: Option<FailureKind>,
     /// The sender was notified of the delay; `false` after the end.
     pub warned: bool,
 }
@@ -85,10 +90,13 @@ impl RecipientState {
             StatusUpdate::Final { outcome, dsn, reply, at_us, .. } => {
                 // Earlier updates are no longer needed and will be removed.
                 (self.outcome, self.attempts, self.due_us) = (Some(*outcome), 0, 0);
-                self.warned = false;
+                (self.failure, self.warned) = (None, false);
                 self.set_reply(*dsn, reply, *at_us);
             }
-            StatusUpdate::Deferred { attempts, due_us, dsn, reply, at_us, warned, .. } => {
+            StatusUpdate::Deferred {
+                attempts, due_us, dsn, reply, at_us, failure, warned, ..
+            } => {
+                self.failure = *failure;
                 (self.attempts, self.due_us, self.warned) = (*attempts, *due_us, *warned);
                 self.set_reply(*dsn, reply, *at_us);
             }
@@ -170,6 +178,7 @@ pub(super) fn updates_for(states: &[RecipientState]) -> Vec<StatusUpdate> {
                     dsn,
                     reply,
                     at_us,
+                    failure: state.failure,
                     warned,
                 })
             }

@@ -9,6 +9,7 @@ pub mod date;
 pub mod destination;
 pub mod dots;
 pub mod envelope;
+pub mod failure;
 pub(crate) mod field;
 pub mod generated;
 pub mod insertion;
@@ -27,13 +28,14 @@ pub use command::Command;
 pub use date::date;
 pub use destination::Destination;
 pub use envelope::{BodyType, Envelope, HeaderFields, Notify, Origin, Recipient, Ret, ReversePath};
+pub use failure::{Cause, Failure, FailureKind, Response};
 pub use generated::{DsnKind, Generated, GeneratedKind, OperatorMail};
 pub use insertion::{Inserter, Insertion};
 pub use parse::{Garbage, ReplyParser};
 pub use rejections::{RejectionKind, RejectionLog};
 pub use reply::{Enhanced, Reply, is_unprintable};
 pub use role::Role;
-pub use stage::{Answer, Response, Stage};
+pub use stage::Stage;
 
 /// What follows the hostname in the greeting of every host. Hosts recognize each other by it.
 pub const GREETING: &str = "ESMTP mxfleet";

@@ -1,103 +1,40 @@
-//! The response of a server for one recipient, with the stage of the SMTP dialog. The client
-//! returns it, and `verdict` classifies it.
+//! The stages of a delivery.
 
 use std::fmt;
 use std::str::FromStr;
 
-use super::{Enhanced, Reply};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 
-/// A stage of the SMTP dialog.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+/// A stage of the SMTP dialog. The spool stores the numbers.
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema,
+)]
+#[serde(rename_all = "kebab-case")]
 pub enum Stage {
+    /// No connection was attempted.
+    Queue = 0,
     /// The TCP connection.
-    Connect,
+    Connect = 1,
     /// The server's greeting.
-    Banner,
+    Banner = 2,
     /// EHLO or HELO.
-    Helo,
+    Helo = 3,
     /// STARTTLS and the handshake after it.
-    StartTls,
+    #[serde(rename = "starttls")]
+    StartTls = 4,
     /// MAIL FROM.
-    Mail,
+    Mail = 5,
     /// RCPT TO, the only stage at which a recipient is rejected as unknown.
-    Rcpt,
-    Data,
+    Rcpt = 6,
+    Data = 7,
     /// The end of the text.
-    FinalDot,
-}
-
-/// The content of a response.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Answer {
-    /// The server's reply.
-    Reply(Reply),
-    /// The description of a failure without a reply: network, TLS, timeout or invalid data.
-    Broken(String),
-    /// The server received the whole text, and its reply cannot be understood. It may have accepted
-    /// the message.
-    Unclear(String),
-    /// The message was not sent, because the server does not support it.
-    Unsupported {
-        /// Our status code: 5.x.x is permanent, 4.x.x is temporary.
-        enhanced: Enhanced,
-        /// The reason.
-        text: String,
-    },
-    /// There is no result for this recipient; another transaction can follow at once.
-    NotTried,
-}
-
-impl fmt::Display for Answer {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Reply(reply) => reply.fmt(f),
-            Self::Broken(text) | Self::Unclear(text) | Self::Unsupported { text, .. } => {
-                f.write_str(text)
-            }
-            Self::NotTried => f.write_str("the server closed the connection"),
-        }
-    }
-}
-
-/// The response for one recipient.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Response {
-    /// The stage of the dialog.
-    pub stage: Stage,
-    /// The content.
-    pub answer: Answer,
-}
-
-impl Response {
-    /// A reply of the server.
-    pub fn reply(stage: Stage, reply: Reply) -> Self {
-        Self { stage, answer: Answer::Reply(reply) }
-    }
-
-    /// A failure without a reply.
-    pub fn broken(stage: Stage, why: impl Into<String>) -> Self {
-        Self { stage, answer: Answer::Broken(why.into()) }
-    }
-
-    /// A message that the server does not support.
-    pub fn unsupported(stage: Stage, enhanced: Enhanced, text: impl Into<String>) -> Self {
-        Self { stage, answer: Answer::Unsupported { enhanced, text: text.into() } }
-    }
-
-    /// The greeting came from a host of this fleet.
-    pub fn loops_back() -> Self {
-        let text = "this address leads back to one of our own hosts (mail loop)";
-        Self::unsupported(Stage::Banner, Enhanced::LOOP, text)
-    }
-
-    /// Whether this is [`Response::loops_back`].
-    pub fn is_loop(&self) -> bool {
-        matches!(self.answer, Answer::Unsupported { enhanced: Enhanced::LOOP, .. })
-    }
+    FinalDot = 8,
 }
 
 /// Names in logs and on the command line.
-const NAMES: [(Stage, &str); 8] = [
+const NAMES: [(Stage, &str); 9] = [
+    (Stage::Queue, "queue"),
     (Stage::Connect, "connect"),
     (Stage::Banner, "banner"),
     (Stage::Helo, "helo"),
@@ -107,6 +44,13 @@ const NAMES: [(Stage, &str); 8] = [
     (Stage::Data, "data"),
     (Stage::FinalDot, "final-dot"),
 ];
+
+impl Stage {
+    /// The stage with this number.
+    pub fn from_number(number: u8) -> Option<Self> {
+        NAMES.iter().map(|(stage, _)| *stage).find(|stage| *stage as u8 == number)
+    }
+}
 
 impl fmt::Display for Stage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -145,6 +89,8 @@ mod tests {
     fn every_stage_is_read_back_from_its_name() {
         for (stage, _) in NAMES {
             assert_eq!(stage.to_string().parse(), Ok(stage));
+            assert_eq!(serde_json::to_value(stage).unwrap(), stage.to_string());
+            assert_eq!(Stage::from_number(stage as u8), Some(stage));
         }
         assert_eq!("EHLO".parse(), Ok(Stage::Helo));
         assert_eq!("vrfy".parse::<Stage>(), Err(NoStage));

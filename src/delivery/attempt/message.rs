@@ -6,8 +6,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 
-use crate::base::smtp::{Envelope, Inserter};
-use crate::delivery::client::{Text, TextError, TextSource, broke_over_tls};
+use crate::base::smtp::{Cause, Envelope, FailureKind, Inserter};
+use crate::delivery::client::{Text, TextError, TextSource};
 use crate::spool::{Message, ReadError, RecipientState, TextReader};
 
 /// The part of a text that is searched for the end of its header.
@@ -101,8 +101,13 @@ impl LoadedMessage {
 
     /// Whether TLS may have prevented the last attempt for one of these recipients.
     pub fn broke_over_tls(&self, recipients: &[u32]) -> bool {
-        let mut last = recipients.iter().filter_map(|one| self.state(*one)?.last_reply.as_deref());
-        last.any(broke_over_tls)
+        let mut last = recipients.iter().filter_map(|one| self.last_failure(*one));
+        last.any(|failure| failure.cause == Cause::BrokenOverTls)
+    }
+
+    /// How the last attempt for a recipient failed.
+    pub fn last_failure(&self, recipient: u32) -> Option<FailureKind> {
+        self.state(recipient)?.failure
     }
 
     /// The address of a recipient; empty if the index is invalid.

@@ -7,19 +7,15 @@ mod send;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::base::smtp::{Enhanced, Stage};
+use crate::base::smtp::{Cause, Failure, Response, Stage};
 use crate::base::system::clock::micros;
 use crate::base::telemetry::delivery_log::Delays;
-use crate::delivery::client::{Answer, Response, TIMED_OUT};
 use crate::delivery::verdict::{Reason, Scope, Verdict, about_client};
 use crate::spool::{EntryId, Outcome, Queued};
 
 pub use message::LoadedMessage;
 pub use progress::{NextStep, Progress};
 pub use send::{ReturnPaths, send, send_separately};
-
-/// RFC 3463 section 3.5: delivery time expired.
-const EXPIRED: Enhanced = Enhanced(5, 4, 7);
 
 /// An attempt to deliver a message to the recipients at one destination.
 #[derive(Clone)]
@@ -89,25 +85,10 @@ impl RecipientResult {
 
     /// The last attempt failed: there will not be another one.
     pub fn expire(&mut self) {
-        if let Verdict::Retry { text, .. } = &self.verdict {
-            self.verdict = expired(text);
+        if let Verdict::Retry { failure, .. } = &self.verdict {
+            self.verdict = Verdict::Fail { reason: Reason::Expired, failure: failure.clone() };
         }
     }
-}
-
-/// The verdict for a recipient that could not be reached within `queue.lifetime`.
-pub fn expired(error: &str) -> Verdict {
-    let text = format!("delivery time expired: {error}");
-    Verdict::Fail { reason: Reason::Expired, dsn: EXPIRED, text }
-}
-
-/// A destination that cannot be used at this time. Its messages are not at fault, so this is not an
-/// attempt for them.
-pub struct Unavailable {
-    /// The enhanced status code.
-    pub dsn: Enhanced,
-    /// The error.
-    pub text: String,
 }
 
 /// The replies to one attempt.
@@ -127,7 +108,7 @@ pub struct AttemptResults {
     /// The server closed the connection at a recipient, and may accept others on a new one.
     pub has_hung_up: bool,
     /// The reply of a server that rejects all mail for the domain: other messages for it wait.
-    pub error: Option<String>,
+    pub error: Option<Failure>,
     /// Messages that a local delivery wrote, to be queued once the results are recorded.
     pub generated: Vec<Queued>,
 }
@@ -156,9 +137,7 @@ impl AttemptResults {
     /// Consider the last attempt for each recipient.
     pub fn consider_last(&mut self, message: &LoadedMessage) {
         for result in self.results.iter_mut().filter(|result| result.is_unconfirmed()) {
-            if let Some(state) = message.state(result.recipient) {
-                result.verdict = result.verdict.clone().after(state.last_reply.as_deref());
-            }
+            result.verdict = result.verdict.clone().after(message.last_failure(result.recipient));
         }
     }
 
@@ -191,24 +170,32 @@ impl AttemptResults {
     /// A server that could not be reached may support what the others do not.
     pub fn with_unreachable_server(mut self, is_unreachable: bool) -> Self {
         for result in self.results.iter_mut().filter(|_| is_unreachable) {
-            if let Verdict::Fail { reason: Reason::Unsupported, dsn, text } = &result.verdict {
-                let (dsn, text) = (Enhanced(4, dsn.1, dsn.2), text.clone());
-                result.verdict = Verdict::Retry { dsn, text, scope: Scope::Message };
+            if let Verdict::Fail { reason: Reason::Unsupported, failure } = &result.verdict {
+                result.verdict = Verdict::Retry { scope: Scope::Message, failure: failure.clone() };
             }
         }
         self
     }
 
     /// `is_introduced`: the server sees the original client.
-    fn add(&mut self, recipient: u32, response: &Response, is_introduced: bool) {
-        let for_client = is_introduced.then(|| about_client(response)).flatten();
-        let is_about_client = for_client.is_some();
-        let verdict = for_client.unwrap_or_else(|| Verdict::from(response));
-        self.shows_working_server |= is_about_client || shows_working_server(response, &verdict);
+    fn add(&mut self, recipient: u32, response: Response, is_introduced: bool) {
+        let (verdict, is_about_client) = match response {
+            Response::NotTried => return self.untried.push(recipient),
+            Response::Accepted { reply, .. } => (Verdict::Delivered { reply }, false),
+            Response::Failed(failure) => {
+                match is_introduced.then(|| about_client(&failure)).flatten() {
+                    Some(verdict) => (verdict, true),
+                    None => (Verdict::from(failure), false),
+                }
+            }
+        };
+        self.shows_working_server |= is_about_client || shows_working_server(&verdict);
         // After a timeout the others wait for the next attempt, since each could take as long.
-        self.has_hung_up |= response.stage == Stage::Rcpt
-            && !matches!(&response.answer, Answer::Broken(why) if why == TIMED_OUT)
-            && matches!(verdict, Verdict::Retry { scope: Scope::Envelope, .. });
+        self.has_hung_up |= verdict.failure().is_some_and(|failure| {
+            failure.stage == Stage::Rcpt
+                && failure.ends_connection()
+                && failure.cause != Cause::Timeout
+        });
         let result = RecipientResult::new(recipient, verdict);
         self.results.push(RecipientResult { is_about_client, ..result });
     }
@@ -218,14 +205,14 @@ impl AttemptResults {
     }
 }
 
-fn shows_working_server(response: &Response, verdict: &Verdict) -> bool {
+fn shows_working_server(verdict: &Verdict) -> bool {
     let is_unclear = match verdict {
         // A server that rejects one sender for SPF or DMARC accepts others.
         Verdict::Retry { scope, .. } => !matches!(scope, Scope::Recipient | Scope::Authentication),
         Verdict::Fail { reason, .. } => *reason == Reason::Unclear,
         Verdict::Delivered { .. } => false,
     };
-    matches!(response.answer, Answer::Reply(_)) && !is_unclear
+    verdict.failure().is_none_or(|failure| failure.reply.is_some()) && !is_unclear
 }
 
 #[cfg(test)]
@@ -240,7 +227,7 @@ mod tests {
         for (recipient, code) in (0..).zip(codes) {
             let reply = Reply { code: *code, enhanced: None, lines: vec!["text".to_owned()] };
             let stage = if *code < 400 { Stage::FinalDot } else { Stage::Rcpt };
-            replies.add(recipient, &Response::reply(stage, reply), false);
+            replies.add(recipient, Response::reply(stage, reply), false);
         }
         replies
     }

@@ -115,7 +115,7 @@ fn recipients_max(replies: &AttemptResults) -> Option<usize> {
 mod tests {
     use super::NextStep::{Finish, NextServer, SameServer};
     use super::*;
-    use crate::base::smtp::{Response, Stage};
+    use crate::base::smtp::{Cause, Failure, Response, Stage};
     use crate::delivery::attempt::tests::replies;
 
     #[test]
@@ -157,7 +157,8 @@ mod tests {
     #[test]
     fn an_attempt_ends_if_the_message_could_arrive_twice() {
         let mut lost = replies(&[451], &[]);
-        lost.add(1, &Response::broken(Stage::FinalDot, "lost connection"), false);
+        let failure = Failure::broken(Stage::FinalDot, Cause::Closed, "lost connection");
+        lost.add(1, Response::Failed(failure), false);
         assert_eq!(Progress::new(&[0, 1], |_| 0).advance(&lost), Finish);
     }
 }

@@ -3,8 +3,8 @@
 use futures_util::future::BoxFuture;
 
 use super::{AttemptResults, LoadedMessage};
-use crate::base::smtp::Envelope;
-use crate::delivery::client::{Answer, Connection, Outgoing};
+use crate::base::smtp::{Envelope, Response};
+use crate::delivery::client::{Connection, Outgoing};
 use crate::spool::EntryId;
 
 /// Replaces the return path of messages to domains whose servers send bounces later (VERP).
@@ -44,11 +44,8 @@ pub async fn send(
         };
         let responses = connection.deliver(outgoing).await;
         let asked = std::mem::take(&mut replies.untried);
-        for (recipient, response) in asked.iter().zip(&responses) {
-            match response.answer {
-                Answer::NotTried => replies.untried.push(*recipient),
-                _ => replies.add(*recipient, response, connection.is_introduced()),
-            }
+        for (recipient, response) in asked.iter().zip(responses) {
+            replies.add(*recipient, response, connection.is_introduced());
         }
         let is_stuck = replies.untried.is_empty() || replies.untried.len() == asked.len();
         if replies.has_delivered() || is_stuck || !connection.is_usable() {
@@ -75,11 +72,11 @@ pub async fn send_separately(
         let outgoing =
             Outgoing { envelope: &envelope, recipients: &[0], bytes, text, broke_over_tls };
         let Some(response) = connection.deliver(outgoing).await.pop() else { break };
-        if response.answer == Answer::NotTried {
+        if response == Response::NotTried {
             break;
         }
         replies.untried.remove(0);
-        replies.add(recipient, &response, connection.is_introduced());
+        replies.add(recipient, response, connection.is_introduced());
         if replies.has_delivered() {
             return_paths.delivered(id, recipient, &envelope);
             break;

@@ -7,7 +7,9 @@
 use mxfleet_cluster::{Extension, Extensions};
 
 use super::capabilities::Capabilities;
-use crate::base::smtp::{BodyType, Enhanced, Envelope, Notify, Recipient, Response, Ret, Stage};
+use crate::base::smtp::{
+    BodyType, Cause, Enhanced, Envelope, Failure, Notify, Recipient, Ret, Stage,
+};
 
 /// Maximum length of ENVID and ORCPT (RFC 3461 sections 4.4 and 4.2: 100 and 500).
 const PARAMETER_BYTES_MAX: usize = 500;
@@ -24,9 +26,9 @@ pub(crate) struct Request<'a> {
 }
 
 /// Check that the server supports the message as it is.
-pub(crate) fn check_fit(request: &Request<'_>, server: &Capabilities) -> Result<(), Response> {
+pub(crate) fn check_fit(request: &Request<'_>, server: &Capabilities) -> Result<(), Failure> {
     let unsupported =
-        |enhanced, text: &str| Err(Response::unsupported(Stage::Mail, enhanced, text));
+        |enhanced, text: &str| Err(Failure::new(Stage::Mail, Cause::Unsupported, enhanced, text));
     let envelope = request.envelope;
     if !server.smtputf8 && (envelope.smtputf8 || recipients(request).all(is_utf8)) {
         return Err(needs_smtputf8(server));
@@ -46,13 +48,13 @@ pub(crate) fn is_unspeakable(envelope: &Envelope, index: u32, server: &Capabilit
     !server.smtputf8 && recipient(envelope, index).is_some_and(is_utf8)
 }
 
-/// The response for messages and recipients that need SMTPUTF8.
-pub(crate) fn needs_smtputf8(server: &Capabilities) -> Response {
+/// The failure of messages and recipients that need SMTPUTF8.
+pub(crate) fn needs_smtputf8(server: &Capabilities) -> Failure {
     let (class, text) = match server.are_unknown {
         true => (4, "the message needs SMTPUTF8, and the server deferred EHLO"),
         false => (5, "the server does not offer SMTPUTF8"),
     };
-    Response::unsupported(Stage::Mail, Enhanced(class, 6, 7), text)
+    Failure::new(Stage::Mail, Cause::Unsupported, Enhanced(class, 6, 7), text)
 }
 
 /// The address with the domain as A-label.
@@ -195,7 +197,7 @@ fn write_number(number: u64, out: &mut Vec<u8>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::smtp::{Address, Answer};
+    use crate::base::smtp::Address;
     use crate::delivery::client::testing::envelope;
 
     fn full() -> Capabilities {
@@ -283,13 +285,7 @@ mod tests {
         let mut envelope = envelope(&["a@b.test"]);
         let check = |envelope: &Envelope, server: &Capabilities, bytes| {
             let request = Request { envelope, recipients: &[0], bytes };
-            match check_fit(&request, server) {
-                Ok(()) => None,
-                Err(Response { answer: Answer::Unsupported { enhanced, .. }, .. }) => {
-                    Some(enhanced)
-                }
-                Err(other) => panic!("{other:?}"),
-            }
+            check_fit(&request, server).err().map(|failure| failure.status)
         };
         let plain = Capabilities::default();
         assert_eq!(check(&envelope, &plain, u64::MAX), None);

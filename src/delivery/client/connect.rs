@@ -1,5 +1,6 @@
 //! Opens a connection: TCP, banner, EHLO, STARTTLS.
 
+use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
@@ -15,7 +16,7 @@ use super::tls::TlsFault;
 use super::wire::Wire;
 use super::workarounds::Workarounds;
 use super::{Client, Hop};
-use crate::base::smtp::{Answer, Enhanced, Reply, Response, Stage};
+use crate::base::smtp::{Cause, Enhanced, Failure, Reply, Stage};
 use crate::base::system::clock;
 use crate::base::telemetry::metrics::METRICS;
 
@@ -26,26 +27,26 @@ const LATE_REPLIES_MAX: usize = 50;
 
 /// Why a connection could not be opened.
 pub(super) enum OpenError {
-    /// The response for every recipient.
-    Final(Response),
+    /// The failure of every recipient.
+    Final(Failure),
     /// EHLO failed. The client retries with HELO, which old servers and firewalls support.
-    Ehlo(Response),
+    Ehlo(Failure),
     /// STARTTLS failed. The client retries with old versions and ciphers of TLS, and with
     /// opportunistic TLS without any.
     Tls(TlsFault),
 }
 
-impl From<Response> for OpenError {
-    fn from(response: Response) -> Self {
-        Self::Final(response)
+impl From<Failure> for OpenError {
+    fn from(failure: Failure) -> Self {
+        Self::Final(failure)
     }
 }
 
-impl From<OpenError> for Response {
-    fn from(failure: OpenError) -> Self {
-        match failure {
-            OpenError::Final(response) | OpenError::Ehlo(response) => response,
-            OpenError::Tls(fault) => Self::broken(Stage::StartTls, fault.why),
+impl From<OpenError> for Failure {
+    fn from(error: OpenError) -> Self {
+        match error {
+            OpenError::Final(failure) | OpenError::Ehlo(failure) => failure,
+            OpenError::Tls(fault) => Self::broken(Stage::StartTls, Cause::Tls, fault.why),
         }
     }
 }
@@ -100,7 +101,7 @@ impl Client {
         first: Workarounds,
         client: Option<IpAddr>,
         observer: Observer<'_>,
-    ) -> Result<Opened, Response> {
+    ) -> Result<Opened, Failure> {
         let is_opportunistic = hop.tls == TlsPolicy::Opportunistic;
         let (mut workarounds, mut no_tls, mut no_ehlo) = (first, None, None);
         loop {
@@ -109,24 +110,24 @@ impl Client {
                     let no_tls = no_tls.filter(|_| workarounds.lacks(StartTls));
                     return Ok(Opened { no_tls, is_trial: workarounds != first, ..opened });
                 }
-                Err(OpenError::Ehlo(response)) if is_opportunistic && no_ehlo.is_none() => {
-                    no_ehlo = Some(response);
+                Err(OpenError::Ehlo(failure)) if is_opportunistic && no_ehlo.is_none() => {
+                    no_ehlo = Some(failure);
                     workarounds = workarounds.without(Ehlo);
                 }
                 // EHLO may have failed only once, and some servers do not accept HELO.
-                Err(OpenError::Final(Response { stage: Stage::Helo, .. }))
+                Err(OpenError::Final(Failure { stage: Stage::Helo, .. }))
                     if workarounds.lacks(Ehlo) && no_ehlo.is_none() =>
                 {
                     self.known.forget(hop);
                     workarounds = workarounds.with(Ehlo);
                 }
-                Err(OpenError::Final(response) | OpenError::Ehlo(response)) => {
+                Err(OpenError::Final(failure) | OpenError::Ehlo(failure)) => {
                     // Some servers allow one connection, and notice late that the last one ended.
                     let is_new = client.is_none() && workarounds != self.known_workarounds(hop);
-                    if response.stage <= Stage::Banner && is_new {
+                    if failure.stage <= Stage::Banner && is_new {
                         self.known.suppose(hop, workarounds, clock::now());
                     }
-                    return Err(no_ehlo.unwrap_or(response));
+                    return Err(no_ehlo.unwrap_or(failure));
                 }
                 Err(OpenError::Tls(fault)) => {
                     let why = match no_tls.take() {
@@ -159,22 +160,28 @@ impl Client {
         client: Option<IpAddr>,
         observer: Observer<'_>,
     ) -> Result<Opened, OpenError> {
-        let stream = self.dial(hop.address).await.map_err(broken(Stage::Connect))?;
+        let stream = self.dial(hop.address).await?;
         observer(Progress::Connected);
         let mut wire = Wire::new(Socket::Plain(stream), &self.limits);
         wire.has_late_replies = workarounds.waits;
         if hop.smtp.proxy_protocol {
             let header = proxy_header(client, hop.address);
             let sent = wire.write(&header[..], self.limits.reply_timeout).await;
-            sent.map_err(broken(Stage::Connect))?;
+            sent.map_err(|error| error.at(Stage::Connect))?;
         }
         let banner = self.read(&mut wire, Stage::Banner, observer).await?;
         if !banner.is_positive() {
-            return Err(OpenError::Final(Response::reply(Stage::Banner, banner)));
+            return Err(OpenError::Final(Failure::reply(Stage::Banner, banner)));
         }
         let greeting = banner.lines.first().map_or("", String::as_str);
         if self.loops.as_ref().is_some_and(|loops| loops.detect(hop.address, greeting)) {
-            return Err(OpenError::Final(Response::loops_back()));
+            let text = "this address leads back to one of our own hosts (mail loop)";
+            return Err(OpenError::Final(Failure::new(
+                Stage::Banner,
+                Cause::Loop,
+                Enhanced::LOOP,
+                text,
+            )));
         }
         observer(Progress::Banner(&banner));
         let without = workarounds.without.and(hop.smtp.without);
@@ -194,31 +201,34 @@ impl Client {
             observer(Progress::Encrypted(&wire));
             // The extensions before the handshake are void (RFC 3207 section 4.2).
             let greeted = self.greet(&mut wire, &self.hostname, without, observer).await;
-            capabilities = greeted.map_err(|failure| match failure {
-                OpenError::Ehlo(response) | OpenError::Final(response) => {
-                    let why = format!("EHLO after the TLS handshake: {}", response.answer);
+            capabilities = greeted.map_err(|error| match error {
+                OpenError::Ehlo(failure) | OpenError::Final(failure) => {
+                    let why = format!("EHLO after the TLS handshake: {}", failure.text);
                     OpenError::Tls(why.into())
                 }
-                failure @ OpenError::Tls(_) => failure,
+                error @ OpenError::Tls(_) => error,
             })?;
         } else if must {
-            let response = tls_required(Enhanced(4, 7, 4), "the server does not offer STARTTLS");
-            return Err(OpenError::Final(response));
+            let failure = tls_required(Enhanced(4, 7, 4), "the server does not offer STARTTLS");
+            return Err(OpenError::Final(failure));
         }
         let capabilities = capabilities.without(without);
         Ok(Opened { wire, capabilities, workarounds, is_trial: false, no_tls: None })
     }
 
-    async fn dial(&self, address: SocketAddr) -> Result<TcpStream, String> {
+    async fn dial(&self, address: SocketAddr) -> Result<TcpStream, Failure> {
         let connecting = async {
             let stream = TcpStream::connect(address).await?;
             // Batches of commands and texts are written as a whole.
             stream.set_nodelay(true)?;
             Ok(stream)
         };
+        let failure = |cause, why: String| Failure::broken(Stage::Connect, cause, why);
         match timeout(self.limits.connect_timeout, connecting).await {
-            Ok(result) => result.map_err(|error: std::io::Error| error.to_string()),
-            Err(_) => Err("connection timed out".to_owned()),
+            Ok(result) => {
+                result.map_err(|error: io::Error| failure(Cause::Refused, error.to_string()))
+            }
+            Err(_) => Err(failure(Cause::Timeout, "connection timed out".to_owned())),
         }
     }
 
@@ -230,7 +240,7 @@ impl Client {
         without: Extensions,
         observer: Observer<'_>,
     ) -> Result<Capabilities, OpenError> {
-        let mut failure: fn(Response) -> OpenError = OpenError::Final;
+        let mut error: fn(Failure) -> OpenError = OpenError::Final;
         let mut are_unknown = false;
         if !without.contains(Ehlo) {
             let ehlo = format!("EHLO {name}\r\n");
@@ -240,20 +250,20 @@ impl Client {
                 return Ok(Capabilities::parse(&hello));
             }
             if hello.code == 421 {
-                return Err(OpenError::Final(Response::reply(Stage::Helo, hello)));
+                return Err(OpenError::Final(Failure::reply(Stage::Helo, hello)));
             }
             // Some servers hang up after they have rejected EHLO (RFC 1869 section 4.7).
             if hello.is_permanent() {
-                failure = OpenError::Ehlo;
+                error = OpenError::Ehlo;
             }
             are_unknown = hello.is_transient();
         }
         let helo = format!("HELO {name}\r\n");
-        let hello = self.ask(wire, &helo, Stage::Helo, observer).await.map_err(failure)?;
+        let hello = self.ask(wire, &helo, Stage::Helo, observer).await.map_err(error)?;
         if hello.is_positive() {
             return Ok(Capabilities { are_unknown, ..Capabilities::default() });
         }
-        Err(OpenError::Final(Response::reply(Stage::Helo, hello)))
+        Err(OpenError::Final(Failure::reply(Stage::Helo, hello)))
     }
 
     async fn start_tls(
@@ -271,8 +281,7 @@ impl Client {
             Ok(reply) => {
                 Err(OpenError::Tls(format!("the server rejected STARTTLS: {reply}").into()))
             }
-            Err(Response { answer: Answer::Broken(why), .. }) => Err(OpenError::Tls(why.into())),
-            Err(response) => Err(OpenError::Final(response)),
+            Err(failure) => Err(OpenError::Tls(failure.text.into())),
         }
     }
 
@@ -299,10 +308,10 @@ impl Client {
         command: &str,
         stage: Stage,
         observer: Observer<'_>,
-    ) -> Result<Reply, Response> {
+    ) -> Result<Reply, Failure> {
         let within = self.limits.reply_timeout;
         observer(Progress::Sent(command.trim_end()));
-        wire.write(command.as_bytes(), within).await.map_err(broken(stage))?;
+        wire.write(command.as_bytes(), within).await.map_err(|error| error.at(stage))?;
         self.read(wire, stage, observer).await
     }
 
@@ -311,9 +320,9 @@ impl Client {
         wire: &mut Wire,
         stage: Stage,
         observer: Observer<'_>,
-    ) -> Result<Reply, Response> {
+    ) -> Result<Reply, Failure> {
         let within = self.limits.reply_timeout;
-        let mut reply = wire.read_reply(within).await.map_err(broken(stage))?;
+        let mut reply = wire.read_reply(within).await.map_err(|error| error.at(stage))?;
         // Replies that arrive before the handshake could be injected, so they are not accepted.
         while stage != Stage::StartTls
             && let Some(more) = wire.received()
@@ -332,13 +341,9 @@ impl Client {
     }
 }
 
-fn broken<E: std::fmt::Display>(stage: Stage) -> impl Fn(E) -> Response {
-    move |error| Response::broken(stage, error.to_string())
-}
-
 /// The domain requires TLS, so the message waits. RFC 3463 section 3.8: 4.7.4 is an unsupported
 /// feature, 4.7.5 a cryptographic failure.
-fn tls_required(enhanced: Enhanced, why: &str) -> Response {
+fn tls_required(enhanced: Enhanced, why: &str) -> Failure {
     let text = format!("TLS is required for this domain: {why}");
-    Response::unsupported(Stage::StartTls, enhanced, text)
+    Failure::new(Stage::StartTls, Cause::Tls, enhanced, text)
 }

@@ -17,9 +17,8 @@ use super::wire::Wire;
 use super::workarounds::Workarounds;
 use super::{Client, Hop, Outgoing, Text};
 use crate::base::config::Limits;
-use crate::base::smtp::{Address, Answer, Envelope, Response, Stage};
+use crate::base::smtp::{Address, Envelope, Failure, Response};
 use crate::base::telemetry::metrics::METRICS;
-pub use retry::broke_over_tls;
 
 /// An open connection to one server.
 #[derive(Debug)]
@@ -52,16 +51,16 @@ pub struct Connection {
 }
 
 impl Client {
-    /// Connect to a hop. An `Err` is the response for every recipient of the message.
-    pub async fn connect(&self, hop: &Hop) -> Result<Connection, Response> {
+    /// Connect to a hop. An `Err` is the failure of every recipient of the message.
+    pub async fn connect(&self, hop: &Hop) -> Result<Connection, Failure> {
         // In a box: this future is large, and most messages are sent over an open connection.
         let opening = Box::pin(self.open_any(hop, self.known_workarounds(hop), None, IGNORE));
         let connection = Connection::new(self.clone(), hop.clone(), opening.await?);
         if hop.smtp.xclient
-            && let Err(response) = require_xclient(connection.capabilities.xclient.as_deref())
+            && let Err(failure) = require_xclient(connection.capabilities.xclient.as_deref())
         {
             connection.quit().await;
-            return Err(response);
+            return Err(failure);
         }
         Ok(connection)
     }
@@ -122,8 +121,8 @@ impl Connection {
     ) -> Response {
         let envelope = Envelope { mail_from: sender, ..Envelope::question(recipient) };
         let request = Request { envelope: &envelope, recipients: &[0], bytes: 0 };
-        let untried = Response { stage: Stage::Rcpt, answer: Answer::NotTried };
-        self.transact(request, None).await.pop().unwrap_or(untried)
+
+        self.transact(request, None).await.pop().unwrap_or(Response::NotTried)
     }
 
     async fn attempt(
@@ -142,9 +141,9 @@ impl Connection {
             true => Transaction::question(request, &capabilities, batch_max, before),
         };
         match begun {
-            Err(response) => {
+            Err(failure) => {
                 self.closed = was_closed;
-                vec![response; request.recipients.len()]
+                vec![Response::Failed(failure); request.recipients.len()]
             }
             Ok(transaction) => {
                 let refusals_max = self.limits.rejections_per_connection_max.max(1);
@@ -154,7 +153,8 @@ impl Connection {
                     self.wire.skip_lines();
                 }
                 if was_closed || !self.wire.is_quiet() {
-                    transaction.fail(&self.wire.disturbance());
+                    let (cause, why) = self.wire.disturbance();
+                    transaction.fail(cause, &why);
                 }
                 self.run(transaction, text).await
             }

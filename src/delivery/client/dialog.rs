@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 
 use super::capabilities::Capabilities;
 use super::commands::{self, Request};
-use crate::base::smtp::{Answer, Enhanced, Reply, Response, Stage};
+use crate::base::smtp::{Cause, Enhanced, Failure, Reply, Response, Stage};
 
 /// The most surplus replies that are read before the connection is given up.
 const SURPLUS_MAX: usize = 50;
@@ -92,9 +92,8 @@ pub(crate) struct Transaction<'a> {
     script: VecDeque<Command>,
     /// Sent commands without a reply.
     pending: VecDeque<Command>,
-    /// The answer for each recipient, if known.
-    answers: Vec<Option<Answer>>,
-    stages: Vec<Stage>,
+    /// For each recipient; `NotTried` until there is another one.
+    responses: Vec<Response>,
     accepted: Vec<bool>,
     /// A callout, which ends after the replies to RCPT.
     is_question: bool,
@@ -126,7 +125,7 @@ impl<'a> Transaction<'a> {
         capabilities: &'a Capabilities,
         batch_max: usize,
         before: Before,
-    ) -> Result<Self, Response> {
+    ) -> Result<Self, Failure> {
         commands::check_fit(&request, capabilities)?;
         let count = request.recipients.len();
         let taken = count.min(capabilities.recipients_max.unwrap_or(count));
@@ -134,11 +133,10 @@ impl<'a> Transaction<'a> {
         let reset = before == Before::Unfinished;
         script.extend(reset.then_some(Command::Rset));
         script.push_back(Command::Mail);
-        let (mut answers, mut stages) = (vec![None; count], vec![Stage::Rcpt; count]);
+        let mut responses = vec![Response::NotTried; count];
         for (at, index) in request.recipients.iter().enumerate().take(taken) {
             if commands::is_unspeakable(request.envelope, *index, capabilities) {
-                let unsupported = commands::needs_smtputf8(capabilities);
-                (answers[at], stages[at]) = (Some(unsupported.answer), unsupported.stage);
+                responses[at] = Response::Failed(commands::needs_smtputf8(capabilities));
             } else {
                 script.push_back(Command::Rcpt(at));
             }
@@ -151,8 +149,7 @@ impl<'a> Transaction<'a> {
             batch_max: if capabilities.pipelining { batch_max.max(1) } else { 1 },
             script,
             pending: VecDeque::with_capacity(taken + 3),
-            answers,
-            stages,
+            responses,
             accepted: vec![false; count],
             is_question: false,
             refusals_max: usize::MAX,
@@ -174,7 +171,7 @@ impl<'a> Transaction<'a> {
         capabilities: &'a Capabilities,
         batch_max: usize,
         before: Before,
-    ) -> Result<Self, Response> {
+    ) -> Result<Self, Failure> {
         let mut question = Self::new(request, capabilities, batch_max, before)?;
         question.script.retain(|command| *command != Command::Data);
         question.is_question = true;
@@ -263,7 +260,7 @@ impl<'a> Transaction<'a> {
             Command::Data => self.data(reply),
             Command::Text => {
                 self.open = false;
-                self.settle_from(Stage::FinalDot, &Answer::Reply(reply));
+                self.settle(Stage::FinalDot, &Response::reply(Stage::FinalDot, reply));
             }
         }
     }
@@ -283,7 +280,7 @@ impl<'a> Transaction<'a> {
         // Then it does not matter which reply belongs to which command.
         let all_accepted = self.refusals == 0 && self.accepted.contains(&true);
         match next {
-            None if last.code >= 400 => self.settle_from(Stage::Data, &Answer::Reply(last)),
+            None if last.code >= 400 => self.settle_as(Failure::reply(Stage::Data, last)),
             Some(next) if next.code / 100 == 3 && all_accepted => {
                 self.script.push_back(Command::Text);
             }
@@ -301,27 +298,21 @@ impl<'a> Transaction<'a> {
     pub(crate) fn out_of_step(&mut self, why: &str) {
         let stage = self.pending.front().map_or(Stage::Data, |command| command.stage());
         (self.closed, self.closing, self.mail_refused) = (true, Ending::OutOfStep, None);
-        for (answer, at) in self.answers.iter_mut().zip(&mut self.stages) {
-            if !matches!(answer, Some(Answer::Unsupported { .. })) {
-                (*answer, *at) = (Some(Answer::Broken(why.to_owned())), stage);
+        for response in &mut self.responses {
+            if response.failure().is_none_or(|failure| failure.cause != Cause::Unsupported) {
+                *response = Response::Failed(Failure::broken(stage, Cause::Garbled, why));
             }
         }
     }
 
-    /// The server received the text, and its reply cannot be understood.
-    pub(crate) fn unclear(&mut self, reply: String) {
-        self.closed = true;
-        self.settle_from(Stage::FinalDot, &Answer::Unclear(reply));
-    }
-
     /// The server closed the connection, or did not reply to a single command.
-    pub(crate) fn hang_up(&mut self, why: &str) {
+    pub(crate) fn hang_up(&mut self, cause: Cause, why: &str) {
         self.note_recipient(self.pending.front().copied());
-        self.fail(why);
+        self.fail(cause, why);
     }
 
     /// The connection failed while a reply or the text was pending.
-    pub(crate) fn fail(&mut self, why: &str) {
+    pub(crate) fn fail(&mut self, cause: Cause, why: &str) {
         let stage = match self.pending.front() {
             // Without the final dot the server cannot have accepted the message.
             Some(Command::Text) if !self.text_sent => Stage::Data,
@@ -329,30 +320,28 @@ impl<'a> Transaction<'a> {
         };
         self.closed = true;
         if self.mail_refused.is_none() && !self.is_untouched(stage) {
-            self.settle_from(stage, &Answer::Broken(why.to_owned()));
+            self.settle_as(Failure::broken(stage, cause, why));
         }
     }
 
     /// Stop because of a local error. The connection must be closed without a final dot.
     pub(crate) fn abandon(&mut self, enhanced: Enhanced, text: &str) {
         self.closed = true;
-        self.settle_from(Stage::Data, &Answer::Unsupported { enhanced, text: text.to_owned() });
+        self.settle_as(Failure::new(Stage::Data, Cause::Local, enhanced, text));
     }
 
     /// The response for each recipient, in the order of the request, and the state of the
     /// connection.
     pub(crate) fn finish(mut self) -> (Vec<Response>, Ending) {
         if let Some(reply) = self.mail_refused.take() {
-            self.settle_from(Stage::Mail, &Answer::Reply(reply));
+            self.settle_as(Failure::reply(Stage::Mail, reply));
         }
         let ending = match (self.closed, self.open) {
             (true, _) => self.closing,
             (false, true) => Ending::NeedsReset,
             (false, false) => Ending::Clean,
         };
-        let answers = self.answers.into_iter().map(|answer| answer.unwrap_or(Answer::NotTried));
-        let response = |(stage, answer)| Response { stage, answer };
-        (self.stages.into_iter().zip(answers).map(response).collect(), ending)
+        (self.responses, ending)
     }
 
     fn write(&self, command: Command, out: &mut Vec<u8>) {
@@ -373,14 +362,14 @@ impl<'a> Transaction<'a> {
             return; // the server has no transaction
         }
         if self.is_question {
-            self.answers[index] = Some(Answer::Reply(reply));
+            self.responses[index] = Response::reply(Stage::Rcpt, reply);
         } else if reply.is_positive() {
             self.accepted[index] = true;
         } else if is_too_many(&reply) && self.accepted.contains(&true) {
             // RFC 5321 section 4.5.3.1.10: the others go into another transaction, at once.
             self.script.retain(|command| !matches!(command, Command::Rcpt(_)));
         } else {
-            self.answers[index] = Some(Answer::Reply(reply));
+            self.responses[index] = Response::reply(Stage::Rcpt, reply);
         }
     }
 
@@ -403,7 +392,7 @@ impl<'a> Transaction<'a> {
         self.note_recipient(Some(command));
         let stage = command.stage();
         if self.mail_refused.is_none() && !self.is_untouched(stage) {
-            self.settle_from(stage, &Answer::Reply(reply.clone()));
+            self.settle_as(Failure::reply(stage, reply.clone()));
         }
     }
 
@@ -422,15 +411,18 @@ impl<'a> Transaction<'a> {
         self.before != Before::Fresh && stage == Stage::Mail
     }
 
-    /// Set the answer of all recipients that have none yet. From DATA on it applies only to
+    /// Set the response of all recipients that have none yet. From DATA on it applies only to
     /// accepted recipients.
-    fn settle_from(&mut self, stage: Stage, answer: &Answer) {
-        for (index, slot) in self.answers.iter_mut().enumerate() {
-            if slot.is_none() && (stage < Stage::Data || self.accepted[index]) {
-                *slot = Some(answer.clone());
-                self.stages[index] = stage;
+    fn settle(&mut self, stage: Stage, response: &Response) {
+        for (slot, is_accepted) in self.responses.iter_mut().zip(&self.accepted) {
+            if *slot == Response::NotTried && (stage < Stage::Data || *is_accepted) {
+                slot.clone_from(response);
             }
         }
+    }
+
+    fn settle_as(&mut self, failure: Failure) {
+        self.settle(failure.stage, &Response::Failed(failure));
     }
 }
 

@@ -15,7 +15,7 @@ use super::tls::old_chain;
 use super::wire::Wire;
 use super::workarounds::Workarounds;
 use super::{Client, Hop};
-use crate::base::smtp::{Address, Answer, Reply, Response, Stage, is_unprintable};
+use crate::base::smtp::{Address, Failure, Reply, Response, Stage, is_unprintable};
 
 /// Maximum length of a reply that is shown.
 const WORDS_MAX: usize = 300;
@@ -128,8 +128,8 @@ impl Examination<'_> {
                 }
             };
             match self.client.open(&any, workarounds, None, &observer).await {
-                Err(OpenError::Ehlo(response)) if !workarounds.lacks(Ehlo) => {
-                    let why = format!("{}: mail is sent after HELO", response.answer);
+                Err(OpenError::Ehlo(failure)) if !workarounds.lacks(Ehlo) => {
+                    let why = format!("{}: mail is sent after HELO", failure.text);
                     self.report(DialogStep::Helo, Grade::Fair, &why);
                     workarounds = workarounds.without(Ehlo);
                 }
@@ -152,8 +152,9 @@ impl Examination<'_> {
                 let connection = Connection::new(self.client.clone(), any, opened);
                 self.ask(connection, question).await;
             }
-            Err(OpenError::Final(response) | OpenError::Ehlo(response)) => {
-                self.report(step(response.stage), grade(&response), &response.answer.to_string());
+            Err(OpenError::Final(failure) | OpenError::Ehlo(failure)) => {
+                let grade = failure.reply.as_ref().map_or(Grade::Bad, grade_of);
+                self.report(step(failure.stage), grade, &failure.text);
             }
             Err(OpenError::Tls(fault)) => self.report(DialogStep::StartTls, Grade::Bad, &fault.why),
         }
@@ -207,41 +208,35 @@ impl Examination<'_> {
 
     async fn ask(&self, mut connection: Connection, question: &Question<'_>) {
         let mut response = connection.verify(question.recipient).await;
-        if response.stage == Stage::Mail && is_permanent(&response) {
+        let stage = |response: &Response| response.failure().map_or(Stage::Rcpt, |one| one.stage);
+        if response.failure().is_some_and(rejects_sender) {
             // Other mail may be accepted nevertheless.
             let sender = format!("postmaster@{}", self.client.hostname);
             if let Ok(sender) = Address::parse(&sender, false) {
-                let text = format!("{} ({BOUNCES_REJECTED})", response.answer);
+                let text = format!("{} ({BOUNCES_REJECTED})", response.text());
                 self.report(DialogStep::Mail, Grade::Fair, &text);
                 response = connection.verify_from(Some(sender), question.recipient).await;
             }
-        } else if response.stage != Stage::Mail {
+        } else if stage(&response) != Stage::Mail {
             self.report(DialogStep::Mail, Grade::Good, "MAIL FROM:<> is accepted");
         }
         let (grade, remark) = (question.judge)(&response);
         let text = match remark {
-            Some(remark) => format!("{} ({remark})", response.answer),
-            None => response.answer.to_string(),
+            Some(remark) => format!("{} ({remark})", response.text()),
+            None => response.text(),
         };
-        self.report(step(response.stage), grade, &text);
+        self.report(step(stage(&response)), grade, &text);
         if connection.quit().await {
             self.report(DialogStep::Quit, Grade::Good, "nothing was sent");
         }
     }
 }
 
-fn is_permanent(response: &Response) -> bool {
-    matches!(&response.answer, Answer::Reply(reply) if reply.is_permanent())
+fn rejects_sender(failure: &Failure) -> bool {
+    failure.stage == Stage::Mail && failure.reply.as_ref().is_some_and(Reply::is_permanent)
 }
 
 /// The grade of a reply. Temporary rejections are fair, because mail is delivered later.
-fn grade(response: &Response) -> Grade {
-    match &response.answer {
-        Answer::Reply(reply) => grade_of(reply),
-        _ => Grade::Bad,
-    }
-}
-
 pub(super) fn grade_of(reply: &Reply) -> Grade {
     match reply {
         reply if reply.is_positive() => Grade::Good,
@@ -270,6 +265,7 @@ fn extensions(capabilities: &Capabilities) -> (Grade, String) {
 
 fn step(stage: Stage) -> DialogStep {
     match stage {
+        Stage::Queue => DialogStep::Resolve,
         Stage::Connect => DialogStep::Connect,
         Stage::Banner => DialogStep::Banner,
         Stage::Helo => DialogStep::Helo,

@@ -6,7 +6,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use mxfleet_cluster::SmtpOptions;
 
-use crate::base::smtp::{Enhanced, Origin, Response, Stage};
+use crate::base::smtp::{Cause, Enhanced, Failure, Origin, Stage};
 
 /// Maximum length of a command with its line end (RFC 5321 section 4.5.3.1.4).
 const COMMAND_BYTES_MAX: usize = 512;
@@ -115,11 +115,11 @@ impl Introduction {
 
 /// The attributes of XCLIENT in a reply to EHLO. Without the address among them mail waits, because
 /// the server would apply its trust in us to a stranger.
-pub(crate) fn require_xclient(offered: Option<&str>) -> Result<&str, Response> {
+pub(crate) fn require_xclient(offered: Option<&str>) -> Result<&str, Failure> {
     offered.filter(|attributes| supports(attributes, "ADDR")).ok_or_else(|| {
         let text = "XCLIENT is required for this domain: the server does not offer it to this host";
         // RFC 3463 section 3.8: security features not supported.
-        Response::unsupported(Stage::Mail, Enhanced(4, 7, 4), text)
+        Failure::new(Stage::Mail, Cause::Unsupported, Enhanced(4, 7, 4), text)
     })
 }
 

@@ -1,7 +1,7 @@
 //! Stage 7: delivers messages to customers' servers.
 //!
 //! [`Client::connect`] opens a connection to one hop. [`Connection::deliver`] runs one transaction
-//! on it and returns a [`Response`] for each recipient. Stage 8 decides what a response means. The
+//! on it and returns a `Response` for each recipient. `verdict` decides what that means. The
 //! dialog itself is pure (`dialog`), and separate from sockets and TLS.
 
 mod capabilities;
@@ -35,14 +35,14 @@ use rustls::client::ResolvesClientCert;
 use crate::base::config::Limits;
 use crate::base::resolver::Dns;
 use crate::base::smtp::Envelope;
-pub use crate::base::smtp::{Answer, Response, Stage};
+
 use crate::base::system::clock;
 use crate::base::telemetry::metrics::METRICS;
-pub use connection::{Connection, broke_over_tls};
+pub use connection::Connection;
 pub use examine::{DialogStep, Finding, Grade, Question};
 pub(crate) use tls::verified;
 pub use transcript::{Speaker, TranscriptLine};
-pub use wire::TIMED_OUT;
+
 pub use workarounds::Workarounds;
 
 /// A server to deliver to.

@@ -17,9 +17,11 @@ use tokio::time::timeout;
 use tokio_openssl::SslStream;
 use tokio_rustls::TlsAcceptor;
 
-use super::{Client, Hop, Outgoing, Response, Roots, Text};
+use super::{Client, Hop, Outgoing, Roots, Text};
 use crate::base::config::Limits;
-use crate::base::smtp::{Address, Answer, BodyType, Envelope, Recipient, envelope::Origin};
+use crate::base::smtp::{
+    Address, BodyType, Cause, Envelope, Failure, Recipient, Response, Stage, envelope::Origin,
+};
 
 /// An envelope from `sender@example.test` to these recipients.
 pub(crate) fn envelope(recipients: &[&str]) -> Envelope {
@@ -271,14 +273,21 @@ pub(crate) fn outgoing<'a>(
 
 /// Responses in short: `rcpt 550`, `final-dot broken`, `mail unsupported 5.6.7`, `untried`.
 pub(crate) fn short(responses: &[Response]) -> Vec<String> {
-    let one = |response: &Response| match &response.answer {
-        Answer::Reply(reply) => format!("{} {}", response.stage, reply.code),
-        Answer::Broken(_) => format!("{} broken", response.stage),
-        Answer::Unclear(text) => format!("{} unclear {text}", response.stage),
-        Answer::Unsupported { enhanced, .. } => {
-            format!("{} unsupported {enhanced}", response.stage)
+    let one = |response: &Response| match response {
+        Response::Accepted { stage, reply }
+        | Response::Failed(Failure { stage, reply: Some(reply), .. }) => {
+            format!("{stage} {}", reply.code)
         }
-        Answer::NotTried => "untried".to_owned(),
+        Response::Failed(Failure {
+            stage: Stage::FinalDot, cause: Cause::Garbled, text, ..
+        }) => {
+            format!("final-dot unclear {text}")
+        }
+        Response::Failed(Failure { stage, cause, .. }) if cause.is_broken() => {
+            format!("{stage} broken")
+        }
+        Response::Failed(Failure { stage, status, .. }) => format!("{stage} unsupported {status}"),
+        Response::NotTried => "untried".to_owned(),
     };
     responses.iter().map(one).collect()
 }

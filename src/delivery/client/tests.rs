@@ -9,7 +9,7 @@ use mxfleet_cluster::TlsPolicy::Opportunistic;
 
 use super::testing::{Server, client, client_with, envelope, outgoing, short};
 use super::*;
-use crate::base::smtp::Enhanced;
+use crate::base::smtp::{Cause, Enhanced, Response};
 
 const HELLO: &str = "> 220 mx\n< EHLO client.example.test\n> 250-mx\n> 250 PIPELINING\n";
 
@@ -23,7 +23,7 @@ async fn deliver(server: &Server, limits: Limits) -> Vec<String> {
     let mut connection =
         match client_with(&Roots::System, limits).connect(&server.hop(Opportunistic)).await {
             Ok(connection) => connection,
-            Err(response) => return short(&[response]),
+            Err(response) => return short(&[Response::Failed(response)]),
         };
     let responses = connection.deliver(outgoing(&envelope, &[0, 1], "Subject: x\r\n\r\ny\r\n"));
     let responses = responses.await;
@@ -117,7 +117,10 @@ async fn an_unreachable_server_fails_at_connect() {
     drop(listener);
     let (name, smtp) = ("mx.example.test".to_owned(), SmtpOptions::default());
     let hop = Hop { name, address, server: address, tls: Opportunistic, smtp };
-    assert_eq!(short(&[client().connect(&hop).await.unwrap_err()]), ["connect broken"]);
+    assert_eq!(
+        short(&[Response::Failed(client().connect(&hop).await.unwrap_err())]),
+        ["connect broken"]
+    );
 }
 
 #[tokio::test]
@@ -366,10 +369,8 @@ async fn an_incomplete_text_gets_no_final_dot() {
     let text = Text::Pieces(Box::new(Pieces(pieces)));
     let outgoing = Outgoing { text, ..outgoing(&envelope, &[0], "x") };
     let responses = connection.deliver(outgoing).await;
-    let [Response { answer: Answer::Unsupported { enhanced, .. }, .. }] = &responses[..] else {
-        panic!("{responses:?}");
-    };
-    assert_eq!(*enhanced, Enhanced(4, 3, 0));
+    let failure = responses[0].failure().unwrap();
+    assert_eq!((failure.cause, failure.status), (Cause::Local, Enhanced(4, 3, 0)));
     assert!(!connection.is_usable());
     connection.quit().await;
     server.seen().await;

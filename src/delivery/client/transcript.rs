@@ -9,7 +9,7 @@ use tokio::time::timeout;
 use super::connect::{Observer, Progress};
 use super::examine::{BOUNCES_REJECTED, Grade, Question, grade_of, version};
 use super::{Client, Hop};
-use crate::base::smtp::{Answer, Reply, Response, Stage};
+use crate::base::smtp::{Failure, Reply, Response, Stage};
 
 /// Maximum number of recorded lines.
 const LINES_MAX: usize = 80;
@@ -50,10 +50,8 @@ impl Client {
         match timeout(within, self.talk(hop, question, &dialog, &observer)).await {
             Ok(Ok(())) => {}
             // The reply is recorded already.
-            Ok(Err(Response { answer: Answer::Reply(_), .. })) => {}
-            Ok(Err(response)) => {
-                dialog.add(Speaker::Note, &response.answer.to_string(), Some(Grade::Bad));
-            }
+            Ok(Err(Failure { reply: Some(_), .. })) => {}
+            Ok(Err(failure)) => dialog.add(Speaker::Note, &failure.text, Some(Grade::Bad)),
             Err(_) => {
                 let text = format!("timed out after {} seconds", within.as_secs());
                 dialog.add(Speaker::Note, &text, Some(Grade::Bad));
@@ -68,7 +66,7 @@ impl Client {
         question: &Question<'_>,
         dialog: &Dialog,
         observer: Observer<'_>,
-    ) -> Result<(), Response> {
+    ) -> Result<(), Failure> {
         let mut wire = self.open_any(hop, self.known_workarounds(hop), None, observer).await?.wire;
         let own = format!("postmaster@{}", self.hostname);
         for sender in ["", own.as_str()] {

@@ -13,7 +13,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 use super::socket::Socket;
 use crate::base::config::Limits;
 use crate::base::smtp::parse::reply_without_code;
-use crate::base::smtp::{Garbage, Reply, ReplyParser};
+use crate::base::smtp::{Cause, Failure, Garbage, Reply, ReplyParser, Stage};
 
 /// Size of the receive buffer. The replies to one batch of commands fit into one read.
 const READ_BYTES: usize = 4096;
@@ -21,9 +21,6 @@ const READ_BYTES: usize = 4096;
 const REST_TIMEOUT: Duration = Duration::from_secs(10);
 /// The same after the final dot if the result is still open: the server may be scanning the text.
 const RESULT_TIMEOUT: Duration = Duration::from_mins(2);
-
-/// The description of a timeout in [`Answer::Broken`](crate::base::smtp::Answer::Broken).
-pub const TIMED_OUT: &str = "timed out";
 
 /// Why a read or write failed.
 #[derive(Debug, thiserror::Error)]
@@ -34,11 +31,26 @@ pub(crate) enum WireError {
     /// A network or TLS error.
     #[error("lost connection: {0}")]
     Io(io::Error),
-    #[error("{TIMED_OUT}")]
+    #[error("timed out")]
     Timeout,
     /// The data is not SMTP.
     #[error(transparent)]
     Garbage(#[from] Garbage),
+}
+
+impl WireError {
+    pub(crate) fn cause(&self) -> Cause {
+        match self {
+            Self::Closed | Self::Io(_) => Cause::Closed,
+            Self::Timeout => Cause::Timeout,
+            Self::Garbage(_) => Cause::Garbled,
+        }
+    }
+
+    /// The failure if this happened at `stage`.
+    pub(crate) fn at(&self, stage: Stage) -> Failure {
+        Failure::broken(stage, self.cause(), self.to_string())
+    }
 }
 
 /// A socket with the data that was received but not parsed yet.
@@ -225,11 +237,11 @@ impl Wire {
     }
 
     /// Why the connection is not quiet.
-    pub(crate) fn disturbance(&mut self) -> String {
+    pub(crate) fn disturbance(&mut self) -> (Cause, String) {
         match self.received() {
-            Some(reply) => format!("unexpected reply: {reply}"),
-            None if self.parser.is_midway() => "unexpected data".to_owned(),
-            None => WireError::Closed.to_string(),
+            Some(reply) => (Cause::Garbled, format!("unexpected reply: {reply}")),
+            None if self.parser.is_midway() => (Cause::Garbled, "unexpected data".to_owned()),
+            None => (Cause::Closed, WireError::Closed.to_string()),
         }
     }
 

@@ -12,7 +12,7 @@ use mxfleet_cluster::{Extension, Extensions};
 use parking_lot::{Mutex, MutexGuard};
 
 use super::Hop;
-use crate::base::smtp::{Answer, Enhanced, Reply, Response, Stage};
+use crate::base::smtp::{Cause, Enhanced, Failure, Reply, Stage};
 
 /// The servers that are remembered.
 const SERVERS_MAX: usize = 10_000;
@@ -123,8 +123,8 @@ fn key(hop: &Hop) -> (String, SocketAddr) {
 /// A transaction whose text was not sent.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Tried<'a> {
-    /// The server's answer to the first recipient that has one.
-    pub(crate) response: &'a Response,
+    /// The failure of the first recipient that was tried.
+    pub(crate) failure: &'a Failure,
     /// The extensions whose parameters were sent at this stage.
     pub(crate) parameters: Extensions,
     /// Several commands were sent together.
@@ -141,46 +141,36 @@ pub(crate) struct Tried<'a> {
 
 /// What to try next, if the server may accept the same message in another way.
 pub(crate) fn suggest(tried: &Tried<'_>) -> Option<Workarounds> {
-    let Response { stage, answer } = tried.response;
+    let Failure { stage, cause, status, reply, .. } = tried.failure;
     let now = tried.workarounds;
     let with_tls = now.with(Extension::StartTls).with(Extension::Ehlo);
-    match answer {
-        Answer::Broken(_) if !tried.is_first => None,
-        Answer::Broken(_) if *stage == Stage::Mail && tried.may_drop_tls => {
-            Some(now.without(Extension::StartTls))
-        }
-        Answer::Broken(_) if tried.was_grouped => Some(now.without(Extension::Pipelining)),
-        Answer::Broken(_) => tried.may_drop_tls.then(|| now.without(Extension::StartTls)),
-        Answer::Reply(reply) if reply.is_positive() => None,
-        Answer::Reply(reply) if needs_tls(reply) => {
-            (with_tls != now && !tried.did_tls_fail).then_some(with_tls)
-        }
-        // A server may identify this relay by its certificate.
-        Answer::Reply(reply) if denies_relaying(reply) && with_tls != now => {
+    let without_tls = tried.may_drop_tls.then(|| now.without(Extension::StartTls));
+    match reply {
+        None if cause.is_broken() && !tried.is_first => None,
+        None if cause.is_broken() && *stage == Stage::Mail && tried.may_drop_tls => without_tls,
+        None if cause.is_broken() && tried.was_grouped => Some(now.without(Extension::Pipelining)),
+        None if cause.is_broken() => without_tls,
+        None if *cause != Cause::Unsupported => None,
+        // EHLO may have failed only once, and the server may have the missing extension.
+        None if now.lacks(Extension::Ehlo) => Some(now.with(Extension::Ehlo)),
+        // The server may offer it only with TLS.
+        None if matches!(status, Enhanced(5, 6, _)) && now.lacks(Extension::StartTls) => {
             (!tried.did_tls_fail).then_some(with_tls)
         }
-        Answer::Reply(reply) if tried.may_drop_tls && is_tls_failure(*stage, reply) => {
-            Some(now.without(Extension::StartTls))
+        // A server may identify this relay by its certificate.
+        Some(reply) if needs_tls(reply) || (denies_relaying(reply) && with_tls != now) => {
+            (with_tls != now && !tried.did_tls_fail).then_some(with_tls)
         }
-        // EHLO may have failed only once, and the server may have the missing extension.
-        Answer::Unsupported { .. } if now.lacks(Extension::Ehlo) => Some(now.with(Extension::Ehlo)),
-        // The server may offer it only with TLS.
-        Answer::Unsupported { enhanced: Enhanced(5, 6, _), .. }
-            if now.lacks(Extension::StartTls) && !tried.did_tls_fail =>
-        {
-            Some(now.with(Extension::StartTls))
-        }
-        Answer::Reply(reply) if tried.was_grouped && is_about_order(*stage, reply) => {
+        Some(reply) if tried.may_drop_tls && is_tls_failure(*stage, reply) => without_tls,
+        Some(reply) if tried.was_grouped && is_about_order(*stage, reply) => {
             Some(now.without(Extension::Pipelining))
         }
-        Answer::Reply(reply) if is_about_parameters(reply) => {
+        Some(reply) if is_about_parameters(reply) => {
             let rejected = rejected(tried.parameters, reply);
             let without = now.without.and(rejected);
             (!rejected.is_empty()).then_some(Workarounds { without, ..now })
         }
-        Answer::Reply(_) | Answer::Unclear(_) | Answer::Unsupported { .. } | Answer::NotTried => {
-            None
-        }
+        Some(_) | None => None,
     }
 }
 

@@ -12,9 +12,11 @@ use std::time::Duration;
 
 use mxfleet_cluster::{ProblemKind, ServerProblem};
 
-use crate::base::smtp::{Enhanced, Stage};
+use crate::base::smtp::{Cause, Enhanced, Failure};
 use crate::base::system::clock::millis;
-use crate::delivery::verdict::{Class, Classification, Grounds, Reason, Verdict, classify_text};
+use crate::delivery::verdict::{
+    Class, Grounds, Reason, Verdict, classify_deferral, names_greylisting,
+};
 
 /// Different recipients that are refused before it concerns all of them.
 const RECIPIENTS_MIN: usize = 3;
@@ -144,31 +146,26 @@ impl ServerHealth {
 
 /// What a refusal means, if it may concern all mail.
 fn refusal(seen: &Observation<'_>) -> Option<ProblemKind> {
-    let mut is_system = false;
-    let text = match seen.verdict {
+    let failure = match seen.verdict {
         Verdict::Fail { reason: Reason::UnknownUser, .. } => {
             return seen.is_valid.then_some(ProblemKind::RejectsRecipients);
         }
-        // The mail system or the connection fails.
-        Verdict::Retry { dsn: Enhanced(_, subject @ (3 | 4), detail), text, .. } => {
-            is_system = *subject == 3 && *detail != 4; // 4.3.4: the message is too large
-            text
-        }
-        // A reply without a reason may be greylisting.
-        Verdict::Retry { text, .. }
-            if seen.age_ms >= GREYLISTING_MS && !names_greylisting(text) =>
-        {
-            text
-        }
-        Verdict::Retry { .. } | Verdict::Fail { .. } | Verdict::Delivered { .. } => return None,
+        Verdict::Retry { failure, .. } => failure,
+        Verdict::Fail { .. } | Verdict::Delivered { .. } => return None,
     };
-    match text.as_bytes().first() {
-        Some(b'4') => {}
-        // `RejectionHistory` decides whether this is about the relay.
-        Some(b'5') => return None,
-        _ => return Some(ProblemKind::Down), // the connection broke
+    let Some(reply) = &failure.reply else {
+        // After garbage to the final dot, the message has probably arrived.
+        let has_arrived = failure.kind().is_unconfirmed() && failure.cause == Cause::Garbled;
+        return (failure.cause.is_broken() && !has_arrived).then_some(ProblemKind::Down);
+    };
+    // Unless the mail system or the network fails, a deferral may be greylisting.
+    let Enhanced(_, subject, detail) = failure.status;
+    let may_be_greylisting = seen.age_ms < GREYLISTING_MS || names_greylisting(reply);
+    if !reply.is_transient() || (may_be_greylisting && !matches!(subject, 3 | 4)) {
+        return None;
     }
-    let found = classify_temporary(text);
+    let is_system = subject == 3 && detail != 4; // 4.3.4: the message is too large
+    let found = classify_deferral(reply);
     match (found.class, found.grounds) {
         (Class::RelayRejected, _) => Some(ProblemKind::RejectsRelay),
         (Class::UnknownUser, _) => None,
@@ -178,23 +175,24 @@ fn refusal(seen: &Observation<'_>) -> Option<ProblemKind> {
     }
 }
 
-/// Some servers greylist for hours.
-fn names_greylisting(text: &str) -> bool {
-    let text = text.to_ascii_lowercase();
-    text.contains("greylist") || text.contains("graylist")
-}
-
-/// Classify a temporary reply as if it were permanent, because only those are classified by their
-/// text.
-pub(super) fn classify_temporary(reply: &str) -> Classification {
-    let text = reply.get(3..).unwrap_or_default().replacen(" 4.", " 5.", 1);
-    classify_text(Stage::Rcpt, &format!("550{text}"))
+/// What a failure means that keeps all mail of a domain waiting. A server that answers only to
+/// reject us is not down.
+pub(super) fn kind_of(failure: &Failure) -> ProblemKind {
+    match &failure.reply {
+        None if failure.cause == Cause::Loop => ProblemKind::Loop,
+        Some(reply)
+            if reply.is_permanent() || classify_deferral(reply).class == Class::RelayRejected =>
+        {
+            ProblemKind::RejectsRelay
+        }
+        Some(_) | None => ProblemKind::Down,
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::smtp::{Reply, Response};
+    use crate::base::smtp::{Reply, Stage};
 
     const MINUTE: Duration = Duration::from_mins(1);
 
@@ -205,8 +203,10 @@ mod tests {
             let code = reply[..3].parse().unwrap();
             let (enhanced, text) = Enhanced::parse_prefix(&reply[4..]).unwrap();
             let reply = Reply { code, enhanced: Some(enhanced), lines: vec![text.to_owned()] };
-            let stage = if code == 250 { Stage::FinalDot } else { Stage::Rcpt };
-            let verdict = Verdict::from(&Response::reply(stage, reply));
+            let verdict = match code {
+                250 => Verdict::Delivered { reply },
+                _ => Verdict::from(Failure::reply(Stage::Rcpt, reply)),
+            };
             let is_valid = !recipient.starts_with("unknown");
             let (bytes, took) = (1000, Duration::from_millis(80));
             let seen = Observation { recipient, is_valid, verdict: &verdict, age_ms, bytes, took };

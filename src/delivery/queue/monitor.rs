@@ -7,10 +7,9 @@ use std::time::{Duration, Instant};
 use mxfleet_cluster::{Finding, ProblemKind, ServerProblem, State};
 use parking_lot::{Mutex, MutexGuard};
 
-use super::health::{Observation, ServerHealth, classify_temporary};
+use super::health::{Observation, ServerHealth, kind_of};
 use crate::base::system::clock::{self, millis, wall_ms};
-use crate::delivery::schedule::{self, Fault};
-use crate::delivery::verdict::Class;
+use crate::delivery::schedule;
 use crate::delivery::worker::{QueueManager, Rejection};
 
 /// A server without mail for this long is forgotten.
@@ -125,28 +124,9 @@ fn problems(queue: &QueueManager, now_ms: u64) -> Vec<(String, ServerProblem)> {
             let failing = row.failing.filter(|failing| failing.dead)?;
             let since_ms =
                 now_ms.saturating_sub(millis(now.saturating_duration_since(failing.since)));
-            let kind = match failing.fault {
-                Fault::Loop => ProblemKind::Loop,
-                Fault::Unavailable => kind_of(&failing.error),
-            };
-            let reply = failing.error;
+            let (kind, reply) = (kind_of(&failing.failure), failing.error);
             Some((domain, ServerProblem { kind, since_ms, reply }))
         });
         problem.collect()
     })
-}
-
-/// What the error of a server means that accepts no connection. One that answers only to reject us
-/// is not down: `mail.acme.test[192.0.2.1]:25: 554 blocked`.
-fn kind_of(error: &str) -> ProblemKind {
-    let reply = error.split_once("]:").and_then(|(_, rest)| rest.split_once(": "));
-    let reply = reply.map_or(error, |(_, reply)| reply);
-    let is_rejection = match reply.as_bytes() {
-        [b'5', b'0'..=b'9', b'0'..=b'9', ..] => true,
-        [b'4', b'0'..=b'9', b'0'..=b'9', ..] => {
-            classify_temporary(reply).class == Class::RelayRejected
-        }
-        _ => false,
-    };
-    if is_rejection { ProblemKind::RejectsRelay } else { ProblemKind::Down }
 }

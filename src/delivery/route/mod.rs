@@ -28,8 +28,7 @@ use tokio::task::JoinSet;
 
 use crate::base::config::Limits;
 use crate::base::resolver::{Dns, LookupError};
-use crate::base::smtp::Destination;
-use crate::base::smtp::Enhanced;
+use crate::base::smtp::{Cause, Destination, Enhanced, Failure, Stage};
 use crate::base::system::random::random_u64;
 use crate::delivery::client::{Hop, LoopDetector};
 
@@ -96,6 +95,13 @@ impl RouteFailure {
     /// Whether the failure is permanent.
     pub fn is_permanent(&self) -> bool {
         self.dsn().0 == 5
+    }
+}
+
+impl From<&RouteFailure> for Failure {
+    fn from(failure: &RouteFailure) -> Self {
+        let cause = if failure.is_loop() { Cause::Loop } else { Cause::Route };
+        Self::new(Stage::Queue, cause, failure.dsn(), failure.to_string())
     }
 }
 

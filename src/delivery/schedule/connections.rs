@@ -8,6 +8,7 @@ use super::pace::{Pace, Setback};
 use super::server::Server;
 use super::suspension::entropy;
 use super::{Id, Next, Permit, Schedule, Start};
+use crate::base::smtp::Failure;
 
 /// Messages that a connection may deliver while other destinations wait for a connection.
 const SHARED_MESSAGES_MAX: u32 = 20;
@@ -194,7 +195,7 @@ impl<I: Id> Schedule<I> {
 
     /// The server cannot be reached, or does not greet. All its destinations may see `error`, so it
     /// must not contain the name that one of them has for the server.
-    pub fn record_failure(&mut self, permit: &Permit, error: &str, now: Instant) {
+    pub fn record_failure(&mut self, permit: &Permit, error: &Failure, now: Instant) {
         let now_ms = self.epoch.floor_ms(now);
         let entropy = entropy(self, permit);
         let Some(number) = server_at(&self.open, permit) else { return };

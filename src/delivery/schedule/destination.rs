@@ -1,11 +1,12 @@
 //! The jobs of one destination, and which of them is started next.
 
 use std::hash::Hash;
+use std::sync::Arc;
 
 use super::heap::{Heap, Order};
 use super::job::{Lane, Slab};
 use super::pace::Pace;
-use super::terms::{Addressing, Fault, Limit};
+use super::terms::{Addressing, Limit};
 use crate::base::smtp::Destination;
 
 /// The order in which lanes with due jobs are served. Fresh mail gets half of the turns.
@@ -19,7 +20,8 @@ const DEFERRED_MIN: usize = 3;
 #[derive(Debug)]
 pub(super) struct Throttle {
     pub(super) pace: Pace,
-    pub(super) fault: Fault,
+    /// The server at which it failed last, if that is worth naming.
+    pub(super) relay: Option<Arc<str>>,
 }
 
 /// The jobs of one destination.

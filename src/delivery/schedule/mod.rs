@@ -63,8 +63,7 @@ pub use suspended::Suspended;
 pub use suspension::{set_addressing, suspend};
 pub use sweep::Swept;
 pub use terms::{
-    Addressing, Arrival, Bounds, DeferredBy, Due, Fault, Id, Limit, Next, Permit, Rest, Start,
-    Ticket,
+    Addressing, Arrival, Bounds, DeferredBy, Due, Id, Limit, Next, Permit, Rest, Start, Ticket,
 };
 
 /// The queued jobs, and the connections that deliver them.

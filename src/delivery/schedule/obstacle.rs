@@ -4,12 +4,11 @@ use super::destination::{DestinationQueue, Throttle};
 use super::pace::Failing;
 use super::server::Server;
 use super::table::Table;
-use super::terms::Fault;
 
 /// What the mail of a destination waits for: its server, or else its own suspension.
 pub(super) struct Obstacle<'a> {
     pub(super) failing: &'a Failing,
-    pub(super) fault: Fault,
+
     /// The destination's name for the server that fails.
     relay: Option<&'a str>,
 }
@@ -22,11 +21,11 @@ impl<'a> Obstacle<'a> {
             let address = server.key.map(|key| key.address);
             let relay = queue.addressing.relays.iter().find(|(at, _)| Some(*at) == address);
             let relay = relay.map(|(_, relay)| relay.as_str());
-            Some(Self { failing, fault: Fault::Unavailable, relay })
+            Some(Self { failing, relay })
         };
         let own = || {
-            let Throttle { pace, fault } = queue.throttle.as_deref()?;
-            Some(Self { failing: pace.failing()?, fault: *fault, relay: None })
+            let Throttle { pace, relay } = queue.throttle.as_deref()?;
+            Some(Self { failing: pace.failing()?, relay: relay.as_deref() })
         };
         of_server().or_else(own)
     }
@@ -35,7 +34,7 @@ impl<'a> Obstacle<'a> {
     pub(super) fn error(&self) -> String {
         match self.relay {
             Some(relay) => format!("{relay}: {}", self.failing.error),
-            None => self.failing.error.clone(),
+            None => self.failing.error.to_string(),
         }
     }
 }

@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use super::retry;
 use super::terms::Limit;
+use crate::base::smtp::Failure;
 
 /// Failures after which a server is reported as dead. This does not affect deliveries.
 const DEAD_AFTER: u32 = 3;
@@ -77,7 +78,7 @@ pub(super) struct Failing {
     last_serial: u64,
     /// The window before the first failure.
     window_before: u32,
-    pub(super) error: String,
+    pub(super) error: Failure,
 }
 
 impl Failing {
@@ -303,7 +304,7 @@ impl Pace {
             prober: None,
             last_serial: newest_serial,
             window_before,
-            error: error.to_owned(),
+            error: error.clone(),
         });
     }
 
@@ -324,7 +325,7 @@ impl Pace {
 /// A failure of a connection.
 pub(super) struct Setback<'a> {
     pub(super) bounds: &'a PaceBounds,
-    pub(super) error: &'a str,
+    pub(super) error: &'a Failure,
     pub(super) now_ms: u64,
     pub(super) entropy: u64,
 }
@@ -332,6 +333,7 @@ pub(super) struct Setback<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::delivery::schedule::tests::REFUSED;
 
     const BOUNDS: PaceBounds = PaceBounds {
         window_start: 4,
@@ -340,7 +342,7 @@ mod tests {
     };
 
     fn failure(now_ms: u64) -> Setback<'static> {
-        Setback { bounds: &BOUNDS, error: "refused", now_ms, entropy: now_ms }
+        Setback { bounds: &BOUNDS, error: &REFUSED, now_ms, entropy: now_ms }
     }
 
     fn busy(connections: u32, limit: u32) -> Pace {

@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 
 use super::obstacle::Obstacle;
 use super::server::Server;
-use super::{Fault, Id, Schedule};
-use crate::base::smtp::Destination;
+use super::{Id, Schedule};
+use crate::base::smtp::{Destination, Failure};
 
 /// The state of a destination.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -76,9 +76,9 @@ pub struct FailingSummary {
     pub dead: bool,
     /// When the next probe is due.
     pub next_probe: Instant,
-    /// The kind of failure.
-    pub fault: Fault,
-    /// The last error.
+    /// The last failure.
+    pub failure: Failure,
+    /// The same for people, with the name of the server.
     pub error: String,
 }
 
@@ -157,7 +157,7 @@ pub fn summary<I: Id>(schedule: &Schedule<I>) -> impl Iterator<Item = Destinatio
                 since: epoch.instant(obstacle.failing.since_ms),
                 dead: obstacle.failing.is_dead(),
                 next_probe: epoch.instant(obstacle.failing.probe_ms),
-                fault: obstacle.fault,
+                failure: obstacle.failing.error.clone(),
                 error: obstacle.error(),
             }),
         }

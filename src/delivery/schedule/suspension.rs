@@ -5,11 +5,13 @@
 //! destination, which is then probed as a server is (`pace.rs`), over connections that count at its
 //! server.
 
+use std::sync::Arc;
 use std::time::Instant;
 
 use super::destination::Throttle;
 use super::pace::{Pace, Setback};
-use super::{Addressing, Fault, Id, Permit, Schedule};
+use super::{Addressing, Id, Permit, Schedule};
+use crate::base::smtp::Failure;
 
 /// Record how a destination addresses its servers. Call this before [`Schedule::enter`].
 pub fn set_addressing<I: Id>(schedule: &mut Schedule<I>, permit: &Permit, addressing: Addressing) {
@@ -18,21 +20,22 @@ pub fn set_addressing<I: Id>(schedule: &mut Schedule<I>, permit: &Permit, addres
     }
 }
 
-/// No mail of this destination can be delivered now. It waits until a probe succeeds.
+/// No mail of this destination can be delivered now. It waits until a probe succeeds. `relay`
+/// is shown before the error.
 pub fn suspend<I: Id>(
     schedule: &mut Schedule<I>,
     permit: &Permit,
-    (fault, error): (Fault, &str),
+    (relay, error): (Option<Arc<str>>, &Failure),
     now: Instant,
 ) {
     let now_ms = schedule.epoch.floor_ms(now);
     let (entropy, bounds) = (entropy(schedule, permit), schedule.servers.bounds);
     let Some(destination) = schedule.jobs.destinations.get_mut(permit.number) else { return };
-    let new = || Throttle { pace: Pace::in_use(&bounds, destination.connections), fault };
+    let new = || Throttle { pace: Pace::in_use(&bounds, destination.connections), relay: None };
     let mut throttle = destination.throttle.take().unwrap_or_else(|| Box::new(new()));
     let failure = Setback { bounds: &bounds, error, now_ms, entropy };
     throttle.pace.failure(permit.serial, schedule.serial, &failure);
-    throttle.fault = fault;
+    throttle.relay = relay;
     if throttle.pace.is_dead() {
         schedule.dead.insert(permit.number);
     }

@@ -150,15 +150,6 @@ pub enum Next<I> {
     Close,
 }
 
-/// Why a destination is suspended.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Fault {
-    /// Its servers cannot be found, or do not accept its mail.
-    Unavailable,
-    /// Its route leads back to the fleet.
-    Loop,
-}
-
 /// How a destination addresses its servers.
 #[derive(Debug, Clone, Default)]
 pub struct Addressing {

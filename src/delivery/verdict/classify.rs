@@ -91,6 +91,19 @@ pub fn classify(stage: Stage, reply: &Reply) -> Classification {
     interpret(stage, Some(reply.code), reply.enhanced, &text)
 }
 
+/// Classify a 4xx reply as if it were permanent: some servers defer what others reject, with the
+/// same words.
+pub fn classify_deferral(reply: &Reply) -> Classification {
+    let enhanced = reply.enhanced.map(|Enhanced(_, subject, detail)| Enhanced(5, subject, detail));
+    interpret(Stage::Rcpt, Some(550), enhanced, &reply.text())
+}
+
+/// Whether a reply gives greylisting as its reason.
+pub fn names_greylisting(reply: &Reply) -> bool {
+    let text = reply.text().to_ascii_lowercase();
+    ["greylist", "graylist", "postgrey"].iter().any(|word| text.contains(word))
+}
+
 /// Classify a reply as it appears in a log or a bounce: one or more lines with their codes. A line
 /// end may be written as `\n`. A text without a reply code does not count.
 pub fn classify_text(stage: Stage, raw: &str) -> Classification {

@@ -17,14 +17,15 @@ use super::servers::{Open, Servers, Tried};
 use super::state::{Job, Next};
 use super::transfer::mark;
 use super::{Clearance, Engine};
+use crate::base::smtp::Failure;
 use crate::base::system::clock::{self, micros};
 use crate::base::telemetry::delivery_log::Delays;
 use crate::delivery::attempt::{
-    self, Attempt, AttemptResults, LoadedMessage, NextStep, Progress, ReturnPaths, Unavailable,
+    self, Attempt, AttemptResults, LoadedMessage, NextStep, Progress, ReturnPaths,
 };
 use crate::delivery::client::Hop;
-use crate::delivery::route::{RouteFailure, RouteInUse};
-use crate::delivery::schedule::{self, DeferredBy, Fault, Permit, Rest};
+use crate::delivery::route::RouteInUse;
+use crate::delivery::schedule::{self, DeferredBy, Permit, Rest};
 use crate::delivery::verdict::{Reason, Scope, Verdict};
 use crate::spool::{EntryId, ReadError};
 
@@ -57,7 +58,7 @@ impl Engine {
                 Ok(hops) => self.deliver_to_hops(&permit, route, hops, job).await,
                 Err(failure) => {
                     self.enter(&permit, &[]);
-                    self.fail_route(&permit, job, &failure).await;
+                    self.fail_route(&permit, job, Failure::from(&failure)).await;
                 }
             }
         }
@@ -151,11 +152,11 @@ impl Engine {
             return next;
         }
         job.message = Some(message);
-        if let Some(error) = &tried.own_error {
-            suspend(self, permit, Fault::Unavailable, error);
+        if let Some((relay, failure)) = tried.own_error {
+            suspend(self, permit, Some(relay), &failure);
         }
         match tried.unavailable {
-            Some((relay, why)) => self.postpone(permit, job, Some(relay), &why).await,
+            Some((relay, why)) => self.postpone(permit, job, Some(relay), why).await,
             None => self.update(|state, now| state.give_back(job, now)),
         }
         Next::Close
@@ -172,7 +173,7 @@ impl Engine {
         let (began, id) = (clock::now(), job.ticket.id);
         let queue = super::QueueManager { engine: Arc::clone(self) };
         let recipients = job.ticket.recipients.as_slice();
-        let relay = Some(LOCAL_RELAY.into());
+        let relay = Some(Arc::from(LOCAL_RELAY));
         match self.parts.local.deliver(&queue, id, &message, recipients).await {
             Ok(replies) => {
                 let attempt = self.attempt_of(&job, message, relay, began);
@@ -180,8 +181,8 @@ impl Engine {
             }
             Err(why) => {
                 job.message = Some(message);
-                suspend(self, permit, Fault::Unavailable, &format!("{LOCAL_RELAY}: {}", why.text));
-                self.postpone(permit, job, relay, &why).await;
+                suspend(self, permit, relay.clone(), &why);
+                self.postpone(permit, job, relay, why).await;
             }
         }
     }
@@ -268,7 +269,7 @@ impl Engine {
         permit: &Permit,
         mut job: Job,
         relay: Option<Arc<str>>,
-        why: &Unavailable,
+        failure: Failure,
     ) {
         self.parts.holders.unreachable(permit.destination());
         let message = match self.load(&mut job).await {
@@ -276,8 +277,7 @@ impl Engine {
             Err(error) => return drop(self.skip(permit, job, &error, None)),
         };
         let attempt = self.attempt_of(&job, message, relay, clock::now());
-        let verdict =
-            Verdict::Retry { dsn: why.dsn, text: why.text.clone(), scope: Scope::Destination };
+        let verdict = Verdict::Retry { scope: Scope::Destination, failure };
         let recipients = job.ticket.recipients.as_slice();
         AttemptResults::same(recipients, &verdict)
             .results
@@ -287,15 +287,11 @@ impl Engine {
     }
 
     /// There is no server to connect to.
-    async fn fail_route(self: &Arc<Self>, permit: &Permit, mut job: Job, failure: &RouteFailure) {
-        let (mut dsn, text) = (failure.dsn(), failure.to_string());
-        if !self.parts.cluster.is_current() {
-            dsn.0 = 4; // the domain may have another route by now
-        }
-        if dsn.0 == 4 {
-            let fault = if failure.is_loop() { Fault::Loop } else { Fault::Unavailable };
-            suspend(self, permit, fault, &text);
-            return self.postpone(permit, job, None, &Unavailable { dsn, text }).await;
+    async fn fail_route(self: &Arc<Self>, permit: &Permit, mut job: Job, failure: Failure) {
+        // If the state is not current, the domain may have another route by now.
+        if failure.status.0 == 4 || !self.parts.cluster.is_current() {
+            suspend(self, permit, None, &failure);
+            return self.postpone(permit, job, None, failure).await;
         }
         let message = match self.load(&mut job).await {
             Ok(message) => message,
@@ -304,7 +300,7 @@ impl Engine {
         let reason = Reason::Unroutable;
         let replies = AttemptResults::same(
             job.ticket.recipients.as_slice(),
-            &Verdict::Fail { reason, dsn, text },
+            &Verdict::Fail { reason, failure },
         );
         let attempt = self.attempt_of(&job, message, None, clock::now());
         self.finish(permit, job, attempt, replies, None).await;
@@ -333,8 +329,9 @@ impl Engine {
 }
 
 /// The other mail of this destination waits, too.
-fn suspend(engine: &Arc<Engine>, permit: &Permit, fault: Fault, error: &str) {
-    engine.update(|state, now| schedule::suspend(&mut state.schedule, permit, (fault, error), now));
+fn suspend(engine: &Arc<Engine>, permit: &Permit, relay: Option<Arc<str>>, failure: &Failure) {
+    engine
+        .update(|state, now| schedule::suspend(&mut state.schedule, permit, (relay, failure), now));
 }
 
 /// Send a message to some of its recipients over an open connection.

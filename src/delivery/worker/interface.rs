@@ -9,10 +9,8 @@ use std::net::SocketAddr;
 use futures_util::future::BoxFuture;
 
 use super::QueueManager;
-use crate::base::smtp::{Destination, Envelope};
-use crate::delivery::attempt::{
-    Attempt, AttemptResults, LoadedMessage, RecipientResult, Unavailable,
-};
+use crate::base::smtp::{Destination, Envelope, Failure};
+use crate::delivery::attempt::{Attempt, AttemptResults, LoadedMessage, RecipientResult};
 use crate::spool::{EntryId, Message, Queued, RecoveredEntry, StatusUpdate};
 
 /// Interprets and reports the results of deliveries: relay rejections, bounces, the blacklist.
@@ -20,7 +18,7 @@ pub trait Reporter: Send + Sync + 'static {
     /// Compare a server's replies with its earlier ones, and defer what may be a rejection of this
     /// relay. Returns the reply of a server that rejects all mail for the domain, so that this
     /// domain is probed instead of receiving every message.
-    fn interpret(&self, attempt: &Attempt, results: &mut [RecipientResult]) -> Option<String>;
+    fn interpret(&self, attempt: &Attempt, results: &mut [RecipientResult]) -> Option<Failure>;
 
     /// Whether [`Reporter::report`] must run before the result is recorded.
     fn must_report(&self, attempt: &Attempt, result: &RecipientResult) -> bool;
@@ -111,14 +109,15 @@ pub trait LocalDelivery: Send + Sync + 'static {
     /// Whether it delivers mail for this destination.
     fn accepts(&self, destination: &Destination) -> bool;
 
-    /// Deliver a message to some of its recipients.
+    /// Deliver a message to some of its recipients. After an `Err`, all mail of the destination
+    /// waits.
     fn deliver<'a>(
         &'a self,
         queue: &'a QueueManager,
         id: EntryId,
         message: &'a LoadedMessage,
         recipients: &'a [u32],
-    ) -> BoxFuture<'a, Result<AttemptResults, Unavailable>>;
+    ) -> BoxFuture<'a, Result<AttemptResults, Failure>>;
 }
 
 /// Limits the connections of the whole fleet to a server.

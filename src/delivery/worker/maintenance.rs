@@ -7,7 +7,7 @@ use mxfleet_cluster::Cluster;
 
 use super::Engine;
 use super::state::Job;
-use crate::base::smtp::{Destination, Enhanced};
+use crate::base::smtp::{Destination, Enhanced, Failure};
 use crate::base::system::clock::{self, timestamp, wall_ms};
 use crate::delivery::attempt::AttemptResults;
 use crate::delivery::schedule::{DeferredBy, Permit, Recipients, Rest};
@@ -42,7 +42,10 @@ impl Engine {
         };
         let attempt = self.attempt_of(&job, message, None, clock::now());
         let text = format!("the customer announced maintenance until {}", timestamp(ends_ms));
-        let why = Verdict::Retry { dsn: NOT_ACCEPTING, text, scope: Scope::Destination };
+        let why = Verdict::Retry {
+            scope: Scope::Destination,
+            failure: Failure::local(NOT_ACCEPTING, text),
+        };
         let recipients = job.ticket.recipients.as_slice();
         AttemptResults::same(recipients, &why).results.iter().for_each(|r| self.log(&attempt, r));
         let remaining = Recipients::new(recipients);

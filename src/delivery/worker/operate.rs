@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use super::state::QueueState;
 use super::{Engine, QueueManager};
-use crate::base::smtp::{Destination, Enhanced};
+use crate::base::smtp::{Destination, Enhanced, Failure};
 use crate::base::system::clock::wall_us;
 use crate::base::telemetry::delivery_log::Status;
 use crate::delivery::attempt::{Attempt, LoadedMessage, RecipientResult};
@@ -118,8 +118,8 @@ impl QueueManager {
     /// Return a message to its sender now, as if it had expired.
     pub async fn bounce(&self, id: EntryId, by: &str) -> Result<(), OperateError> {
         let (message, recipients) = self.engine.remove_jobs(id).await?;
-        let (reason, dsn) = (Reason::Operator, Enhanced(5, 0, 0));
-        let verdict = Verdict::Fail { reason, dsn, text: RETURNED.to_owned() };
+        let failure = Failure::local(Enhanced(5, 0, 0), RETURNED);
+        let verdict = Verdict::Fail { reason: Reason::Operator, failure };
         let result = |recipient: &u32| RecipientResult::new(*recipient, verdict.clone());
         let results = recipients.iter().map(result).collect();
         let loaded = Arc::new(LoadedMessage::from_spool(message.clone()));

@@ -12,15 +12,13 @@ use mxfleet_cluster::settings;
 use super::Engine;
 use super::interface::Reported;
 use super::state::{Job, Next, QueueState};
-use crate::base::smtp::Destination;
+use crate::base::smtp::{Destination, Enhanced, Failure};
 use crate::base::system::clock::{self, wall_us};
 use crate::base::telemetry::attempts;
 use crate::base::telemetry::delivery_log::{self, Status};
-use crate::delivery::attempt::{Attempt, AttemptResults, LoadedMessage, RecipientResult, expired};
-use crate::delivery::schedule::{
-    DeferredBy, Fault, Permit, Recipients, Rest, Ticket, retry, suspend,
-};
-use crate::delivery::verdict::{Scope, Verdict, pause_after_unconfirmed};
+use crate::delivery::attempt::{Attempt, AttemptResults, LoadedMessage, RecipientResult};
+use crate::delivery::schedule::{DeferredBy, Permit, Recipients, Rest, Ticket, retry, suspend};
+use crate::delivery::verdict::{Reason, Scope, Verdict, pause_after_unconfirmed};
 use crate::spool::{EntryId, Queued, StatusUpdate};
 
 /// Maximum length of a reply in the spool.
@@ -75,7 +73,7 @@ impl Engine {
                 record_server(state, permit, works && error.is_none(), now);
             }
             if let Some(error) = &error {
-                suspend(&mut state.schedule, permit, (Fault::Unavailable, error), now);
+                suspend(&mut state.schedule, permit, (None, error), now);
             }
         };
         let select = |state: &mut QueueState, now: Instant| state.next(permit, sent, now);
@@ -137,8 +135,10 @@ impl Engine {
         error: impl Fn(u32) -> String,
     ) -> bool {
         let recipients = ticket.recipients.as_slice().iter();
-        let result =
-            |recipient: &u32| RecipientResult::new(*recipient, expired(&error(*recipient)));
+        let result = |recipient: &u32| {
+            let failure = Failure::local(Enhanced(4, 0, 0), error(*recipient));
+            RecipientResult::new(*recipient, Verdict::Fail { reason: Reason::Expired, failure })
+        };
         let results = recipients.map(result).collect();
         let replies = AttemptResults { results, ..AttemptResults::none(&[]) };
         let unrecorded = self.begin_recording(ticket, attempt, replies);
@@ -314,17 +314,18 @@ impl Engine {
                 attempts::count_delivered(relay, &attempt.delays);
                 (Status::Sent, verdict.text())
             }
-            (Verdict::Retry { dsn, text, scope }, _) => {
+            (Verdict::Retry { scope, .. }, _) => {
                 match scope {
                     Scope::Unconfirmed => attempts::count_unconfirmed(relay),
-                    _ => attempts::count_deferred(relay, *dsn),
+                    _ => attempts::count_deferred(relay, verdict.dsn()),
                 }
-                (Status::Deferred, text.clone())
+                (Status::Deferred, verdict.text())
             }
-            (Verdict::Fail { reason, text, .. }, no_bounce) => {
+            (Verdict::Fail { reason, .. }, no_bounce) => {
+                let text = verdict.text();
                 attempts::count_failed(relay, reason.as_str());
                 match no_bounce {
-                    None => (Status::Bounced, text.clone()),
+                    None => (Status::Bounced, text),
                     Some(why) => {
                         // The log cuts long replies, and must not cut the reason.
                         let text = &text[..text.floor_char_boundary(REPLY_LOGGED_MAX)];
@@ -366,7 +367,7 @@ fn unconfirmed_pause(
         let state = message.state(result.recipient);
         let last = state.and_then(|state| {
             let pause_us = state.due_us.saturating_sub(state.at_us?);
-            Some((state.last_reply.as_deref()?, Duration::from_micros(pause_us)))
+            Some((state.failure?, Duration::from_micros(pause_us)))
         });
         pause_after_unconfirmed(last, usual)
     });
@@ -385,6 +386,7 @@ fn status_update(message: &LoadedMessage, result: &RecipientResult, retry: &Retr
             dsn,
             reply,
             at_us,
+            failure: result.verdict.failure().map(Failure::kind),
             warned: message.state(recipient).is_some_and(|state| state.warned),
         },
     }

@@ -8,12 +8,10 @@ use std::time::Instant;
 use mxfleet_cluster::Extension;
 
 use super::Engine;
-use crate::base::smtp::Origin;
+use crate::base::smtp::{Cause, Failure, Origin, Stage};
 use crate::base::system::clock;
-use crate::delivery::attempt::Unavailable;
-use crate::delivery::client::{Connection, Hop, Response, Stage};
+use crate::delivery::client::{Connection, Hop};
 use crate::delivery::schedule::{self, Addressing, Permit};
-use crate::delivery::verdict::Verdict;
 
 /// The servers of a destination. At most one connection is open at a time.
 pub(super) struct Servers {
@@ -41,11 +39,11 @@ pub(super) struct Tried {
     /// One of them was not tried, because it fails or has too many connections.
     has_skipped: bool,
     /// The last server that could not be reached, and why.
-    pub(super) unavailable: Option<(Arc<str>, Unavailable)>,
+    pub(super) unavailable: Option<(Arc<str>, Failure)>,
     /// The last failure that may concern only this destination.
-    pub(super) own_error: Option<String>,
+    pub(super) own_error: Option<(Arc<str>, Failure)>,
     /// The errors at addresses that are down for every destination.
-    down: BTreeMap<SocketAddr, String>,
+    down: BTreeMap<SocketAddr, Failure>,
 }
 
 impl Tried {
@@ -54,17 +52,15 @@ impl Tried {
         self.has_skipped || self.unavailable.is_some()
     }
 
-    fn add(&mut self, server: usize, relay: Arc<str>, verdict: &Verdict) {
-        let (dsn, text) = (verdict.dsn(), verdict.text());
-        tracing::debug!(%relay, text, "server unavailable");
+    fn add(&mut self, server: usize, relay: Arc<str>, failure: Failure) {
+        tracing::debug!(%relay, %failure, "server unavailable");
         self.servers.insert(server);
-        self.unavailable = Some((relay, Unavailable { dsn, text }));
+        self.unavailable = Some((relay, failure));
     }
 
     /// The last failure shows nothing about other destinations.
     fn blame_destination(&mut self) {
-        let last = self.unavailable.as_ref();
-        self.own_error = last.map(|(relay, why)| format!("{relay}: {}", why.text));
+        self.own_error.clone_from(&self.unavailable);
     }
 }
 
@@ -97,11 +93,16 @@ fn note_connected(engine: &Engine, permit: &Permit, hop: &Hop, is_up: bool) {
 
 /// Whether a failure to connect is the same for every destination at this address. From STARTTLS
 /// on, it depends on the name and the TLS policy.
-fn is_down(hop: &Hop, response: &Response) -> bool {
-    match response.stage {
+fn is_down(hop: &Hop, failure: &Failure) -> bool {
+    match failure.stage {
         Stage::Connect | Stage::Banner => true,
         Stage::Helo => !hop.smtp.without.contains(Extension::Ehlo),
-        Stage::StartTls | Stage::Mail | Stage::Rcpt | Stage::Data | Stage::FinalDot => false,
+        Stage::Queue
+        | Stage::StartTls
+        | Stage::Mail
+        | Stage::Rcpt
+        | Stage::Data
+        | Stage::FinalDot => false,
     }
 }
 
@@ -156,28 +157,27 @@ impl Servers {
             let relay: Arc<str> = hop.relay().into();
             engine.lock().addresses.connecting(hop.address, clock::now());
             let connected = engine.parts.client.connect(hop).await;
-            let is_up = !connected.as_ref().is_err_and(|response| is_down(hop, response));
+            let is_up = !connected.as_ref().is_err_and(|failure| is_down(hop, failure));
             note_connected(engine, permit, hop, is_up);
             match connected {
                 Ok(connection) => {
                     return Some(Open { server, connection, relay, since: clock::now(), sent: 0 });
                 }
                 // The router knows the address now, and leaves it out of the next route.
-                Err(response) if response.is_loop() => {
+                Err(failure) if failure.cause == Cause::Loop => {
                     tried.has_skipped = true;
                     return None;
                 }
-                Err(response) => {
-                    let verdict = Verdict::from(&response);
+                Err(failure) => {
                     let is_last_address = untried
                         .iter()
                         .all(|next| *next == server || self.hops[*next].server != hop.server);
-                    tried.add(server, relay, &verdict);
+                    tried.add(server, relay, failure.clone());
                     if is_up {
                         tried.blame_destination();
                         engine.update(|state, now| state.schedule.record_deferral(permit, now));
                     } else {
-                        tried.down.insert(hop.address, verdict.text());
+                        tried.down.insert(hop.address, failure);
                     }
                     if is_last_address {
                         record_unavailable(engine, permit, &self.hops, hop.server, tried);
@@ -204,8 +204,9 @@ impl Servers {
     /// shows nothing, and it gets a new connection.
     pub(super) async fn reopen(&mut self, tried: &mut Tried) {
         if let Some(open) = self.open.as_ref().filter(|open| open.sent == 0) {
-            let response = Response::broken(Stage::Mail, "the server closed the connection");
-            tried.add(open.server, Arc::clone(&open.relay), &Verdict::from(&response));
+            let failure =
+                Failure::broken(Stage::Mail, Cause::Closed, "the server closed the connection");
+            tried.add(open.server, Arc::clone(&open.relay), failure);
             tried.blame_destination();
         }
         self.close().await;

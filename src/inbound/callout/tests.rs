@@ -5,8 +5,7 @@ use std::time::{Duration, Instant};
 
 use super::queue::{Queue, Queued};
 use super::{Finding, verifier};
-use crate::base::smtp::{Address, Enhanced, Reply};
-use crate::delivery::client::{Response, Stage};
+use crate::base::smtp::{Address, Cause, Enhanced, Failure, Reply, Response, Stage};
 
 fn recipient(n: usize) -> Address {
     Address::parse(&format!("u{n}@acme.test"), false).unwrap()
@@ -88,7 +87,15 @@ fn only_unknown_user_replies_reject_a_recipient() {
     assert_eq!(finding(rcpt, 450, Some(Enhanced(4, 2, 0)), "greylisted"), Finding::Unclear);
     assert_eq!(finding(rcpt, 421, None, "bye"), Finding::Unreachable);
     assert_eq!(finding(Stage::Mail, 550, unknown, "User unknown"), Finding::Unreachable);
-    let unsupported = Response::unsupported(Stage::Mail, Enhanced(5, 6, 7), "no SMTPUTF8");
+    let unsupported = Response::Failed(Failure::new(
+        Stage::Mail,
+        Cause::Unsupported,
+        Enhanced(5, 6, 7),
+        "no SMTPUTF8",
+    ));
     assert_eq!(verifier::interpret(&unsupported), Finding::Unclear);
-    assert_eq!(verifier::interpret(&Response::broken(rcpt, "lost")), Finding::Unreachable);
+    assert_eq!(
+        verifier::interpret(&Response::Failed(Failure::broken(rcpt, Cause::Closed, "lost"))),
+        Finding::Unreachable
+    );
 }

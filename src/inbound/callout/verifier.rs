@@ -6,11 +6,11 @@ use std::time::Instant;
 use mxfleet_cluster::{RecipientObservation, Verify};
 
 use super::{Finding, Inner};
-use crate::base::smtp::{Address, Destination};
+use crate::base::smtp::{Address, Cause, Destination, Response, Stage};
 use crate::base::system::clock;
 use crate::base::system::random::random_u64;
 use crate::base::telemetry::metrics::METRICS;
-use crate::delivery::client::{Answer, Connection, Response, Stage};
+use crate::delivery::client::Connection;
 use crate::delivery::route::RouteInUse;
 use crate::delivery::verdict::{Class, classify};
 use crate::reports::blacklist::excerpt;
@@ -115,7 +115,7 @@ impl Verifier {
                 let Some(response) = self.send(recipient).await else {
                     return (Finding::Unreachable, String::new());
                 };
-                if response.answer != Answer::NotTried || !was_kept {
+                if response != Response::NotTried || !was_kept {
                     return (interpret(&response), reply_text(&response));
                 }
                 self.connection = None;
@@ -180,28 +180,33 @@ impl Verifier {
     }
 }
 
+/// The reply, or what the server does not support.
 fn reply_text(response: &Response) -> String {
-    match &response.answer {
-        Answer::Reply(reply) => reply.to_string(),
-        Answer::Unsupported { text, .. } => text.clone(),
-        Answer::Broken(_) | Answer::Unclear(_) | Answer::NotTried => String::new(),
+    match response {
+        Response::Failed(failure) if failure.cause.is_broken() => String::new(),
+        Response::Accepted { .. } | Response::Failed(_) => response.text(),
+        Response::NotTried => String::new(),
     }
 }
 
 /// What a response means for the recipient. Only a reply that means "unknown user" counts as such:
 /// a server may reject callouts, or this relay, for other reasons.
 pub(super) fn interpret(response: &Response) -> Finding {
-    match &response.answer {
-        Answer::Reply(reply) if response.stage == Stage::Rcpt && reply.code != 421 => {
+    let failure = match response {
+        Response::Accepted { .. } => return Finding::Valid,
+        Response::Failed(failure) => failure,
+        Response::NotTried => return Finding::Unreachable,
+    };
+    match (&failure.reply, failure.cause) {
+        (Some(reply), _) if failure.stage == Stage::Rcpt && reply.code != 421 => {
             match classify(Stage::Rcpt, reply).class {
-                _ if reply.is_positive() => Finding::Valid,
                 Class::UnknownUser => Finding::Unknown,
                 Class::RelayRejected | Class::OtherPermanent | Class::Temporary => Finding::Unclear,
             }
         }
         // The server cannot accept this address at all, for example without SMTPUTF8.
-        Answer::Unsupported { .. } | Answer::Unclear(_) => Finding::Unclear,
+        (None, Cause::Unsupported | Cause::Tls) => Finding::Unclear,
         // Before RCPT, or without a reply, it is a problem of the server.
-        Answer::Reply(_) | Answer::Broken(_) | Answer::NotTried => Finding::Unreachable,
+        _ => Finding::Unreachable,
     }
 }

@@ -215,6 +215,7 @@ fn warned(recipient: u32, state: &RecipientState, dsns: &[Dsn]) -> Option<Status
         dsn: state.dsn.unwrap_or(Enhanced(4, 4, 1)),
         reply: state.last_reply.clone().unwrap_or_default(),
         at_us: state.at_us.unwrap_or_else(wall_us),
+        failure: state.failure,
         warned: true,
     })
 }

@@ -6,7 +6,7 @@ use std::collections::HashMap;
 
 use parking_lot::{Mutex, MutexGuard};
 
-use crate::base::smtp::{Address, Enhanced};
+use crate::base::smtp::{Address, Failure};
 use crate::base::system::clock::wall_ms;
 use crate::delivery::attempt::{LoadedMessage, RecipientResult};
 use crate::delivery::verdict::{ClosedConnections, Reason, RejectionHistory, Scope, Verdict};
@@ -33,11 +33,11 @@ impl Reputation {
         domain: &str,
         sender: &str,
         results: &[RecipientResult],
-    ) -> Option<String> {
+    ) -> Option<Failure> {
         let mut closed = self.closed.lock();
         let reply = results.iter().find_map(|result| match &result.verdict {
-            Verdict::Retry { scope: Scope::Envelope, text, .. } if !result.is_about_client => {
-                Some(text)
+            Verdict::Retry { scope: Scope::Envelope, failure } if !result.is_about_client => {
+                Some(failure)
             }
             _ => None,
         });
@@ -68,7 +68,7 @@ impl Reputation {
         domain: &str,
         message: &LoadedMessage,
         results: &mut [RecipientResult],
-    ) -> Option<String> {
+    ) -> Option<Failure> {
         let is_rejected = |verdict: &Verdict| {
             matches!(
                 verdict,
@@ -95,14 +95,14 @@ impl Reputation {
             let is_explicit = matches!(result.verdict, Verdict::Retry { .. });
             history.record(Some(sender), &result.verdict.text(), is_explicit, now_ms);
             let attempt = message.attempts(result.recipient).saturating_add(1);
-            if let Verdict::Fail { dsn: Enhanced(_, subject, detail), text, .. } = &result.verdict
+            if let Verdict::Fail { failure, .. } = &result.verdict
                 && !history.is_final(attempt)
             {
-                let (dsn, text) = (Enhanced(4, *subject, *detail), text.clone());
-                result.verdict = Verdict::Retry { dsn, text, scope: Scope::Relay };
+                result.verdict = Verdict::Retry { scope: Scope::Relay, failure: failure.clone() };
             }
         }
-        history.rejects_everybody().then(|| history.reply.clone())
+        let last = results.iter().rfind(|result| is_rejected(&result.verdict))?;
+        last.verdict.failure().filter(|_| history.rejects_everybody()).cloned()
     }
 
     /// The server rejected an authentic message because SPF or DMARC fails for mail from a relay.

@@ -13,7 +13,7 @@ use super::policy::{Cause, NoBounce};
 use super::reputation::Reputation;
 use crate::base::smtp::authentication::Finding;
 use crate::base::smtp::generated::GeneratedKind;
-use crate::base::smtp::{Authentication, Enhanced};
+use crate::base::smtp::{self, Authentication, Enhanced, Failure};
 use crate::base::system::clock::{wall_ms, wall_us};
 use crate::base::telemetry::metrics::METRICS;
 use crate::delivery::attempt::{Attempt, LoadedMessage, RecipientResult};
@@ -108,10 +108,11 @@ impl ResultReporter {
         for result in &mut results {
             match (&result.verdict, &notified) {
                 // Without a stored bounce there is no failure yet.
-                (Verdict::Fail { text, .. }, Err(error)) => {
+                (Verdict::Fail { .. }, Err(error)) => {
+                    let text = result.verdict.text();
                     let text = format!("{text} (trying again: the bounce was not stored: {error})");
-                    let (dsn, scope) = (NOT_STORED, Scope::Message);
-                    result.verdict = Verdict::Retry { dsn, text, scope };
+                    let failure = Failure::local(NOT_STORED, text);
+                    result.verdict = Verdict::Retry { scope: Scope::Message, failure };
                 }
                 (Verdict::Fail { .. }, Ok(notified)) => {
                     result.no_bounce = notified.no_bounce(result.recipient).map(NoBounce::explain);
@@ -138,13 +139,11 @@ impl ResultReporter {
         let found = self.notifier.authentication(message).await;
         let is_forged = found.is_some_and(|found| is_forged(&found, sender));
         for result in results.iter_mut().filter(is_about_sender) {
-            let (Enhanced(_, subject, detail), text) =
-                (result.verdict.dsn(), result.verdict.text());
+            let Some(failure) = result.verdict.failure().cloned() else { continue };
             if is_forged {
-                let (reason, dsn) = (Reason::OtherPermanent, Enhanced(5, subject, detail));
-                result.verdict = Verdict::Fail { reason, dsn, text };
+                result.verdict = Verdict::Fail { reason: Reason::OtherPermanent, failure };
             } else if let Some(domain) = self.customer_domain(message, result.recipient) {
-                self.reputation.record_authentication_failure(domain, &text);
+                self.reputation.record_authentication_failure(domain, &failure.text);
             }
         }
     }
@@ -153,7 +152,7 @@ impl ResultReporter {
     /// if it names the mailbox in several spellings.
     fn rejection(&self, attempt: &Attempt, result: &RecipientResult) -> Option<Event> {
         let (recipient, envelope) = (result.recipient, &attempt.message.envelope);
-        let Verdict::Fail { reason: Reason::UnknownUser, text, .. } = &result.verdict else {
+        let Verdict::Fail { reason: Reason::UnknownUser, failure } = &result.verdict else {
             return None;
         };
         self.customer_domain(&attempt.message, recipient)?;
@@ -161,12 +160,12 @@ impl ResultReporter {
             return None;
         }
         let address = envelope.recipients.get(recipient as usize)?.address.canonical();
-        Some(Event::rejected(attempt.id, recipient, address, wall_ms(), text))
+        Some(Event::rejected(attempt.id, recipient, address, wall_ms(), &failure.text))
     }
 }
 
 impl Reporter for ResultReporter {
-    fn interpret(&self, attempt: &Attempt, results: &mut [RecipientResult]) -> Option<String> {
+    fn interpret(&self, attempt: &Attempt, results: &mut [RecipientResult]) -> Option<Failure> {
         let domain = self.customer_domain(&attempt.message, results.first()?.recipient)?;
         self.reputation.interpret(domain, &attempt.message, results)
     }
@@ -284,13 +283,9 @@ fn report_of(attempt: &Attempt, result: &RecipientResult) -> Option<RecipientRep
     let (cause, is_reply) = match &result.verdict {
         Verdict::Delivered { .. } => (Cause::Relayed, true),
         Verdict::Fail {
-            reason: Reason::UnknownUser | Reason::OtherPermanent | Reason::Unclear,
-            ..
-        } => (Cause::Rejected, true),
-        Verdict::Fail {
             reason: Reason::Expired | Reason::Unconfirmed | Reason::Operator, ..
         } => (Cause::Expired, false),
-        Verdict::Fail { .. } => (Cause::Rejected, false),
+        Verdict::Fail { failure, .. } => (Cause::Rejected, failure.reply.is_some()),
         Verdict::Retry { .. } => return None,
     };
     Some(RecipientReport {
@@ -321,7 +316,7 @@ fn delay_of(
         cause: Cause::Delayed,
         // RFC 3463 section 3.5: no answer from host.
         dsn: state.dsn.unwrap_or(Enhanced(4, 4, 1)),
-        is_reply: state.last_reply.is_some() && text.starts_with('4'),
+        is_reply: state.failure.is_some_and(|failure| failure.cause == smtp::Cause::Reply),
         text,
         relay: None,
         attempted_at_us: state.at_us,
@@ -337,6 +332,7 @@ fn warned(message: &LoadedMessage, report: &RecipientReport, due_us: u64) -> Sta
         dsn: report.dsn,
         reply: excerpt(report.text.clone()),
         at_us: report.attempted_at_us.unwrap_or_else(wall_us),
+        failure: message.last_failure(report.recipient),
         warned: true,
     }
 }

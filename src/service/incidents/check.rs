@@ -6,10 +6,10 @@ use std::time::Duration;
 use mxfleet_cluster::{Finding, ProblemKind, ServerProblem};
 use tokio::time::timeout;
 
+use crate::base::smtp::Cause;
 use crate::base::system::clock::wall_ms;
 use crate::delivery::client::Client;
 use crate::delivery::route::Router;
-use crate::delivery::verdict::Verdict;
 
 /// Time for the connection, the greeting and EHLO. A delivery waits longer.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -39,8 +39,8 @@ impl ServerCheck {
                     return Finding::Works { at_ms: since_ms };
                 }
                 // The servers before it are the cause, and those after it get no mail.
-                Ok(Err(response)) if response.is_loop() && !error.is_empty() => break,
-                Ok(Err(response)) => Verdict::from(&response).text(),
+                Ok(Err(failure)) if failure.cause == Cause::Loop && !error.is_empty() => break,
+                Ok(Err(failure)) => failure.to_string(),
                 Err(_) => format!("no greeting within {} seconds", TIMEOUT.as_secs()),
             };
             error = format!("{}: {why}", hop.relay());

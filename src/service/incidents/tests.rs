@@ -13,7 +13,7 @@ use mxfleet_cluster::{
 use super::due::{Ended, started};
 use super::report::changes;
 use super::{contacts, letter};
-use crate::base::smtp::{Enhanced, Reply, Response, Stage};
+use crate::base::smtp::{Enhanced, Failure, Reply, Stage};
 use crate::delivery::queue::{Observation, ServerHealth, findings};
 use crate::delivery::verdict::Verdict;
 use crate::fleet::tests::new_host;
@@ -102,8 +102,10 @@ impl World {
         let (code, text) = (reply[..3].parse().unwrap(), &reply[4..]);
         let (enhanced, text) = Enhanced::parse_prefix(text).unwrap();
         let reply = Reply { code, enhanced: Some(enhanced), lines: vec![text.to_owned()] };
-        let stage = if code == 250 { Stage::FinalDot } else { Stage::Rcpt };
-        let verdict = Verdict::from(&Response::reply(stage, reply));
+        let verdict = match code {
+            250 => Verdict::Delivered { reply },
+            _ => Verdict::from(Failure::reply(Stage::Rcpt, reply)),
+        };
         let took = Duration::from_millis(50 + self.roll(3000));
         let seen = Observation {
             recipient: &recipient,

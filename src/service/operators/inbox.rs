@@ -20,8 +20,8 @@ use super::webhook::Webhook;
 use crate::base::config::Limits;
 use crate::base::smtp::dots::Unstuffer;
 use crate::base::smtp::{
-    Address, Authentication, Enhanced, Envelope, Generated, GeneratedKind, OperatorMail, Reply,
-    Role,
+    Address, Authentication, Enhanced, Envelope, Failure, Generated, GeneratedKind, OperatorMail,
+    Reply, Role,
 };
 use crate::base::store::{Presence, Store, Table};
 use crate::base::system::clock::{timestamp, wall_us};
@@ -141,8 +141,9 @@ impl Inbox {
         }
         let mail = Mail::read(&beginning);
         if mail.loops_at(written_to.iter().map(|(_, address)| address)) {
-            let text = "mail loop: the operators' copy came back".to_owned();
-            return Verdict::Fail { reason: Reason::Loop, dsn: Enhanced(5, 4, 6), text };
+            let failure =
+                Failure::local(Enhanced(5, 4, 6), "mail loop: the operators' copy came back");
+            return Verdict::Fail { reason: Reason::Loop, failure };
         }
         let authentication = self.notifier.authentication(message).await;
         let mut forwarding = Forwarding {
@@ -422,5 +423,5 @@ fn beginning<'a>(piece: &'a [u8], left: &mut usize) -> &'a [u8] {
 }
 
 pub(super) fn defer(text: &str) -> Verdict {
-    Verdict::Retry { dsn: Enhanced(4, 3, 5), text: text.to_owned(), scope: Scope::Message }
+    Verdict::Retry { scope: Scope::Message, failure: Failure::local(Enhanced(4, 3, 5), text) }
 }

@@ -8,8 +8,8 @@ use futures_util::future::BoxFuture;
 use super::alert;
 use super::inbox::{Inbox, defer};
 use super::webhook::NotTaken;
-use crate::base::smtp::{Destination, Enhanced, Reply, Role};
-use crate::delivery::attempt::{AttemptResults, LoadedMessage, RecipientResult, Unavailable};
+use crate::base::smtp::{Destination, Enhanced, Failure, Reply, Role};
+use crate::delivery::attempt::{AttemptResults, LoadedMessage, RecipientResult};
 use crate::delivery::verdict::Verdict;
 use crate::delivery::worker::{LocalDelivery, QueueManager};
 use crate::reports::bounce::verp::VerpReceiver;
@@ -55,7 +55,7 @@ impl LocalMail {
         &self,
         message: &LoadedMessage,
         recipients: &[u32],
-    ) -> Result<AttemptResults, Unavailable> {
+    ) -> Result<AttemptResults, Failure> {
         let verdict = match &self.inbox.webhook {
             None => defer("this host has no webhook (service.webhook_url_file)"),
             Some(webhook) => {
@@ -71,8 +71,7 @@ impl LocalMail {
                         // The webhook works, and rejects this alert or all of them for now.
                         Err(error @ NotTaken::Refused(_)) => defer(&error.to_string()),
                         Err(error) => {
-                            let (dsn, text) = (Enhanced(4, 4, 1), error.to_string());
-                            return Err(Unavailable { dsn, text });
+                            return Err(Failure::local(Enhanced(4, 4, 1), error.to_string()));
                         }
                     },
                 }
@@ -100,7 +99,7 @@ impl LocalDelivery for LocalMail {
         id: EntryId,
         message: &'a LoadedMessage,
         recipients: &'a [u32],
-    ) -> BoxFuture<'a, Result<AttemptResults, Unavailable>> {
+    ) -> BoxFuture<'a, Result<AttemptResults, Failure>> {
         Box::pin(async move {
             if message.envelope.is_generated() {
                 return self.post_alert(message, recipients).await;

@@ -1,7 +1,7 @@
 //! What a server's reply in a test means for mail. Pure.
 
-use crate::base::smtp::Stage;
-use crate::delivery::client::{Answer, Grade, Response};
+use crate::base::smtp::{Reply, Response, Stage};
+use crate::delivery::client::Grade;
 use crate::delivery::verdict::{Reason, Verdict};
 
 const NO_POSTMASTER: &str = "there is no postmaster mailbox, which RFC 5321 section 4.5.1 \
@@ -11,33 +11,26 @@ const UNCLEAR: &str = "this may concern only postmaster; test with a recipient t
 /// Grade the response to a test. A server that rejects only `postmaster` accepts other mail, so
 /// `is_postmaster` makes that a warning.
 pub(super) fn judge(response: &Response, is_postmaster: bool) -> (Grade, Option<&'static str>) {
-    if let Answer::Reply(reply) = &response.answer
-        && reply.is_positive()
-    {
-        return (Grade::Good, None);
-    }
-    match Verdict::from(response) {
-        Verdict::Fail { reason, .. } if is_postmaster && response.stage == Stage::Rcpt => {
+    let failure = match response {
+        Response::Accepted { .. } => return (Grade::Good, None),
+        Response::Failed(failure) => failure,
+        Response::NotTried => return (Grade::Bad, None),
+    };
+    match Verdict::from(failure.clone()) {
+        Verdict::Fail { reason, .. } if is_postmaster && failure.stage == Stage::Rcpt => {
             let remark = if reason == Reason::UnknownUser { NO_POSTMASTER } else { UNCLEAR };
             (Grade::Fair, Some(remark))
         }
-        // The verdict keeps mail that a server rejects permanently because of us.
-        Verdict::Retry { .. } if !is_temporary(response) => (Grade::Bad, None),
-        Verdict::Retry { .. } => (Grade::Fair, None),
-        Verdict::Fail { .. } => (Grade::Bad, None),
-        Verdict::Delivered { .. } => (Grade::Good, None),
+        _ if failure.reply.as_ref().is_some_and(Reply::is_transient) => (Grade::Fair, None),
+        // Also if mail stays queued: the server does not ask to try again.
+        _ => (Grade::Bad, None),
     }
-}
-
-/// Whether the server itself asks to try again later.
-fn is_temporary(response: &Response) -> bool {
-    matches!(&response.answer, Answer::Reply(reply) if reply.is_transient())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::smtp::{Enhanced, Reply};
+    use crate::base::smtp::{Cause, Enhanced, Failure};
 
     fn grade(code: u16, enhanced: Option<Enhanced>, text: &str, is_postmaster: bool) -> Grade {
         let reply = Reply { code, enhanced, lines: vec![text.to_owned()] };
@@ -59,7 +52,8 @@ mod tests {
         assert_eq!(grade(550, Some(Enhanced(5, 7, 1)), blocked, true), Grade::Bad);
         assert_eq!(grade(554, Some(Enhanced(5, 7, 1)), "Relay access denied", true), Grade::Bad);
         assert_eq!(grade(450, None, "greylisted, come back later", true), Grade::Fair);
-        let broken = Response::broken(Stage::Rcpt, "lost connection");
+        let broken =
+            Response::Failed(Failure::broken(Stage::Rcpt, Cause::Closed, "lost connection"));
         assert_eq!(judge(&broken, true), (Grade::Bad, None));
     }
 }

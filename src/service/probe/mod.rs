@@ -27,9 +27,9 @@ use tokio::time::timeout;
 
 use crate::base::config::Limits;
 use crate::base::resolver::Dns;
-use crate::base::smtp::Address;
+use crate::base::smtp::{Address, Response};
 use crate::base::system::public_address::is_public;
-use crate::delivery::client::{Client, ClientError, Hop, Question, Response, Roots};
+use crate::delivery::client::{Client, ClientError, Hop, Question, Roots};
 use crate::delivery::route::{PROOF_LABEL, RouteFailure, Router};
 use crate::fleet::peers::{QUERY_TIMEOUT, QueryAll, QueryHandler};
 

@@ -11,11 +11,13 @@ use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
 use super::{Prober, Requester};
-use crate::base::smtp::{Address, Envelope, Reply, field};
+use crate::base::smtp::{Address, Envelope, Reply, Response, field};
 use crate::base::system::clock::wall_us;
 use crate::base::system::random::random_u64;
-use crate::delivery::client::{Answer, Hop, Outgoing, Response, Text};
-use crate::delivery::verdict::{Class, Grounds, Reason, Scope, Verdict, classify};
+use crate::delivery::client::{Hop, Outgoing, Text};
+use crate::delivery::verdict::{
+    Class, Grounds, Reason, Scope, Verdict, classify_deferral, names_greylisting,
+};
 
 /// Time limit for the whole test. Servers may examine a message for long before they reply.
 const TEST: Duration = Duration::from_secs(90);
@@ -141,7 +143,7 @@ impl Prober {
         let delivery = async {
             let mut connection = match self.delivery_client.connect(hop).await {
                 Ok(connection) => connection,
-                Err(response) => return response,
+                Err(failure) => return Response::Failed(failure),
             };
             let outgoing = Outgoing {
                 envelope,
@@ -152,11 +154,13 @@ impl Prober {
             };
             let response = connection.deliver(outgoing).await.pop();
             connection.quit().await;
-            let nothing = || Response::broken(crate::base::smtp::Stage::Connect, "no reply");
-            response.unwrap_or_else(nothing)
+            response.unwrap_or(Response::NotTried)
         };
         match timeout(TEST, delivery).await {
-            Ok(response) => (Verdict::from(&response).text(), obstacle(&response)),
+            Ok(response) => (
+                response.failure().map_or_else(|| response.text(), ToString::to_string),
+                obstacle(&response),
+            ),
             Err(_) => {
                 let text = format!("no reply within {} seconds", TEST.as_secs());
                 (text, Some(Obstacle::Connection))
@@ -167,31 +171,29 @@ impl Prober {
 
 /// What the response means; `None` if the message was accepted.
 fn obstacle(response: &Response) -> Option<Obstacle> {
-    Some(match Verdict::from(response) {
+    let failure = match response {
+        Response::Accepted { .. } => return None,
+        Response::Failed(failure) => failure,
+        Response::NotTried => return Some(Obstacle::Connection),
+    };
+    Some(match Verdict::from(failure.clone()) {
         Verdict::Delivered { .. } => return None,
         Verdict::Fail { reason: Reason::UnknownUser, .. } => Obstacle::Recipient,
         Verdict::Fail { .. } => Obstacle::Message,
         Verdict::Retry { scope: Scope::Authentication, .. } => Obstacle::Authentication,
         Verdict::Retry { scope: Scope::Relay, .. } => Obstacle::Address,
-        Verdict::Retry { .. } => match &response.answer {
-            Answer::Reply(reply) => temporary(response, reply),
-            _ => Obstacle::Connection,
-        },
+        Verdict::Retry { .. } => failure.reply.as_ref().map_or(Obstacle::Connection, temporary),
     })
 }
 
 /// Why a server defers the message. Some defer what others reject, with the same words.
-fn temporary(response: &Response, reply: &Reply) -> Obstacle {
+fn temporary(reply: &Reply) -> Obstacle {
     if !reply.is_transient() {
         return Obstacle::Address; // a permanent rejection before MAIL
     }
-    let permanent = Reply { code: reply.code + 100, enhanced: None, lines: reply.lines.clone() };
-    let found = classify(response.stage, &permanent);
-    let text = reply.to_string().to_ascii_lowercase();
-    let is_greylisting =
-        ["greylist", "graylist", "postgrey"].iter().any(|word| text.contains(word));
+    let found = classify_deferral(reply);
     match (found.class, found.grounds) {
-        _ if is_greylisting => Obstacle::Later,
+        _ if names_greylisting(reply) => Obstacle::Later,
         (Class::RelayRejected, Some(Grounds::Authentication)) => Obstacle::Authentication,
         (Class::RelayRejected, _) => Obstacle::Address,
         _ => Obstacle::Later,
@@ -221,7 +223,7 @@ fn message(service: &str, sender: &Address, recipient: &Address) -> (Envelope, S
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::smtp::{Enhanced, Stage};
+    use crate::base::smtp::{Cause, Enhanced, Failure, Stage};
 
     fn at(stage: Stage, code: u16, enhanced: Option<Enhanced>, text: &str) -> Option<Obstacle> {
         let reply = Reply { code, enhanced, lines: vec![text.to_owned()] };
@@ -250,7 +252,14 @@ mod tests {
             (at_rcpt(451, "try again later"), Some(Obstacle::Later)),
             (at_rcpt(550, "no such user"), Some(Obstacle::Recipient)),
             (at(Stage::FinalDot, 554, None, "virus found"), Some(Obstacle::Message)),
-            (obstacle(&Response::broken(Stage::Connect, "refused")), Some(Obstacle::Connection)),
+            (
+                obstacle(&Response::Failed(Failure::broken(
+                    Stage::Connect,
+                    Cause::Refused,
+                    "refused",
+                ))),
+                Some(Obstacle::Connection),
+            ),
         ] {
             assert_eq!(found, expected);
         }

@@ -152,6 +152,7 @@ impl Life {
                 let due_us = (number % 1000) * 1_000_000;
                 let attempts = u32::try_from(number % 50).unwrap();
                 StatusUpdate::Deferred {
+                    failure: None,
                     recipient,
                     attempts,
                     due_us,

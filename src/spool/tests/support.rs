@@ -111,6 +111,7 @@ pub(super) fn delivered(recipient: u32) -> StatusUpdate {
 
 pub(super) fn deferred(recipient: u32, attempts: u32, due_us: u64) -> StatusUpdate {
     StatusUpdate::Deferred {
+        failure: None,
         recipient,
         attempts,
         due_us,

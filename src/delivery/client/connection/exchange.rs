@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::{Buf as _, Bytes};
 
 use super::Connection;
-use crate::base::smtp::{Enhanced, Garbage, Reply, Response, Stage};
+use crate::base::smtp::{Cause, Enhanced, Garbage, Reply, Response, Stage};
 use crate::delivery::client::dialog::{Action, Before, Ending, MISMATCH, Transaction};
 use crate::delivery::client::wire::WireError;
 use crate::delivery::client::{Text, TextError};
@@ -65,7 +65,7 @@ impl Connection {
                 // the server has not received everything.
                 match self.last_words().await {
                     Some(reply) if reply.code >= 400 => transaction.answer(reply),
-                    _ => transaction.hang_up(&error.to_string()),
+                    _ => transaction.hang_up(error.cause(), &error.to_string()),
                 }
             }
         }
@@ -88,19 +88,19 @@ impl Connection {
         match self.read(stage, is_grouped).await {
             Ok(reply) => transaction.answer(reply),
             Err(WireError::Garbage(Garbage::NotAReply(text))) if stage == Stage::FinalDot => {
-                transaction.unclear(text);
+                transaction.fail(Cause::Garbled, &text);
             }
             Err(error @ WireError::Garbage(_)) if is_grouped => {
                 transaction.out_of_step(&error.to_string());
             }
             Err(error @ (WireError::Closed | WireError::Io(_))) => {
-                transaction.hang_up(&error.to_string());
+                transaction.hang_up(error.cause(), &error.to_string());
             }
             // It may not answer for one recipient, for example while a directory lookup hangs.
             Err(error @ WireError::Timeout) if !is_grouped => {
-                transaction.hang_up(&error.to_string())
+                transaction.hang_up(error.cause(), &error.to_string())
             }
-            Err(error) => transaction.fail(&error.to_string()),
+            Err(error) => transaction.fail(error.cause(), &error.to_string()),
         }
     }
 

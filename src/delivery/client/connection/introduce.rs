@@ -4,7 +4,7 @@
 //! on it, and after XCLIENT a server no longer trusts it.
 
 use super::Connection;
-use crate::base::smtp::{Origin, Response, Stage};
+use crate::base::smtp::{Failure, Origin, Stage};
 use crate::delivery::client::Client;
 use crate::delivery::client::connect::IGNORE;
 use crate::delivery::client::introduce::{ClientName, Introduction, require_xclient};
@@ -22,8 +22,8 @@ impl Connection {
             && self.introduced != Introduction::of(origin, self.hop.smtp)
     }
 
-    /// Let the server see the client of a message. An `Err` is the response for its recipients.
-    pub(super) async fn introduce(&mut self, origin: &Origin) -> Result<(), Response> {
+    /// Let the server see the client of a message. An `Err` is the failure of its recipients.
+    pub(super) async fn introduce(&mut self, origin: &Origin) -> Result<(), Failure> {
         if self.closed {
             return Ok(()); // nothing will be sent
         }
@@ -46,7 +46,7 @@ impl Connection {
         }
     }
 
-    async fn send_xclient(&mut self, introduction: &Introduction) -> Result<(), Response> {
+    async fn send_xclient(&mut self, introduction: &Introduction) -> Result<(), Failure> {
         let client = self.client.clone();
         let name = client.name_of(introduction).await;
         let attributes = require_xclient(self.capabilities.xclient.as_deref())?;
@@ -55,7 +55,7 @@ impl Connection {
         self.closed = true;
         let reply = client.ask(&mut self.wire, &command, Stage::Banner, IGNORE).await?;
         if !reply.is_positive() {
-            return Err(Response::reply(Stage::Banner, reply));
+            return Err(Failure::reply(Stage::Banner, reply));
         }
         // The server has begun again with its greeting.
         let without = self.workarounds.without.and(self.hop.smtp.without);

@@ -4,7 +4,7 @@ use mxfleet_cluster::Extension::{Dsn, Pipelining, StartTls};
 use mxfleet_cluster::TlsPolicy;
 
 use super::Connection;
-use crate::base::smtp::{Answer, Enhanced, Reply, Response, Stage};
+use crate::base::smtp::{Cause, Enhanced, Failure, Reply, Response, Stage};
 use crate::base::system::clock;
 use crate::delivery::client::Text;
 use crate::delivery::client::commands::{self, Request};
@@ -16,15 +16,6 @@ use crate::delivery::client::workarounds::{
 
 /// The most attempts to send one message in other ways.
 const TRIES_MAX: u32 = 4;
-/// Follows the description of a connection that broke during or after the text, if TLS may be the
-/// cause. The description is stored with the message, for the next attempt.
-const OVER_TLS: &str = " over TLS";
-
-/// Whether the text of an earlier result shows that TLS may have prevented the delivery.
-pub fn broke_over_tls(result: &str) -> bool {
-    !result.starts_with(|c: char| c.is_ascii_digit())
-        && result.contains(&format!("{OVER_TLS} (at "))
-}
 
 /// What was tried for one message.
 #[derive(Default)]
@@ -48,9 +39,9 @@ impl Connection {
         let mut tries = Tries::default();
         loop {
             tries.count += 1;
-            if let Err(response) = self.introduce(&request.envelope.origin).await {
+            if let Err(failure) = self.introduce(&request.envelope.origin).await {
                 (self.closed, self.before) = (true, Before::Kept);
-                return vec![response; count];
+                return vec![Response::Failed(failure); count];
             }
             let mut responses = self.attempt(request, is_callout, &mut text).await;
             let was_sent = !is_callout && text.is_none();
@@ -65,12 +56,12 @@ impl Connection {
             self.learn(&responses, tries.transactions);
             if self.ending == Ending::ClosedAt(0) {
                 // The cause may be this recipient, which must not stop the mail for the others.
-                responses.iter_mut().skip(1).for_each(|other| other.answer = Answer::NotTried);
+                responses.iter_mut().skip(1).for_each(|other| *other = Response::NotTried);
             }
-            return match &self.no_tls {
-                Some(why) => responses.into_iter().map(|one| over_tls(one, why)).collect(),
-                None => responses,
-            };
+            if let Some(why) = &self.no_tls {
+                failures(&mut responses).for_each(|failure| blame_tls(failure, why));
+            }
+            return responses;
         }
     }
 
@@ -102,7 +93,7 @@ impl Connection {
         };
         let is_open = self.reopen(next).await;
         if !is_open {
-            responses.iter_mut().for_each(defer);
+            failures(responses).for_each(defer);
         }
         is_open
     }
@@ -110,17 +101,16 @@ impl Connection {
     /// Whether a refusal may be about this connection instead of the message. Servers limit the
     /// messages on one connection, and reject the next one with various replies.
     fn may_be_worn(&self, responses: &[Response]) -> bool {
-        let may_be = |response: &Response| match &response.answer {
-            Answer::Broken(_) => true,
-            Answer::Reply(reply) if response.stage == Stage::Rcpt => {
-                reply.is_transient() && !is_about_mailbox(response.stage, reply)
+        let may_be = |failure: &Failure| match &failure.reply {
+            Some(reply) if failure.stage == Stage::Rcpt => {
+                reply.is_transient() && !is_about_mailbox(failure.stage, reply)
             }
-            Answer::Reply(reply) => reply.code >= 400,
-            Answer::Unclear(_) | Answer::Unsupported { .. } | Answer::NotTried => false,
+            Some(reply) => reply.code >= 400,
+            None => failure.cause.is_broken(),
         };
         match self.ending {
             Ending::Confused | Ending::OutOfStep => self.transactions > 1,
-            _ => self.has_delivered && responses.iter().any(may_be),
+            _ => self.has_delivered && responses.iter().filter_map(Response::failure).any(may_be),
         }
     }
 
@@ -138,12 +128,12 @@ impl Connection {
             Ending::Confused | Ending::OutOfStep => return None,
             _ => {}
         }
-        let response = responses.iter().find(|response| response.answer != Answer::NotTried)?;
+        let failure = responses.iter().find(|one| **one != Response::NotTried)?.failure()?;
         // The other recipients must not lose encryption because the server hangs up at one.
-        let may_be_recipient = response.stage >= Stage::Rcpt && request.recipients.len() > 1;
+        let may_be_recipient = failure.stage >= Stage::Rcpt && request.recipients.len() > 1;
         suggest(&Tried {
-            response,
-            parameters: commands::parameters(&request, &self.capabilities, response.stage),
+            failure,
+            parameters: commands::parameters(&request, &self.capabilities, failure.stage),
             was_grouped: self.capabilities.pipelining,
             is_first: self.transactions <= 1,
             may_drop_tls: self.may_drop_tls() && !may_be_recipient,
@@ -157,16 +147,16 @@ impl Connection {
         self.wire.socket().tls_version().is_some() && self.hop.tls == TlsPolicy::Opportunistic
     }
 
-    /// Mention TLS if the connection broke after the text had begun, for the next attempt.
+    /// Note for the next attempt that TLS may be why the connection broke after the text had begun.
     fn suspect_tls(&self, responses: &mut [Response]) {
-        for response in responses.iter_mut().filter(|_| self.may_drop_tls()) {
-            if let Answer::Broken(why) = &mut response.answer {
-                why.push_str(OVER_TLS);
+        for failure in failures(responses) {
+            if matches!(failure.cause, Cause::Closed | Cause::Timeout) && self.may_drop_tls() {
+                failure.cause = Cause::BrokenOverTls;
             }
         }
     }
 
-    /// Send one message without TLS, if that is optional: see [`broke_over_tls`]. Rejections do not
+    /// Send one message without TLS, if that is optional: see `suspect_tls`. Rejections do not
     /// count, because the server may require TLS. `None` if the text was not sent, and the
     /// connection is encrypted again.
     pub(super) async fn try_plaintext(
@@ -184,8 +174,11 @@ impl Connection {
             let mut responses = self.attempt(request, false, text).await;
             if text.is_none() {
                 self.workarounds.transactions_max = Some(1); // other mail keeps its encryption
-                let rejected = responses.iter_mut().filter(|response| response.stage < Stage::Data);
-                rejected.for_each(|response| response.answer = Answer::NotTried);
+                for response in &mut responses {
+                    if response.failure().is_some_and(|failure| failure.stage < Stage::Data) {
+                        *response = Response::NotTried;
+                    }
+                }
                 return Some(responses);
             }
         }
@@ -200,7 +193,7 @@ impl Connection {
     }
 
     /// The same; an `Err` is the reason why there is no new connection.
-    pub(super) async fn try_reopen(&mut self, next: Workarounds) -> Result<(), Response> {
+    pub(super) async fn try_reopen(&mut self, next: Workarounds) -> Result<(), Failure> {
         tracing::debug!(server = %self.hop.name, workarounds = %next, "trying again");
         self.closed = true;
         self.wire.close().await;
@@ -233,9 +226,12 @@ impl Connection {
         if commands::parameters(&request, &self.capabilities, Stage::Rcpt).is_empty() {
             return;
         }
-        for response in responses.iter_mut().filter(|response| response.stage == Stage::Rcpt) {
-            if matches!(&response.answer, Answer::Reply(reply) if is_about_parameters(reply)) {
-                response.answer = Answer::NotTried;
+        for response in responses {
+            if let Response::Failed(Failure { stage: Stage::Rcpt, reply: Some(reply), .. }) =
+                response
+                && is_about_parameters(reply)
+            {
+                *response = Response::NotTried;
                 self.capabilities.dsn = false;
                 self.workarounds = self.workarounds.without(Dsn);
                 self.is_trial = true;
@@ -246,23 +242,22 @@ impl Connection {
     /// Remember new workarounds once the server replies to RCPT or later commands. `transactions`:
     /// the number that it took on the last connection, if it refused this one there.
     fn learn(&mut self, responses: &[Response], transactions: Option<u32>) {
-        let is_delivered = |response: &Response| match &response.answer {
-            Answer::Reply(reply) => response.stage == Stage::FinalDot && reply.is_positive(),
-            _ => false,
-        };
+        let is_delivered =
+            |one: &Response| matches!(one, Response::Accepted { stage: Stage::FinalDot, .. });
         if responses.iter().any(is_delivered) {
             self.has_delivered = true;
             if transactions.is_some() {
                 (self.workarounds.transactions_max, self.is_trial) = (transactions, true);
             }
         }
-        let helped = |response: &Response| match &response.answer {
-            Answer::Reply(reply) => {
-                response.stage >= Stage::Rcpt
+        let helped = |response: &Response| match response {
+            Response::Accepted { .. } => true,
+            Response::Failed(Failure { stage, reply: Some(reply), .. }) => {
+                *stage >= Stage::Rcpt
                     && !matches!(reply.code, 421 | 500..=504 | 555)
                     && !needs_tls(reply)
             }
-            _ => false,
+            Response::Failed(_) | Response::NotTried => false,
         };
         // How the server treats one client shows nothing about others.
         if self.is_trial && !self.is_introduced() && responses.iter().any(helped) {
@@ -277,18 +272,21 @@ impl Connection {
     }
 }
 
+fn failures(responses: &mut [Response]) -> impl Iterator<Item = &mut Failure> {
+    responses.iter_mut().filter_map(|response| match response {
+        Response::Failed(failure) => Some(failure),
+        Response::Accepted { .. } | Response::NotTried => None,
+    })
+}
+
 /// Make a rejection temporary: the server may accept the message on a new connection, and has
 /// refused one for now.
-fn defer(response: &mut Response) {
-    let may_change = match &response.answer {
-        Answer::Reply(reply) => reply.is_permanent() && !is_about_mailbox(response.stage, reply),
-        Answer::Unsupported { enhanced, .. } => enhanced.0 == 5,
-        Answer::Broken(_) | Answer::Unclear(_) | Answer::NotTried => false,
-    };
-    if may_change {
+fn defer(failure: &mut Failure) {
+    let is_about_mailbox = |reply| is_about_mailbox(failure.stage, reply);
+    if failure.status.0 == 5 && !failure.reply.as_ref().is_some_and(is_about_mailbox) {
         let why =
-            format!("could not reconnect to try again; the first reply was: {}", response.answer);
-        response.answer = Answer::Broken(why);
+            format!("could not reconnect to try again; the first reply was: {}", failure.text);
+        *failure = Failure::broken(failure.stage, Cause::Refused, why);
     }
 }
 
@@ -297,15 +295,14 @@ fn is_about_mailbox(stage: Stage, reply: &Reply) -> bool {
     stage == Stage::Rcpt && matches!(reply.enhanced, Some(Enhanced(_, 1 | 2, _)))
 }
 
-/// The response of a server that may require TLS, after TLS failed for `why`. A rejection for lack
-/// of TLS, or of an extension that the server may offer only with TLS, is temporary: with TLS the
-/// server accepts the message.
-fn over_tls(response: Response, why: &str) -> Response {
-    let (stage, words) = match &response.answer {
-        Answer::Reply(reply) if needs_tls(reply) => (Stage::StartTls, reply.to_string()),
-        Answer::Unsupported { enhanced: Enhanced(5, 6, _), text } => (response.stage, text.clone()),
-        _ => return response,
+/// TLS has failed for `why`. A rejection for lack of TLS, or of an extension that the server may
+/// offer only with TLS, is temporary: with TLS the server accepts the message.
+fn blame_tls(failure: &mut Failure, why: &str) {
+    let (stage, cause) = match (&failure.reply, failure.cause, failure.status) {
+        (Some(reply), _, _) if needs_tls(reply) => (Stage::StartTls, Cause::Tls),
+        (None, Cause::Unsupported, Enhanced(5, 6, _)) => (failure.stage, Cause::Unsupported),
+        _ => return,
     };
-    let text = format!("{words} (without encryption, because TLS failed: {why})");
-    Response::unsupported(stage, Enhanced(4, 7, 5), text)
+    let text = format!("{} (without encryption, because TLS failed: {why})", failure.text);
+    *failure = Failure::new(stage, cause, Enhanced(4, 7, 5), text);
 }

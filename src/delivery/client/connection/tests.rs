@@ -6,7 +6,7 @@ use mxfleet_cluster::SmtpOptions;
 use mxfleet_cluster::TlsPolicy::{Opportunistic, Require};
 
 use crate::base::config::Limits;
-use crate::base::smtp::BodyType;
+use crate::base::smtp::{BodyType, Response};
 use crate::delivery::client::testing::{Server, client_with, envelope, outgoing, short};
 use crate::delivery::client::{Client, Hop, Roots};
 
@@ -175,7 +175,10 @@ async fn a_workaround_is_kept_if_the_server_refuses_the_second_connection() {
     let helo = format!("> 220 mx\n< HELO client.example.test\n> 250 mx\n{TAKE}");
     let server = Server::start(&["> 220 mx\n< EHLO\nreset", busy, &helo]).await;
     let (client, hop) = (client(), server.hop(Opportunistic));
-    assert_eq!(short(&[client.connect(&hop).await.unwrap_err()]), ["helo broken"]);
+    assert_eq!(
+        short(&[Response::Failed(client.connect(&hop).await.unwrap_err())]),
+        ["helo broken"]
+    );
     let mut connection = client.connect(&hop).await.unwrap();
     let envelope = envelope(&["a@example.test"]);
     let responses = connection.deliver(outgoing(&envelope, &[0], "x\r\n")).await;
@@ -279,7 +282,7 @@ async fn no_message_is_sent_without_xclient_or_in_the_name_of_another_client() {
     server.seen().await;
     let server = Server::start(&[&scripts[2]]).await;
     let refused = client().connect(&Hop { smtp, ..server.hop(Opportunistic) }).await.unwrap_err();
-    assert!(refused.answer.to_string().starts_with("XCLIENT is required"), "{refused:?}");
+    assert!(refused.text.starts_with("XCLIENT is required"), "{refused:?}");
     server.seen().await;
 }
 

@@ -54,7 +54,7 @@ fn play(mut transaction: Transaction<'_>, replies: &[&str]) -> (String, Vec<Stri
             Action::SendText => trace += "[text]",
             Action::Read(_) => match replies.next() {
                 Some(reply) => transaction.answer(reply),
-                None => transaction.hang_up("lost connection"),
+                None => transaction.hang_up(Cause::Closed, "lost connection"),
             },
             Action::ReadSurplus { .. } => transaction.surplus(replies.next()),
         }

@@ -16,13 +16,12 @@ use tempfile::NamedTempFile;
 use tokio_rustls::TlsAcceptor;
 
 use crate::base::config::Limits;
-use crate::base::smtp::Answer;
 use crate::base::smtp::envelope::{Envelope, Notify};
+use crate::base::smtp::{Cause, Response};
 use crate::delivery::client::testing::{
     Acceptor, Server, acceptor, client_with, envelope, outgoing, self_signed, short,
 };
-use crate::delivery::client::{ClientError, Outgoing, Roots, broke_over_tls};
-use crate::delivery::verdict::Verdict;
+use crate::delivery::client::{ClientError, Outgoing, Roots};
 
 /// A certificate authority, and a file with its certificate.
 struct Authority {
@@ -78,7 +77,7 @@ async fn deliver(
     let limits = Limits { tls_handshake_timeout: Duration::from_millis(2000), ..Limits::default() };
     let mut connection = match client_with(roots, limits).connect(&server.hop(policy)).await {
         Ok(connection) => connection,
-        Err(response) => return (short(&[response]).remove(0), false),
+        Err(response) => return (short(&[Response::Failed(response)]).remove(0), false),
     };
     let mut envelope = envelope(&["a@example.test"]);
     envelope.recipients[0].notify = Some(Notify { success: false, failure: true, delay: false });
@@ -165,7 +164,8 @@ async fn a_failure_of_required_tls_has_a_reason() {
         let server = Server::with_tls(&[&encrypted, &encrypted], Some(tls)).await;
         let client = client_with(&ca.roots(), Limits::default());
         let response = client.connect(&server.hop(Require)).await.unwrap_err();
-        let Answer::Unsupported { text, .. } = response.answer else { panic!("{response:?}") };
+        assert_eq!(response.cause, Cause::Tls, "{response:?}");
+        let text = response.text;
         assert!(text.contains(expected), "{text}");
     }
 }
@@ -256,7 +256,7 @@ async fn a_message_whose_text_broke_over_tls_is_sent_in_plaintext_next_time() {
         let (hop, envelope) = (server.hop(Opportunistic), envelope(&["a@example.test"]));
         let mut first = client.connect(&hop).await.unwrap();
         let responses = first.deliver(outgoing(&envelope, &[0], "x\r\n")).await;
-        let broke_over_tls = broke_over_tls(&Verdict::from(&responses[0]).text());
+        let broke_over_tls = responses[0].failure().unwrap().cause == Cause::BrokenOverTls;
         let mut second = client.connect(&hop).await.unwrap();
         let again = Outgoing { broke_over_tls, ..outgoing(&envelope, &[0], "x\r\n") };
         assert_eq!(short(&second.deliver(again).await), ["final-dot 250"]);

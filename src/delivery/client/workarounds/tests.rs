@@ -6,9 +6,9 @@ use mxfleet_cluster::{SmtpOptions, TlsPolicy};
 use super::*;
 use crate::base::smtp::parse::parse_reply;
 
-fn suggested(response: &Response, change: impl Fn(&mut Tried<'_>)) -> Option<String> {
+fn suggested(failure: &Failure, change: impl Fn(&mut Tried<'_>)) -> Option<String> {
     let mut tried = Tried {
-        response,
+        failure,
         parameters: Extensions::default().with(Size).with(EightBitMime).with(Dsn),
         was_grouped: true,
         is_first: true,
@@ -20,9 +20,9 @@ fn suggested(response: &Response, change: impl Fn(&mut Tried<'_>)) -> Option<Str
     suggest(&tried).map(|found| found.to_string())
 }
 
-fn reply(stage: Stage, line: &str) -> Response {
+fn reply(stage: Stage, line: &str) -> Failure {
     let reply = parse_reply(format!("{line}\r\n").as_bytes()).unwrap().unwrap();
-    Response::reply(stage, reply)
+    Failure::reply(stage, reply)
 }
 
 #[test]
@@ -48,26 +48,26 @@ fn a_rejected_parameter_is_not_sent_again() {
 #[test]
 fn commands_that_a_server_loses_are_sent_one_by_one() {
     let pipelining = Some("without pipelining".to_owned());
-    for response in [
-        Response::broken(Stage::Rcpt, "timed out"),
-        Response::broken(Stage::Data, "timed out"),
+    for failure in [
+        Failure::broken(Stage::Rcpt, Cause::Timeout, "timed out"),
+        Failure::broken(Stage::Data, Cause::Timeout, "timed out"),
         reply(Stage::Rcpt, "503 MAIL first"),
         reply(Stage::Data, "503 RCPT first"),
         reply(Stage::Mail, "554 SMTP synchronization error"),
     ] {
-        assert_eq!(suggested(&response, |_| ()), pipelining, "{response:?}");
+        assert_eq!(suggested(&failure, |_| ()), pipelining, "{failure:?}");
         let alone = |tried: &mut Tried<'_>| {
             (tried.was_grouped, tried.parameters) = (false, Extensions::default());
         };
-        assert_eq!(suggested(&response, alone), None, "{response:?}");
+        assert_eq!(suggested(&failure, alone), None, "{failure:?}");
     }
     let later = |tried: &mut Tried<'_>| tried.is_first = false;
-    assert_eq!(suggested(&Response::broken(Stage::Rcpt, "timed out"), later), None);
+    assert_eq!(suggested(&Failure::broken(Stage::Rcpt, Cause::Timeout, "timed out"), later), None);
 }
 
 #[test]
 fn a_connection_that_dies_after_the_handshake_is_repeated_without_tls() {
-    let died = Response::broken(Stage::Mail, "lost connection");
+    let died = Failure::broken(Stage::Mail, Cause::Closed, "lost connection");
     let encrypted = |tried: &mut Tried<'_>| tried.may_drop_tls = true;
     assert_eq!(suggested(&died, encrypted), Some("without starttls".to_owned()));
     // The server may have got a valid certificate since.
@@ -119,8 +119,8 @@ fn workarounds_are_remembered_for_a_limited_number_of_servers_and_time() {
 
 #[test]
 fn a_workaround_ends_if_it_prevents_a_delivery() {
-    let no_smtputf8 = Response::unsupported(Stage::Mail, Enhanced(5, 6, 7), "no".to_owned());
-    for (extension, response) in [
+    let no_smtputf8 = Failure::new(Stage::Mail, Cause::Unsupported, Enhanced(5, 6, 7), "no");
+    for (extension, failure) in [
         (StartTls, reply(Stage::Rcpt, "451 5.7.3 STARTTLS is required to send mail")),
         (StartTls, reply(Stage::Rcpt, "450 4.7.1 Session encryption is required")),
         (StartTls, reply(Stage::Rcpt, "550 TLS required")),
@@ -131,27 +131,27 @@ fn a_workaround_ends_if_it_prevents_a_delivery() {
         (StartTls, no_smtputf8),
     ] {
         let used = |tried: &mut Tried<'_>| tried.workarounds = tried.workarounds.without(extension);
-        assert_eq!(suggested(&response, used), Some(String::new()), "{response:?}");
-        assert_eq!(suggested(&response, |_| ()), None, "{response:?}");
+        assert_eq!(suggested(&failure, used), Some(String::new()), "{failure:?}");
+        assert_eq!(suggested(&failure, |_| ()), None, "{failure:?}");
     }
 }
 
 #[test]
 fn tls_that_fails_later_in_the_dialog_is_given_up_last() {
     let encrypted = |tried: &mut Tried<'_>| tried.may_drop_tls = true;
-    let died = Response::broken(Stage::Data, "lost connection");
+    let died = Failure::broken(Stage::Data, Cause::Closed, "lost connection");
     assert_eq!(suggested(&died, encrypted), Some("without pipelining".to_owned()));
-    for response in [
+    for failure in [
         died,
-        Response::broken(Stage::Rcpt, "lost connection"),
+        Failure::broken(Stage::Rcpt, Cause::Closed, "lost connection"),
         reply(Stage::Mail, "403 4.7.0 TLS handshake failed."),
         reply(Stage::Mail, "554 Security failure"),
     ] {
         for is_optional in [true, false] {
-            let found = suggested(&response, |tried| {
+            let found = suggested(&failure, |tried| {
                 (tried.was_grouped, tried.may_drop_tls) = (false, is_optional);
             });
-            assert_eq!(found.as_deref(), is_optional.then_some("without starttls"), "{response:?}");
+            assert_eq!(found.as_deref(), is_optional.then_some("without starttls"), "{failure:?}");
         }
     }
 }

@@ -47,7 +47,7 @@ fn when_a_server_recovers_only_what_waited_for_it_is_due() {
         world.schedule.closed(permit, world.now);
     }
     for (permit, ticket) in world.open() {
-        world.schedule.record_failure(&permit, "relay access denied", world.now);
+        world.schedule.record_failure(&permit, &REFUSED, world.now);
         let (recipients, due) = (ticket.recipients.clone(), world.now + Duration::from_hours(1));
         let rest = Rest { recipients, due, deferred_by: DeferredBy::Server };
         world.schedule.finish(ticket, Some(rest), world.now);
@@ -202,7 +202,7 @@ fn only_a_probe_delivers_jobs_that_wait_for_the_server() {
     let mut opened = world.open();
     let (old, ticket) = opened.remove(0);
     let (new, second) = opened.remove(0);
-    world.schedule.record_failure(&new, "refused", world.now);
+    world.schedule.record_failure(&new, &REFUSED, world.now);
     let due = world.now + Duration::from_hours(1);
     let later = Some(Rest { recipients: Recipients::One(0), due, deferred_by: DeferredBy::Server });
     world.schedule.finish(second, later.clone(), world.now);

@@ -18,7 +18,7 @@ fn one_message_probes_a_failing_server_while_others_use_the_next_one() {
     let mut world = World::new(100);
     let (chosen, permit, ticket) = world.send_to_one_of_two();
     assert_eq!(chosen, Some(0));
-    world.schedule.record_failure(&permit, "timeout", world.now);
+    world.schedule.record_failure(&permit, &REFUSED, world.now);
     assert_eq!(world.schedule.enter(&permit, &[server(2)], all, world.now), Some(0));
     world.drain(permit, ticket);
     world.advance(Duration::from_secs(7));

@@ -2,9 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
+use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
 use super::*;
+use crate::base::smtp::{Enhanced, Failure};
 
 mod active;
 mod connections;
@@ -17,6 +19,12 @@ mod stalled;
 mod suspended;
 mod suspension;
 mod sweep;
+
+pub(super) static REFUSED: LazyLock<Failure> = LazyLock::new(|| failure("refused"));
+
+fn failure(text: &str) -> Failure {
+    Failure::local(Enhanced(4, 4, 1), text)
+}
 
 const BOUNDS: Bounds = Bounds {
     connections_max: 100,
@@ -81,7 +89,7 @@ impl World {
     }
 
     fn unreachable(&mut self, permit: Permit, ticket: Ticket<u32>) {
-        self.schedule.record_failure(&permit, "refused", self.now);
+        self.schedule.record_failure(&permit, &REFUSED, self.now);
         self.schedule.give_back(ticket, self.now);
         self.schedule.closed(permit, self.now);
     }

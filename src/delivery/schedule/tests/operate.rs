@@ -47,7 +47,7 @@ fn a_running_job_that_is_retried_gets_another_attempt_at_once() {
         world.unreachable(permit, ticket);
         let (permit, ticket) = world.open_one();
         retry(&mut world);
-        world.schedule.record_failure(&permit, "421 4.3.2 closing", world.now);
+        world.schedule.record_failure(&permit, &REFUSED, world.now);
         let due = world.now + Duration::from_hours(1);
         let rest = Rest { deferred_by: DeferredBy::Server, ..rest(Recipients::One(0), due) };
         world.schedule.finish(ticket, Some(rest), world.now);

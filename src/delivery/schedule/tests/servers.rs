@@ -144,7 +144,7 @@ fn a_domain_with_a_second_server_does_not_wait_for_the_first() {
         let mut chosen = world.schedule.enter(&permit, &servers, all, world.now);
         if chosen == Some(0) {
             tried += 1;
-            world.schedule.record_failure(&permit, "refused", world.now);
+            world.schedule.record_failure(&permit, &REFUSED, world.now);
             servers.remove(0);
             chosen = world.schedule.enter(&permit, &servers, all, world.now);
         }

@@ -62,7 +62,7 @@ fn one_deferred_message_or_a_failing_server_is_not_stalled() {
     let mut world = World::new(10);
     let permit = world.defer_all(3);
     world.advance(AFTER);
-    world.schedule.record_failure(&permit, "refused", world.now);
+    world.schedule.record_failure(&permit, &REFUSED, world.now);
     let census = census(&world.schedule, world.now, AFTER);
     assert_eq!(census, Census { all: 1, throttled: 1, dead: 0, stalled: 0 });
 }
@@ -74,7 +74,7 @@ fn a_backup_server_that_is_down_does_not_hide_that_the_first_one_defers_everythi
     let mut world = World::new(10);
     let permit = world.defer_all(3);
     world.schedule.enter(&permit, &servers[1..], all, world.now);
-    world.schedule.record_failure(&permit, "refused", world.now);
+    world.schedule.record_failure(&permit, &REFUSED, world.now);
     avoid_failing(&mut world.schedule, &permit, &servers, all, world.now);
     world.advance(AFTER);
     assert_eq!(world.stalled(), 1);

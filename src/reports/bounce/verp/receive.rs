@@ -13,7 +13,7 @@ use super::processed::Denied;
 use super::{ProcessedBounces, Sent, VerpRecords, VerpToken, signing_keys};
 use crate::base::config::Limits;
 use crate::base::smtp::dots::Unstuffer;
-use crate::base::smtp::{Address, DsnKind, Enhanced, Reply};
+use crate::base::smtp::{Address, DsnKind, Enhanced, Failure, Reply};
 use crate::base::system::clock::{millis, wall_ms, wall_us};
 use crate::base::telemetry::metrics::METRICS;
 use crate::delivery::attempt::LoadedMessage;
@@ -83,9 +83,10 @@ impl VerpReceiver {
                 METRICS.dsns_received_total.with_label_values(&[result]).inc();
                 Verdict::Delivered { reply: Reply::new(250, Enhanced(2, 0, 0), text) }
             }
-            Processed::Later(text) => {
-                Verdict::Retry { dsn: Enhanced(4, 3, 1), text, scope: Scope::Message }
-            }
+            Processed::Later(text) => Verdict::Retry {
+                scope: Scope::Message,
+                failure: Failure::local(Enhanced(4, 3, 1), text),
+            },
         }
     }
 

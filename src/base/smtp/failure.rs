@@ -1,0 +1,218 @@
+//! Why a recipient did not get a message, as data: the stage, the cause, and the server's reply.
+//!
+//! The client creates a [`Failure`], and the verdict, the schedule, the spool, the incidents and the
+//! trace all use that same value.
+//!
+//! **Invariant:** its text is only for people. No decision may depend on it.
+
+use std::fmt;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::{Enhanced, Reply, Stage};
+
+/// What went wrong. The spool stores the numbers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum Cause {
+    /// The server replied, and did not accept.
+    Reply = 0,
+    /// No connection could be opened.
+    Refused = 1,
+    /// The server did not reply in time.
+    Timeout = 2,
+    /// The connection was lost.
+    Closed = 3,
+    /// The server sent something that is no reply, or that matches no command.
+    Garbled = 4,
+    /// A timeout or a lost connection after the text had begun, over TLS that is optional.
+    BrokenOverTls = 5,
+    /// TLS is required, and the server does not offer it, or it failed.
+    Tls = 6,
+    /// The server lacks something that the message or the domain needs, such as SMTPUTF8.
+    Unsupported = 7,
+    /// No server was found.
+    Route = 8,
+    /// The route leads back to the fleet.
+    Loop = 9,
+    /// This host: its disk, its operator, or a setting.
+    Local = 10,
+}
+
+impl Cause {
+    /// The cause with this number.
+    pub fn from_number(number: u8) -> Option<Self> {
+        use Cause::*;
+        [
+            Reply,
+            Refused,
+            Timeout,
+            Closed,
+            Garbled,
+            BrokenOverTls,
+            Tls,
+            Unsupported,
+            Route,
+            Loop,
+            Local,
+        ]
+        .into_iter()
+        .find(|cause| *cause as u8 == number)
+    }
+
+    /// Whether the dialog broke off without a reply.
+    pub fn is_broken(self) -> bool {
+        match self {
+            Self::Refused | Self::Timeout | Self::Closed | Self::Garbled | Self::BrokenOverTls => {
+                true
+            }
+            Self::Reply
+            | Self::Tls
+            | Self::Unsupported
+            | Self::Route
+            | Self::Loop
+            | Self::Local => false,
+        }
+    }
+}
+
+/// Where and why an attempt failed. It is stored with the recipient, for the next attempt.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct FailureKind {
+    pub stage: Stage,
+    pub cause: Cause,
+}
+
+impl FailureKind {
+    /// Whether the server received the whole message, and may have accepted it.
+    pub fn is_unconfirmed(self) -> bool {
+        self.stage == Stage::FinalDot && self.cause.is_broken()
+    }
+}
+
+/// Why a recipient did not get a message. `Display` describes it in one line.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Failure {
+    pub stage: Stage,
+    pub cause: Cause,
+    /// The status code (RFC 3463). Its class is 5 if the same server would fail again; the verdict
+    /// decides whether the recipient fails.
+    pub status: Enhanced,
+    /// Set if the cause is [`Cause::Reply`].
+    pub reply: Option<Reply>,
+    /// The reply in one line, or what happened instead.
+    pub text: String,
+}
+
+impl Failure {
+    /// A failure without a reply.
+    pub fn new(stage: Stage, cause: Cause, status: Enhanced, text: impl Into<String>) -> Self {
+        Self { stage, cause, status, reply: None, text: text.into() }
+    }
+
+    /// A reply that does not accept.
+    pub fn reply(stage: Stage, reply: Reply) -> Self {
+        let (status, text) = (status_of(stage, &reply), reply.to_string());
+        Self { stage, cause: Cause::Reply, status, reply: Some(reply), text }
+    }
+
+    /// The dialog broke off. The status codes are from RFC 3463 sections 3.5, 3.6 and 3.8.
+    pub fn broken(stage: Stage, cause: Cause, text: impl Into<String>) -> Self {
+        let status = match (stage, cause) {
+            (Stage::Connect, _) => Enhanced(4, 4, 1),
+            (Stage::StartTls, _) => Enhanced(4, 7, 5),
+            (Stage::FinalDot, Cause::Garbled) => Enhanced(4, 5, 0),
+            _ => Enhanced(4, 4, 2),
+        };
+        Self::new(stage, cause, status, text)
+    }
+
+    /// This host is the cause, and no server was asked.
+    pub fn local(status: Enhanced, text: impl Into<String>) -> Self {
+        Self::new(Stage::Queue, Cause::Local, status, text)
+    }
+
+    pub fn kind(&self) -> FailureKind {
+        FailureKind { stage: self.stage, cause: self.cause }
+    }
+
+    /// Whether the server closed the connection, announced that with `421`, or stopped replying.
+    pub fn ends_connection(&self) -> bool {
+        self.cause.is_broken() || self.reply.as_ref().is_some_and(|reply| reply.code == 421)
+    }
+}
+
+impl fmt::Display for Failure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        const TWICE: &str = "the message may be delivered twice";
+        let Self { stage, cause, text, .. } = self;
+        let tls = if *cause == Cause::BrokenOverTls { " over TLS" } else { "" };
+        match (stage, cause) {
+            _ if !cause.is_broken() => f.write_str(text),
+            (Stage::FinalDot, Cause::Garbled) => {
+                write!(f, "{TWICE}, since the reply to it is unclear: {text}")
+            }
+            (Stage::FinalDot, _) => write!(f, "{TWICE}: {text}{tls} (at {stage})"),
+            _ => write!(f, "{text}{tls} (at {stage})"),
+        }
+    }
+}
+
+/// The server's enhanced code with the class of its reply code. If there is none, the code that
+/// RFC 3463 has for such a reply.
+pub fn status_of(stage: Stage, reply: &Reply) -> Enhanced {
+    let (subject, detail) = match (reply.enhanced, reply.code, stage) {
+        (Some(Enhanced(_, subject, detail)), _, _) => (subject, detail),
+        (None, 421 | 521 | 556, _) => (3, 2),
+        (None, 452 | 552, Stage::Rcpt) => (2, 2),
+        (None, 452, _) => (3, 1),
+        (None, 500..=504 | 555, _) => (5, 0),
+        (None, 530 | 534 | 535 | 538, _) => (7, 0),
+        (None, 551, _) => (1, 6),
+        (None, 552, _) => (3, 4),
+        (None, 553, _) => (1, 3),
+        (None, _, _) => (0, 0),
+    };
+    // A reply code is at most 599.
+    Enhanced(u8::try_from(reply.code / 100).unwrap_or(5), subject, detail)
+}
+
+/// How a transaction ended for one recipient.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Response {
+    /// A positive reply to the final dot, or to RCPT if no message was to be sent.
+    Accepted {
+        stage: Stage,
+        reply: Reply,
+    },
+    Failed(Failure),
+    /// The server was not asked, and another transaction can follow at once.
+    NotTried,
+}
+
+impl Response {
+    /// The last reply of a transaction.
+    pub fn reply(stage: Stage, reply: Reply) -> Self {
+        match reply.is_positive() && matches!(stage, Stage::Rcpt | Stage::FinalDot) {
+            true => Self::Accepted { stage, reply },
+            false => Self::Failed(Failure::reply(stage, reply)),
+        }
+    }
+
+    pub fn failure(&self) -> Option<&Failure> {
+        match self {
+            Self::Failed(failure) => Some(failure),
+            Self::Accepted { .. } | Self::NotTried => None,
+        }
+    }
+
+    /// The reply, or what happened instead.
+    pub fn text(&self) -> String {
+        match self {
+            Self::Accepted { reply, .. } => reply.to_string(),
+            Self::Failed(failure) => failure.text.clone(),
+            Self::NotTried => "the server closed the connection".to_owned(),
+        }
+    }
+}

@@ -119,18 +119,6 @@ pub enum Details {
     },
 }
 
-impl Tool {
-    /// The name in commands and paths.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Mx => "mx",
-            Self::Smtp => "smtp",
-            Self::Ping => "ping",
-            Self::Traceroute => "traceroute",
-        }
-    }
-}
-
 impl Finding {
     /// A finding. Long text is cut.
     pub fn new(details: Details, grade: Option<Grade>, text: &str) -> Self {

@@ -94,16 +94,20 @@ impl World {
     /// Start with a mounted store that `spoil` makes unusable. Mail flows, and a bounce waits.
     fn assert_relays_without_store(&mut self, spoil: impl FnOnce(&mut Self)) {
         let failures = |world: &Self| world.log().matches("cannot use the local store").count();
-        let (before, start) = (failures(self), Instant::now());
-        self.restart(spoil);
+        // The log is complete only while the node is stopped.
+        let (mut before, start) = (0, Instant::now());
+        self.restart(|world| {
+            before = failures(world);
+            spoil(world);
+        });
         assert!(!self.is_answered("first@acme.test") && !self.is_answered("second@acme.test"));
         self.node.admin(&["forget", "jane@acme.test", "--yes"]);
         self.bounce(&self.relay());
         self.node.await_log("the local store is unavailable");
         self.relay();
+        self.restart(|world| _ = output("umount", &[text(&world.store)]));
         let attempts = (failures(self) - before) as u64;
         assert!((1..=1 + start.elapsed().as_secs() / 60).contains(&attempts), "one a minute");
-        self.restart(|world| _ = output("umount", &[text(&world.store)]));
         self.node.deliver_all(SOON);
         assert_eq!(self.node.metric(PROCESSED), 1.0);
         self.assert_works("third@acme.test");
@@ -205,7 +209,7 @@ fn a_damaged_store_is_replaced() {
         std::fs::write(&world.store, "a file instead of the folder").unwrap();
     });
     world.assert_works("last@acme.test");
-    assert!(world.log().contains("deleting the unusable local store"));
+    eventually("a warning", SOON, || world.log().contains("deleting the unusable local store"));
 }
 
 #[test]

@@ -3,12 +3,14 @@
 //! 1. [`schedule`] decides which message is due next, for each destination.
 //! 2. [`route`] finds the servers of a domain.
 //! 3. [`client`] speaks SMTP with one of them, and [`attempt`] sends it one message.
-//! 4. [`verdict`] interprets the reply for each recipient.
+//! 4. [`verdict`] judges the response for each recipient.
+//! 5. [`memory`] concludes from the verdicts what they mean for the server and for other mail.
 //!
 //! [`worker`] runs these steps, and [`queue`] describes what is waiting.
 
 pub mod attempt;
 pub mod client;
+pub mod memory;
 pub mod queue;
 pub mod route;
 pub mod schedule;

@@ -174,7 +174,7 @@ impl Node {
         let incidents = Incidents::new(incidents::Parts {
             cluster: cluster.clone(),
             mailer: mailer.clone(),
-            monitor: delivery.monitor.clone(),
+
             router: router.clone(),
             client: client.clone(),
         });

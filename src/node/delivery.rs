@@ -12,7 +12,6 @@ use crate::base::store::Store;
 use crate::base::system::queue_clock::QueueClock;
 use crate::base::telemetry::delivery_log::DeliveryLog;
 use crate::delivery::client::Client;
-use crate::delivery::queue::ServerMonitor;
 use crate::delivery::route::Router;
 use crate::delivery::worker::{self, Holders, QueueManager};
 use crate::fleet::connections::FleetConnections;
@@ -51,7 +50,7 @@ pub(crate) struct Parts {
 pub(crate) struct Delivery {
     pub(crate) queue: QueueManager,
     pub(crate) inbox: Arc<Inbox>,
-    pub(crate) monitor: ServerMonitor,
+
     verp: Arc<VerpReceiver>,
     connections: Arc<FleetConnections>,
 }
@@ -82,17 +81,15 @@ impl Delivery {
             router: router.clone(),
             limits: Arc::clone(&limits),
         });
-        let monitor = ServerMonitor::default();
+
         let connections = Arc::new(FleetConnections::new(cluster.clone()));
         let queue = QueueManager::new(worker::Parts {
             connections: Arc::<FleetConnections>::clone(&connections),
-            reporter: Arc::new(ResultReporter::new(
-                Arc::clone(&notifier),
-                blacklist.clone(),
-                cluster.clone(),
-                domains.clone(),
-                monitor.clone(),
-            )),
+            reporter: Arc::new(ResultReporter {
+                notifier: Arc::clone(&notifier),
+                blacklist: blacklist.clone(),
+                cluster: cluster.clone(),
+            }),
             recovery: Arc::new(CrashRecovery {
                 spool: spool.clone(),
                 cluster: cluster.clone(),
@@ -111,7 +108,7 @@ impl Delivery {
             log,
             limits,
         });
-        Self { queue, inbox, monitor, verp, connections }
+        Self { queue, inbox, verp, connections }
     }
 
     /// Deliver until `stop`.

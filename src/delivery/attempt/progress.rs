@@ -1,6 +1,10 @@
 //! Decides which recipients are offered to which server during one attempt. Pure.
 
+use std::collections::BTreeSet;
+
 use super::{AttemptResults, RecipientResult};
+use crate::delivery::memory::Effect;
+use crate::delivery::verdict::Scope;
 
 /// The most servers that may reject this relay before the attempt ends.
 const REJECTIONS_MAX: u32 = 2;
@@ -26,6 +30,8 @@ pub struct Progress {
     open: Vec<u32>,
     /// The recipients that the current server is asked about next.
     left: Vec<u32>,
+    /// Those that some server has deferred, and may accept later.
+    deferred: BTreeSet<u32>,
     /// Servers that have rejected this relay.
     rejections: u32,
     server: Observed,
@@ -51,7 +57,13 @@ impl Progress {
     pub fn new(recipients: &[u32], attempts: impl Fn(u32) -> u32) -> Self {
         let mut open = recipients.to_vec();
         open.sort_by_key(|recipient| attempts(*recipient));
-        Self { left: open.clone(), open, rejections: 0, server: Observed::default() }
+        Self {
+            left: open.clone(),
+            open,
+            deferred: BTreeSet::new(),
+            rejections: 0,
+            server: Observed::default(),
+        }
     }
 
     /// The recipients of the next transaction with the server at this position of the route, and
@@ -64,38 +76,54 @@ impl Progress {
         self.left.split_at(self.left.len().min(self.server.recipients_max.unwrap_or(usize::MAX)))
     }
 
+    /// Whether a server that was asked about a recipient may accept it later.
+    pub fn is_deferred(&self, recipient: u32) -> bool {
+        self.deferred.contains(&recipient)
+    }
+
     /// Decide what follows a transaction.
-    pub fn advance(&mut self, replies: &AttemptResults) -> NextStep {
-        self.server.recipients_max = recipients_max(replies).or(self.server.recipients_max);
-        self.rejections += u32::from(replies.rejects_relay());
-        let ended = replies.results.iter().filter(|result| !result.verdict.may_try_next_server());
-        for ended in ended {
-            self.open.retain(|recipient| *recipient != ended.recipient);
+    pub fn advance(&mut self, judged: &AttemptResults) -> NextStep {
+        self.server.recipients_max = recipients_max(judged).or(self.server.recipients_max);
+        let mut rejects_relay = false;
+        for RecipientResult { recipient, verdict, .. } in &judged.results {
+            match verdict.scope() {
+                None | Some(Scope::Unconfirmed) => self.open.retain(|open| open != recipient),
+                Some(Scope::Unsupported) => {}
+                Some(scope) => {
+                    self.deferred.insert(*recipient);
+                    rejects_relay |=
+                        matches!(scope, Scope::Relay | Scope::Unclear | Scope::Authentication);
+                }
+            }
         }
-        let step = self.step(replies);
-        let skips = self.server.has_skipped && !replies.untried.is_empty();
-        self.left.clone_from(if skips { &replies.untried } else { &self.open });
+        self.rejections += u32::from(rejects_relay);
+        let step = self.step(judged);
+        let skips = self.server.has_skipped && !judged.untried.is_empty();
+        self.left.clone_from(if skips { &judged.untried } else { &self.open });
         step
     }
 
-    fn step(&mut self, replies: &AttemptResults) -> NextStep {
-        let AttemptResults { results, untried, .. } = replies;
+    fn step(&mut self, judged: &AttemptResults) -> NextStep {
+        let AttemptResults { results, untried, .. } = judged;
         let is_open = |result: &RecipientResult| result.verdict.may_try_next_server();
         if self.open.is_empty() || results.iter().any(RecipientResult::is_unconfirmed) {
             return NextStep::Finish;
         }
         let has_final = !results.iter().all(is_open);
         let before = if has_final { 0 } else { self.server.hang_ups };
-        self.server.hang_ups = before + u32::from(replies.has_hung_up);
-        let is_about_recipients = match replies.has_hung_up {
-            true => self.server.hang_ups < HANG_UPS_MAX && replies.error.is_none(),
+        let has_hung_up = results.iter().any(RecipientResult::is_hang_up);
+        self.server.hang_ups = before + u32::from(has_hung_up);
+        let is_about_recipients = match has_hung_up {
+            true => {
+                self.server.hang_ups < HANG_UPS_MAX && !matches!(judged.effect, Effect::Suspend(_))
+            }
             false => results.iter().all(RecipientResult::is_deferred),
         };
         if !untried.is_empty() && is_about_recipients {
             self.server.has_skipped = true;
             return NextStep::SameServer;
         }
-        let is_limited = !untried.is_empty() || recipients_max(replies).is_some();
+        let is_limited = !untried.is_empty() || recipients_max(judged).is_some();
         if is_limited && has_final {
             return NextStep::SameServer;
         }
@@ -105,9 +133,9 @@ impl Progress {
 
 /// How many recipients the server seems to accept in one transaction: it accepted some, and
 /// deferred all others after them. Some servers reply `451` instead of `452 4.5.3` for that.
-fn recipients_max(replies: &AttemptResults) -> Option<usize> {
-    let accepted = replies.results.iter().filter(|result| result.is_delivered()).count();
-    (accepted > 0 && replies.results.last().is_some_and(RecipientResult::is_deferred))
+fn recipients_max(judged: &AttemptResults) -> Option<usize> {
+    let accepted = judged.results.iter().filter(|result| result.is_delivered()).count();
+    (accepted > 0 && judged.results.last().is_some_and(RecipientResult::is_deferred))
         .then_some(accepted)
 }
 
@@ -115,8 +143,9 @@ fn recipients_max(replies: &AttemptResults) -> Option<usize> {
 mod tests {
     use super::NextStep::{Finish, NextServer, SameServer};
     use super::*;
-    use crate::base::smtp::{Cause, Failure, Response, Stage};
+    use crate::base::smtp::{Cause, Failure, Stage};
     use crate::delivery::attempt::tests::replies;
+    use crate::delivery::verdict::{Facts, judge};
 
     #[test]
     fn the_replies_determine_who_gets_the_message_next() {
@@ -158,7 +187,7 @@ mod tests {
     fn an_attempt_ends_if_the_message_could_arrive_twice() {
         let mut lost = replies(&[451], &[]);
         let failure = Failure::broken(Stage::FinalDot, Cause::Closed, "lost connection");
-        lost.add(1, Response::Failed(failure), false);
+        lost.results.push(RecipientResult::new(1, judge(failure, &Facts::NONE)));
         assert_eq!(Progress::new(&[0, 1], |_| 0).advance(&lost), Finish);
     }
 }

@@ -2,7 +2,7 @@
 
 use futures_util::future::BoxFuture;
 
-use super::{AttemptResults, LoadedMessage};
+use super::LoadedMessage;
 use crate::base::smtp::{Envelope, Response};
 use crate::delivery::client::{Connection, Outgoing};
 use crate::spool::EntryId;
@@ -24,66 +24,49 @@ pub trait ReturnPaths: Send + Sync + 'static {
     fn delivered(&self, id: EntryId, recipient: u32, sent: &Envelope);
 }
 
-/// Send a message to several recipients. A server that accepts fewer in one transaction receives
-/// the others in the next one. The loop ends after a delivery, so that it is recorded before the
-/// next transaction and a crash repeats nothing.
+/// Send a message to several recipients. Returns the response for each, with those that were not
+/// tried at the end.
+///
+/// A server that accepts fewer in one transaction receives the others in the next one. The loop ends
+/// after a delivery, so that it is recorded before the next transaction and a crash repeats nothing.
 pub async fn send(
-    connection: &mut Connection,
-    message: &LoadedMessage,
-    recipients: &[u32],
-) -> AttemptResults {
-    let mut replies = AttemptResults::none(recipients);
-    let envelope = message.envelope_for(&message.envelope).await;
-    loop {
-        let outgoing = Outgoing {
-            envelope: &envelope,
-            recipients: &replies.untried,
-            bytes: message.bytes,
-            text: message.text(),
-            broke_over_tls: message.broke_over_tls(&replies.untried),
-        };
-        let responses = connection.deliver(outgoing).await;
-        let asked = std::mem::take(&mut replies.untried);
-        for (recipient, response) in asked.iter().zip(responses) {
-            replies.add(*recipient, response, connection.is_introduced());
-        }
-        let is_stuck = replies.untried.is_empty() || replies.untried.len() == asked.len();
-        if replies.has_delivered() || is_stuck || !connection.is_usable() {
-            return replies;
-        }
-    }
-}
-
-/// Send a message with a separate return path for each recipient, in one transaction each. Ends
-/// after a delivery, as [`send`].
-pub async fn send_separately(
     connection: &mut Connection,
     return_paths: &dyn ReturnPaths,
     id: EntryId,
     message: &LoadedMessage,
     recipients: &[u32],
-) -> AttemptResults {
-    let mut replies = AttemptResults::none(recipients);
-    while let Some(recipient) = replies.untried.first().copied() {
-        let envelope: Envelope = return_paths.envelope(id, message, recipient).await;
-        let envelope = message.envelope_for(&envelope).await;
-        let (bytes, text) = (message.bytes, message.text());
-        let broke_over_tls = message.broke_over_tls(&[recipient]);
-        let outgoing =
-            Outgoing { envelope: &envelope, recipients: &[0], bytes, text, broke_over_tls };
-        let Some(response) = connection.deliver(outgoing).await.pop() else { break };
-        if response == Response::NotTried {
-            break;
+) -> Vec<(u32, Response)> {
+    let (mut responses, mut untried) = (Vec::new(), recipients.to_vec());
+    let is_separate = return_paths.applies(message);
+    while let Some(first) = untried.first().copied() {
+        let (own, asked) = match is_separate {
+            true => {
+                (Some(return_paths.envelope(id, message, first).await), vec![untried.remove(0)])
+            }
+            false => (None, std::mem::take(&mut untried)),
+        };
+        let envelope = message.envelope_for(own.as_ref().unwrap_or(&message.envelope)).await;
+        let outgoing = Outgoing {
+            envelope: &envelope,
+            recipients: if is_separate { &[0] } else { &asked },
+            bytes: message.bytes,
+            text: message.text(),
+            broke_over_tls: message.broke_over_tls(&asked),
+        };
+        let answered = asked.iter().copied().zip(connection.deliver(outgoing).await);
+        let (left, tried): (Vec<_>, Vec<_>) =
+            answered.partition(|(_, one)| *one == Response::NotTried);
+        untried.splice(..0, left.iter().map(|(recipient, _)| *recipient));
+        let is_delivered = tried.iter().any(|(_, one)| matches!(one, Response::Accepted { .. }));
+        if is_delivered && is_separate {
+            return_paths.delivered(id, first, &envelope);
         }
-        replies.untried.remove(0);
-        replies.add(recipient, response, connection.is_introduced());
-        if replies.has_delivered() {
-            return_paths.delivered(id, recipient, &envelope);
-            break;
-        }
-        if !connection.is_usable() {
+        let is_stuck = tried.is_empty() || untried.is_empty();
+        responses.extend(tried);
+        if is_delivered || is_stuck || !connection.is_usable() {
             break;
         }
     }
-    replies
+    responses.extend(untried.into_iter().map(|recipient| (recipient, Response::NotTried)));
+    responses
 }

@@ -14,11 +14,11 @@ use super::introduce::proxy_header;
 use super::socket::Socket;
 use super::tls::TlsFault;
 use super::wire::Wire;
-use super::workarounds::Workarounds;
 use super::{Client, Hop};
 use crate::base::smtp::{Cause, Enhanced, Failure, Reply, Stage};
 use crate::base::system::clock;
 use crate::base::telemetry::metrics::METRICS;
+use crate::delivery::memory::Workarounds;
 
 /// The pause that shows that a server with late replies has sent all of them.
 const SILENCE: Duration = Duration::from_secs(1);
@@ -89,7 +89,7 @@ pub(super) const IGNORE: Observer<'static> = &|_| ();
 impl Client {
     /// What helped with this server before, perhaps for a domain with another TLS policy.
     pub(super) fn known_workarounds(&self, hop: &Hop) -> Workarounds {
-        let known = self.known.get(hop, clock::now()).map(|(known, _)| known).unwrap_or_default();
+        let known = self.known(hop).map(|(known, _)| known).unwrap_or_default();
         if hop.tls == TlsPolicy::Opportunistic { known } else { known.with(Ehlo) }
     }
 
@@ -118,14 +118,14 @@ impl Client {
                 Err(OpenError::Final(Failure { stage: Stage::Helo, .. }))
                     if workarounds.lacks(Ehlo) && no_ehlo.is_none() =>
                 {
-                    self.known.forget(hop);
+                    self.memory.forget_workarounds(&hop.key());
                     workarounds = workarounds.with(Ehlo);
                 }
                 Err(OpenError::Final(failure) | OpenError::Ehlo(failure)) => {
                     // Some servers allow one connection, and notice late that the last one ended.
                     let is_new = client.is_none() && workarounds != self.known_workarounds(hop);
                     if failure.stage <= Stage::Banner && is_new {
-                        self.known.suppose(hop, workarounds, clock::now());
+                        self.memory.suppose(&hop.key(), workarounds, clock::now());
                     }
                     return Err(no_ehlo.unwrap_or(failure));
                 }
@@ -143,7 +143,7 @@ impl Client {
                             Workarounds { old_tls: false, ..workarounds.without(StartTls) };
                     } else {
                         // Next time, begin with the best version again.
-                        self.known.forget(hop);
+                        self.memory.forget_workarounds(&hop.key());
                         return Err(tls_required(Enhanced(4, 7, 5), &why));
                     }
                     no_tls = Some(why);

@@ -14,11 +14,11 @@ use super::connect::{IGNORE, Opened};
 use super::dialog::{Before, Ending, Transaction};
 use super::introduce::{Introduction, require_xclient};
 use super::wire::Wire;
-use super::workarounds::Workarounds;
 use super::{Client, Hop, Outgoing, Text};
 use crate::base::config::Limits;
 use crate::base::smtp::{Address, Envelope, Failure, Response};
 use crate::base::telemetry::metrics::METRICS;
+use crate::delivery::memory::Workarounds;
 
 /// An open connection to one server.
 #[derive(Debug)]

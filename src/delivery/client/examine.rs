@@ -13,9 +13,9 @@ use super::connection::Connection;
 use super::socket::Socket;
 use super::tls::old_chain;
 use super::wire::Wire;
-use super::workarounds::Workarounds;
 use super::{Client, Hop};
 use crate::base::smtp::{Address, Failure, Reply, Response, Stage, is_unprintable};
+use crate::delivery::memory::Workarounds;
 
 /// Maximum length of a reply that is shown.
 const WORDS_MAX: usize = 300;

@@ -38,12 +38,11 @@ use crate::base::smtp::Envelope;
 
 use crate::base::system::clock;
 use crate::base::telemetry::metrics::METRICS;
+use crate::delivery::memory::{ServerMemory, ServerName, Workarounds};
 pub use connection::Connection;
 pub use examine::{DialogStep, Finding, Grade, Question};
 pub(crate) use tls::verified;
 pub use transcript::{Speaker, TranscriptLine};
-
-pub use workarounds::Workarounds;
 
 /// A server to deliver to.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -60,6 +59,10 @@ pub struct Hop {
 }
 
 impl Hop {
+    fn key(&self) -> ServerName {
+        (self.name.clone(), self.address)
+    }
+
     /// The hop as logs show it: `name[ip]:port`.
     pub fn relay(&self) -> String {
         format!("{}[{}]:{}", self.name, self.address.ip(), self.address.port())
@@ -104,7 +107,7 @@ pub struct Client {
     hostname: Arc<str>,
     limits: Arc<Limits>,
     tls: Arc<tls::Tls>,
-    known: Arc<workarounds::Known>,
+    memory: Arc<ServerMemory>,
     /// For domains whose servers ask for a certificate.
     certificate: Option<Arc<dyn ResolvesClientCert>>,
     loops: Option<Arc<dyn LoopDetector>>,
@@ -124,7 +127,7 @@ impl Client {
             hostname: hostname.into(),
             limits,
             tls,
-            known: Arc::default(),
+            memory: Arc::default(),
             certificate: None,
             loops: None,
             dns: None,
@@ -149,10 +152,15 @@ impl Client {
         Self { dns: Some(dns), ..self }
     }
 
+    /// What this client and its clones have learned about servers.
+    pub fn memory(&self) -> &ServerMemory {
+        &self.memory
+    }
+
     /// What this node has learned about a server, and how long it will use that.
     pub fn known(&self, hop: &Hop) -> Option<(Workarounds, Duration)> {
         let now = clock::now();
-        self.known.get(hop, now).map(|(found, until)| (found, until - now))
+        self.memory.workarounds(&hop.key(), now).map(|(found, until)| (found, until - now))
     }
 }
 

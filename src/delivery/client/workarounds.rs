@@ -1,124 +1,12 @@
 //! What servers get wrong, and what helps.
 //!
 //! [`suggest`] decides from the answers of a server whether to try again in another way. What
-//! helped is kept for a while in [`Known`], so that the next connection starts with it.
-
-use std::collections::HashMap;
-use std::fmt;
-use std::net::SocketAddr;
-use std::time::{Duration, Instant};
+//! helped is kept for a while in `memory`, so that the next connection starts with it.
 
 use mxfleet_cluster::{Extension, Extensions};
-use parking_lot::{Mutex, MutexGuard};
 
-use super::Hop;
 use crate::base::smtp::{Cause, Enhanced, Failure, Reply, Stage};
-
-/// The servers that are remembered.
-const SERVERS_MAX: usize = 10_000;
-/// How long a workaround is used first. The fault may have been a coincidence.
-const FIRST_LIFETIME: Duration = Duration::from_hours(1);
-/// How long it is used if it is needed again. TLS is tried every hour, since it protects mail.
-const LIFETIME: Duration = Duration::from_hours(24);
-/// How long a workaround is kept that could not be tried, because the server refused the second
-/// connection. The next attempt comes within this time.
-const UNTRIED_LIFETIME: Duration = Duration::from_mins(10);
-
-/// Deviations from the usual dialog that a server needs.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Workarounds {
-    /// Extensions that are not used.
-    pub without: Extensions,
-    /// RSET before each further message.
-    pub resets: bool,
-    /// A pause after the banner and the reply to EHLO, since more replies follow late.
-    pub waits: bool,
-    /// Old versions and ciphers of TLS.
-    pub old_tls: bool,
-    /// The most messages on one connection.
-    pub transactions_max: Option<u32>,
-}
-
-impl Workarounds {
-    pub(crate) fn lacks(self, extension: Extension) -> bool {
-        self.without.contains(extension)
-    }
-
-    #[must_use]
-    pub(crate) fn without(self, extension: Extension) -> Self {
-        Self { without: self.without.with(extension), ..self }
-    }
-
-    /// The same, but the extension is used again.
-    #[must_use]
-    pub(crate) fn with(self, extension: Extension) -> Self {
-        Self { without: self.without.except(extension), ..self }
-    }
-}
-
-impl fmt::Display for Workarounds {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let without = (!self.without.is_empty()).then(|| format!("without {}", self.without));
-        let resets = self.resets.then(|| "RSET before each message".to_owned());
-        let waits = self.waits.then(|| "waiting for late replies".to_owned());
-        let old_tls = self.old_tls.then(|| "outdated TLS".to_owned());
-        let limit = self.transactions_max.map(|max| format!("messages per connection: {max}"));
-        let all = [without, resets, waits, old_tls, limit];
-        let all: Vec<String> = all.into_iter().flatten().collect();
-        f.write_str(&all.join(", "))
-    }
-}
-
-/// The workarounds that helped, by name and address of the server.
-#[derive(Debug, Default)]
-pub(crate) struct Known(Mutex<HashMap<(String, SocketAddr), (Workarounds, Instant)>>);
-
-impl Known {
-    /// The workarounds for a server, and until when they are used.
-    pub(crate) fn get(&self, hop: &Hop, now: Instant) -> Option<(Workarounds, Instant)> {
-        let known = self.lock().get(&key(hop)).copied();
-        known.filter(|(_, until)| *until > now)
-    }
-
-    /// Remember what helped.
-    pub(crate) fn learn(&self, hop: &Hop, helped: Workarounds, now: Instant) {
-        let before = self.lock().get(&key(hop)).map(|(before, _)| *before);
-        let allows_tls = !helped.lacks(Extension::StartTls) && !helped.lacks(Extension::Ehlo);
-        let is_long = before == Some(helped) && allows_tls;
-        self.keep(hop, helped, now, if is_long { LIFETIME } else { FIRST_LIFETIME });
-    }
-
-    /// Remember what may help, for the next attempt.
-    pub(crate) fn suppose(&self, hop: &Hop, untried: Workarounds, now: Instant) {
-        self.keep(hop, untried, now, UNTRIED_LIFETIME);
-    }
-
-    fn keep(&self, hop: &Hop, workarounds: Workarounds, now: Instant, lifetime: Duration) {
-        let mut known = self.lock();
-        if known.len() >= SERVERS_MAX {
-            known.retain(|_, (_, until)| *until > now);
-        }
-        if known.len() >= SERVERS_MAX {
-            let first = known.iter().min_by_key(|(_, (_, until))| *until).map(|(key, _)| key);
-            if let Some(first) = first.cloned() {
-                known.remove(&first);
-            }
-        }
-        known.insert(key(hop), (workarounds, now + lifetime));
-    }
-
-    pub(crate) fn forget(&self, hop: &Hop) {
-        self.lock().remove(&key(hop));
-    }
-
-    fn lock(&self) -> MutexGuard<'_, HashMap<(String, SocketAddr), (Workarounds, Instant)>> {
-        self.0.lock()
-    }
-}
-
-fn key(hop: &Hop) -> (String, SocketAddr) {
-    (hop.name.clone(), hop.address)
-}
+use crate::delivery::memory::Workarounds;
 
 /// A transaction whose text was not sent.
 #[derive(Debug, Clone, Copy)]

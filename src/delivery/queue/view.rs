@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::time::{Duration, Instant};
 
+use mxfleet_cluster::ServerProblem;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -11,7 +12,7 @@ use crate::base::system::clock::{self, timestamp};
 use crate::base::system::queue_clock::Timeline;
 use crate::base::telemetry::metrics::METRICS;
 use crate::delivery::schedule::{self, Census, DestinationSummary, JobState, ServerSummary};
-use crate::delivery::worker::{OperateError, QueueManager, Rejection};
+use crate::delivery::worker::{OperateError, QueueManager};
 use crate::spool::{EntryId, Message, Outcome};
 
 /// Messages that are listed under one lock.
@@ -207,9 +208,9 @@ impl QueueManager {
                 schedule::summary(schedule).filter(|summary| is_wanted(&summary.destination));
             wanted.map(|summary| view(summary, now, &timeline, after)).collect()
         });
-        let mut rejecting = self.rejecting_servers();
+        let mut rejecting = self.memory().rejecting();
         for view in found.iter_mut().filter(|view| view.messages > 0) {
-            if let Some(Rejection { since_ms, reply }) = rejecting.remove(&view.domain) {
+            if let Some(ServerProblem { since_ms, reply, .. }) = rejecting.remove(&view.domain) {
                 view.state = "rejected".into();
                 (view.rejected_since_ms, view.error) = (Some(since_ms), Some(reply));
             }

@@ -1,23 +1,145 @@
-//! Stage 8: what the response of a server means for one recipient. Pure.
+//! What a server's response means for one recipient. Pure.
 //!
-//! [`Verdict`] is made from a [`Failure`](crate::base::smtp::Failure). [`classify`] decides
-//! whether a rejection means that the mailbox does not exist, or that the relay is rejected. Where
-//! replies are unclear, [`RejectionHistory`] decides by the behavior of the server.
+//! `judge.rs` has all the rules, as a table and as one function. [`classify()`] reads the words of a
+//! rejection for it, and [`dsn`] those of a bounce.
 
 pub mod classify;
 pub mod dsn;
 mod grounds;
-pub mod history;
-mod introduced;
+mod judge;
 mod normalize;
 mod patterns;
-mod response;
+
+use crate::base::smtp::failure::status_of;
+use crate::base::smtp::{Enhanced, Failure, Reply, Stage};
 
 pub use classify::{
     Class, Classification, classify, classify_deferral, classify_text, names_greylisting,
 };
 pub use dsn::{DsnRecipient, classify_dsn};
 pub use grounds::Grounds;
-pub use history::{ClosedConnections, RejectionHistory};
-pub use introduced::about_client;
-pub use response::{Reason, Scope, Verdict, pause_after_unconfirmed};
+pub use judge::{Facts, Later, is_server_down, judge, pause_after_unconfirmed, revise};
+
+/// What an attempt means for one recipient.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Verdict {
+    /// The server accepted the message, with this reply to the final dot.
+    Delivered { reply: Reply },
+    /// There will be another attempt.
+    Retry { scope: Scope, failure: Failure },
+    /// The recipient has failed for good.
+    Fail { reason: Reason, failure: Failure },
+}
+
+impl Verdict {
+    /// The status code for the delivery log and for bounces. Its class follows the verdict.
+    pub fn dsn(&self) -> Enhanced {
+        let with_class = |class, Enhanced(_, subject, detail)| Enhanced(class, subject, detail);
+        match self {
+            Self::Delivered { reply } => status_of(Stage::FinalDot, reply),
+            Self::Retry { failure, .. } => with_class(4, failure.status),
+            // RFC 3463 section 3.5: delivery time expired.
+            Self::Fail { reason: Reason::Expired, .. } => Enhanced(5, 4, 7),
+            Self::Fail { failure, .. } => with_class(5, failure.status),
+        }
+    }
+
+    /// The reply, or a description of the failure, in one line.
+    pub fn text(&self) -> String {
+        match self {
+            Self::Delivered { reply } => reply.to_string(),
+            Self::Fail { reason: Reason::Expired, failure } => {
+                format!("delivery time expired: {failure}")
+            }
+            Self::Fail { reason: Reason::Unconfirmed, failure } => format!(
+                "the server received the message twice, and probably delivered it, but its replies \
+                 are unclear: {}",
+                failure.text
+            ),
+            Self::Retry { failure, .. } | Self::Fail { failure, .. } => failure.to_string(),
+        }
+    }
+
+    pub fn failure(&self) -> Option<&Failure> {
+        match self {
+            Self::Delivered { .. } => None,
+            Self::Retry { failure, .. } | Self::Fail { failure, .. } => Some(failure),
+        }
+    }
+
+    /// What a deferral is about; `None` if this is none.
+    pub fn scope(&self) -> Option<Scope> {
+        match self {
+            Self::Retry { scope, .. } => Some(*scope),
+            Self::Delivered { .. } | Self::Fail { .. } => None,
+        }
+    }
+
+    /// Whether another server of the route may accept the recipient, without the risk that it
+    /// receives the message twice.
+    pub fn may_try_next_server(&self) -> bool {
+        self.scope().is_some_and(|scope| scope != Scope::Unconfirmed)
+    }
+}
+
+/// What a deferral is about. It decides what `memory` concludes about the server.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum Scope {
+    /// This recipient. The server works.
+    Recipient,
+    /// This message, as far as one can see.
+    Message,
+    /// The server hung up when it saw the sender or a recipient. It may treat others alike.
+    Envelope,
+    /// The server received the whole message, and did not confirm that it accepted it.
+    Unconfirmed,
+    /// This server will never accept the message, but another one may.
+    Unsupported,
+    /// The server rejects this relay.
+    Relay,
+    /// The server rejects the message or this relay; its reply does not show which.
+    Unclear,
+    /// SPF or DMARC fails at the server, as it does behind any relay.
+    Authentication,
+    /// The original client, whom the server sees instead of this relay.
+    Client,
+}
+
+/// Why a recipient failed permanently.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum Reason {
+    /// The mailbox does not exist. The only reason that counts for the blacklist.
+    UnknownUser,
+    /// The server rejected the message or recipient for another reason.
+    OtherPermanent,
+    /// The server rejected the message or this relay; its reply does not show which.
+    Unclear,
+    /// The server received the message twice, and its replies are unclear.
+    Unconfirmed,
+    /// `queue.lifetime` is over.
+    Expired,
+    /// The domain has no server that accepts mail.
+    Unroutable,
+    /// The server lacks an SMTP extension that the message needs.
+    Unsupported,
+    /// The message is in a mail loop.
+    Loop,
+    /// An operator returned it.
+    Operator,
+}
+
+impl Reason {
+    /// The name in metrics.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::UnknownUser => "unknown_user",
+            Self::OtherPermanent | Self::Unclear => "other_permanent",
+            Self::Unconfirmed => "unconfirmed",
+            Self::Expired => "expired",
+            Self::Unroutable => "unroutable",
+            Self::Unsupported => "unsupported",
+            Self::Loop => "loop",
+            Self::Operator => "operator",
+        }
+    }
+}

@@ -17,17 +17,15 @@ use super::servers::{Open, Servers, Tried};
 use super::state::{Job, Next};
 use super::transfer::mark;
 use super::{Clearance, Engine};
-use crate::base::smtp::Failure;
+use crate::base::smtp::{Destination, Failure, Response};
 use crate::base::system::clock::{self, micros};
 use crate::base::telemetry::delivery_log::Delays;
-use crate::delivery::attempt::{
-    self, Attempt, AttemptResults, LoadedMessage, NextStep, Progress, ReturnPaths,
-};
+use crate::delivery::attempt::{self, Attempt, AttemptResults, LoadedMessage, NextStep, Progress};
 use crate::delivery::client::Hop;
 use crate::delivery::route::RouteInUse;
 use crate::delivery::schedule::{self, DeferredBy, Permit, Rest};
 use crate::delivery::verdict::{Reason, Scope, Verdict};
-use crate::spool::{EntryId, ReadError};
+use crate::spool::ReadError;
 
 /// The relay in the delivery log for mail that is not sent by SMTP.
 const LOCAL_RELAY: &str = "local";
@@ -110,44 +108,43 @@ impl Engine {
                 return self.skip(permit, job, &LoadError::Unannounced, sent);
             }
             let (now, later) = progress.recipients(server.server);
-            let mut replies =
-                send(&*self.parts.return_paths, server, job.ticket.id, &message, now).await;
-            if replies.results.is_empty() {
+            let (paths, connection) = (&*self.parts.return_paths, &mut server.connection);
+            let responses = attempt::send(connection, paths, job.ticket.id, &message, now).await;
+            if responses.iter().all(|(_, response)| *response == Response::NotTried) {
                 servers.reopen(&mut tried).await;
                 continue;
             }
-            replies.untried.extend_from_slice(later);
-            let (relay, began) = (Some(Arc::clone(&server.relay)), server.since.max(job.started));
-            let mut attempt = self.attempt_of(&job, Arc::clone(&message), relay, began);
-            attempt.offers_dsn = server.connection.offers_dsn();
-            replies.consider_last(&message);
-            replies.error = self.parts.reporter.interpret(&attempt, &mut replies.results);
-            let goes_on = match progress.advance(&replies) {
+            server.sent += 1;
+            let (later, sees_client) = (later.to_vec(), server.connection.is_introduced());
+            let attempt = self.attempt_at(permit, server, &job, &message);
+            let has_other = |one| servers.has_unasked(&tried) || progress.is_deferred(one);
+            let mut judged = self.judge(&attempt, responses, sees_client, has_other);
+            judged.untried.extend(later);
+            let goes_on = match progress.advance(&judged) {
                 NextStep::Finish => false,
                 NextStep::SameServer => true,
                 NextStep::NextServer => servers.leave(&mut tried).await,
             };
             if let Some((_, earlier)) = last.take() {
-                replies.merge(earlier);
+                judged.merge(earlier);
             }
-            let goes_on = goes_on && self.settle(&attempt, &mut replies).await;
+            let goes_on = goes_on && self.settle(&attempt, &mut judged).await;
             if goes_on {
                 // The next connection may be to another server, or fail.
-                let works = replies.shows_working_server && replies.error.is_none();
-                self.update(|state, now| record_server(state, permit, works, now));
+                self.update(|state, now| record_server(state, permit, &judged.effect, now));
             }
-            last = Some((attempt, AttemptResults { is_interrupted: goes_on, ..replies }));
+            last = Some((attempt, AttemptResults { is_interrupted: goes_on, ..judged }));
             if !goes_on {
                 break;
             }
         }
-        if let Some((attempt, mut replies)) = last {
+        if let Some((attempt, mut judged)) = last {
             // New recipients come first in the next attempt, so this does not repeat endlessly.
-            let has_new = replies.untried.iter().any(|one| message.attempts(*one) == 0);
-            replies.has_progress |= replies.is_interrupted && !tried.has_moved && has_new;
-            let replies = replies.with_unreachable_server(tried.is_incomplete());
+            let has_new = judged.untried.iter().any(|one| message.attempts(*one) == 0);
+            judged.has_progress |= judged.is_interrupted && !tried.has_moved && has_new;
+
             let sent = servers.reusable(&tried, messages_max);
-            let next = self.finish(permit, job, attempt, replies, sent).await;
+            let next = self.finish(permit, job, attempt, judged, sent).await;
             servers.avoid_failing(self, permit, &tried);
             return next;
         }
@@ -175,9 +172,9 @@ impl Engine {
         let recipients = job.ticket.recipients.as_slice();
         let relay = Some(Arc::from(LOCAL_RELAY));
         match self.parts.local.deliver(&queue, id, &message, recipients).await {
-            Ok(replies) => {
+            Ok(judged) => {
                 let attempt = self.attempt_of(&job, message, relay, began);
-                self.finish(permit, job, attempt, replies, None).await;
+                self.finish(permit, job, attempt, judged, None).await;
             }
             Err(why) => {
                 job.message = Some(message);
@@ -277,7 +274,7 @@ impl Engine {
             Err(error) => return drop(self.skip(permit, job, &error, None)),
         };
         let attempt = self.attempt_of(&job, message, relay, clock::now());
-        let verdict = Verdict::Retry { scope: Scope::Destination, failure };
+        let verdict = Verdict::Retry { scope: Scope::Message, failure };
         let recipients = job.ticket.recipients.as_slice();
         AttemptResults::same(recipients, &verdict)
             .results
@@ -298,12 +295,29 @@ impl Engine {
             Err(error) => return drop(self.skip(permit, job, &error, None)),
         };
         let reason = Reason::Unroutable;
-        let replies = AttemptResults::same(
+        let judged = AttemptResults::same(
             job.ticket.recipients.as_slice(),
             &Verdict::Fail { reason, failure },
         );
         let attempt = self.attempt_of(&job, message, None, clock::now());
-        self.finish(permit, job, attempt, replies, None).await;
+        self.finish(permit, job, attempt, judged, None).await;
+    }
+
+    /// An attempt over an open connection that ends now.
+    fn attempt_at(
+        &self,
+        permit: &Permit,
+        server: &Open,
+        job: &Job,
+        message: &Arc<LoadedMessage>,
+    ) -> Attempt {
+        let (relay, began) = (Some(Arc::clone(&server.relay)), server.since.max(job.started));
+        let domain = match permit.destination() {
+            Destination::Relayed(domain) => Some(Arc::clone(domain)),
+            Destination::Generated(_) | Destination::Webhook => None,
+        };
+        let offers_dsn = server.connection.offers_dsn();
+        Attempt { domain, offers_dsn, ..self.attempt_of(job, Arc::clone(message), relay, began) }
     }
 
     /// An attempt that ends now. `began`: when the server was ready for the message.
@@ -324,7 +338,7 @@ impl Engine {
         };
         let total_us = micros(self.parts.clock.age(id.micros()));
         delays.due_us = total_us.saturating_sub(delays.total_us());
-        Attempt { id, message, relay, offers_dsn: false, delays }
+        Attempt { id, message, relay, domain: None, offers_dsn: false, delays }
     }
 }
 
@@ -332,22 +346,4 @@ impl Engine {
 fn suspend(engine: &Arc<Engine>, permit: &Permit, relay: Option<Arc<str>>, failure: &Failure) {
     engine
         .update(|state, now| schedule::suspend(&mut state.schedule, permit, (relay, failure), now));
-}
-
-/// Send a message to some of its recipients over an open connection.
-async fn send(
-    return_paths: &dyn ReturnPaths,
-    server: &mut Open,
-    id: EntryId,
-    message: &LoadedMessage,
-    recipients: &[u32],
-) -> AttemptResults {
-    let connection = &mut server.connection;
-    let replies = if return_paths.applies(message) {
-        attempt::send_separately(connection, return_paths, id, message, recipients).await
-    } else {
-        attempt::send(connection, message, recipients).await
-    };
-    server.sent += u32::from(!replies.results.is_empty());
-    replies
 }

@@ -3,7 +3,7 @@
 //! The queue manager only delivers. What follows from a result, and what is not sent by SMTP, is
 //! behind these traits. `node/delivery.rs` connects the implementations.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use futures_util::future::BoxFuture;
@@ -13,12 +13,10 @@ use crate::base::smtp::{Destination, Envelope, Failure};
 use crate::delivery::attempt::{Attempt, AttemptResults, LoadedMessage, RecipientResult};
 use crate::spool::{EntryId, Message, Queued, RecoveredEntry, StatusUpdate};
 
-/// Interprets and reports the results of deliveries: relay rejections, bounces, the blacklist.
+/// Reports the results of deliveries: bounces and the blacklist. It changes no result.
 pub trait Reporter: Send + Sync + 'static {
-    /// Compare a server's replies with its earlier ones, and defer what may be a rejection of this
-    /// relay. Returns the reply of a server that rejects all mail for the domain, so that this
-    /// domain is probed instead of receiving every message.
-    fn interpret(&self, attempt: &Attempt, results: &mut [RecipientResult]) -> Option<Failure>;
+    /// Whether SPF denies that the sender's domain has sent the message. May need DNS.
+    fn is_forged<'a>(&'a self, message: &'a LoadedMessage) -> BoxFuture<'a, bool>;
 
     /// Whether [`Reporter::report`] must run before the result is recorded.
     fn must_report(&self, attempt: &Attempt, result: &RecipientResult) -> bool;
@@ -28,7 +26,7 @@ pub trait Reporter: Send + Sync + 'static {
     fn report<'a>(
         &'a self,
         attempt: &'a Attempt,
-        results: Vec<RecipientResult>,
+        results: &'a [RecipientResult],
     ) -> BoxFuture<'a, Reported>;
 
     /// The delivery was attempted, or was not possible: count it.
@@ -44,16 +42,12 @@ pub trait Reporter: Send + Sync + 'static {
         attempt: &'a Attempt,
         delayed: Delayed<'a>,
     ) -> BoxFuture<'a, Option<DelayReport>>;
-
-    /// The customers' servers that reject this relay, by domain.
-    fn rejecting_servers(&self) -> HashMap<String, Rejection>;
 }
 
-/// Results whose senders have been notified.
+/// What the sender was notified of.
 pub struct Reported {
-    /// The results, some with a different verdict: a failure whose bounce could not be stored is
-    /// deferred.
-    pub results: Vec<RecipientResult>,
+    /// The recipients that failed without a bounce, and why; or why the bounce could not be stored.
+    pub no_bounces: Result<Vec<(u32, &'static str)>, String>,
     /// Messages to queue once the results are recorded.
     pub generated: Vec<Queued>,
 }
@@ -74,15 +68,6 @@ pub struct DelayReport {
     pub updates: Vec<StatusUpdate>,
     /// The notification, to be queued after that.
     pub generated: Option<Queued>,
-}
-
-/// A customer's server that rejects this relay.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Rejection {
-    /// Since when: milliseconds since 1970, UTC.
-    pub since_ms: u64,
-    /// Its last reply.
-    pub reply: String,
 }
 
 /// Completes what a crash interrupted: the results of a message are reported before they are

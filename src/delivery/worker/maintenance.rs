@@ -42,10 +42,8 @@ impl Engine {
         };
         let attempt = self.attempt_of(&job, message, None, clock::now());
         let text = format!("the customer announced maintenance until {}", timestamp(ends_ms));
-        let why = Verdict::Retry {
-            scope: Scope::Destination,
-            failure: Failure::local(NOT_ACCEPTING, text),
-        };
+        let why =
+            Verdict::Retry { scope: Scope::Message, failure: Failure::local(NOT_ACCEPTING, text) };
         let recipients = job.ticket.recipients.as_slice();
         AttemptResults::same(recipients, &why).results.iter().for_each(|r| self.log(&attempt, r));
         let remaining = Recipients::new(recipients);

@@ -1,4 +1,4 @@
-//! The queue manager: delivers queued messages (stages 5 to 8 of the message path).
+//! The queue manager: delivers queued messages .
 //!
 //! [`QueueManager::accept`] takes a message that was just stored, [`QueueManager::recover`] those
 //! that were found at startup. [`QueueManager::run`] delivers them until each recipient has a final
@@ -11,7 +11,6 @@
 //!
 //! **Invariant:** the lock is not held during I/O or an `await`.
 
-mod addresses;
 mod delays;
 mod delivery;
 mod expiry;
@@ -26,6 +25,7 @@ mod suspended;
 #[cfg(test)]
 pub(crate) mod tests;
 mod transfer;
+mod verdicts;
 
 use std::collections::HashSet;
 use std::net::SocketAddr;
@@ -41,7 +41,7 @@ use tokio_util::task::TaskTracker;
 
 use crate::base::config::Limits;
 use crate::base::smtp::{Destination, Enhanced};
-use crate::base::system::clock::{self, micros};
+use crate::base::system::clock::{self, micros, wall_ms};
 use crate::base::system::queue_clock::{QueueClock, Timeline};
 use crate::base::system::random::random_u64;
 use crate::base::telemetry::attempts;
@@ -49,6 +49,7 @@ use crate::base::telemetry::delivery_log::{self, Acceptance, Delays, DeliveryLog
 use crate::base::telemetry::metrics::METRICS;
 use crate::delivery::attempt::ReturnPaths;
 use crate::delivery::client::Client;
+use crate::delivery::memory::ServerMemory;
 use crate::delivery::route::{Router, is_unchanged};
 use crate::delivery::schedule::{Arrival, Bounds, Due, Limit, Permit, Recipients, Schedule};
 use crate::spool::{EntryId, Message, Queued, ReadError, Spool};
@@ -58,7 +59,7 @@ use expiry::Expiry;
 
 pub use interface::{
     Clearance, ConnectionShares, DelayReport, Delayed, Doubt, Holders, LocalDelivery, Recovery,
-    Rejection, Reported, Reporter,
+    Reported, Reporter,
 };
 pub use operate::OperateError;
 pub use results::excerpt;
@@ -81,7 +82,7 @@ pub struct Parts {
     pub client: Client,
     /// Has the settings, and the limits of domains.
     pub cluster: Cluster,
-    /// Interprets and reports results.
+    /// Reports results.
     pub reporter: Arc<dyn Reporter>,
     /// Completes what a crash interrupted.
     pub recovery: Arc<dyn Recovery>,
@@ -170,7 +171,7 @@ impl QueueManager {
                 () = tokio::time::sleep_until(alarm.into()) => engine.update(|_, _| ()),
                 () = engine.alarm.notified() => {}
                 _ = reread.tick() => {
-                    self.reread().await;
+                    self.reread().await; engine.memory().expire(wall_ms());
                     self.save_clock().await;
                 }
                 Ok(()) = tables.changed() => {
@@ -218,9 +219,9 @@ impl QueueManager {
         &self.engine.parts.limits
     }
 
-    /// The customers' servers that reject this relay, by domain.
-    pub fn rejecting_servers(&self) -> std::collections::HashMap<String, Rejection> {
-        self.engine.parts.reporter.rejecting_servers()
+    /// What this host has learned about servers.
+    pub fn memory(&self) -> &ServerMemory {
+        self.engine.memory()
     }
 
     /// The time by which messages get older.
@@ -280,6 +281,10 @@ impl Engine {
         for (recipients, error) in suspended {
             log_suspended(&self.parts.log, id, &envelope, recipients, &error);
         }
+    }
+
+    fn memory(&self) -> &ServerMemory {
+        self.parts.client.memory()
     }
 
     fn apply_limits(self: &Arc<Self>) {

@@ -121,18 +121,18 @@ impl QueueManager {
         let failure = Failure::local(Enhanced(5, 0, 0), RETURNED);
         let verdict = Verdict::Fail { reason: Reason::Operator, failure };
         let result = |recipient: &u32| RecipientResult::new(*recipient, verdict.clone());
-        let results = recipients.iter().map(result).collect();
+        let mut results: Vec<_> = recipients.iter().map(result).collect();
         let loaded = Arc::new(LoadedMessage::from_spool(message.clone()));
         let age = self.engine.parts.clock.age(id.micros());
         let attempt = Attempt::without_server(id, loaded, age);
-        let reported = self.engine.parts.reporter.report(&attempt, results).await;
-        let failed = reported.results.iter().find(|result| result.outcome().is_none());
+        let generated = self.engine.report(&attempt, &mut results).await;
+        let failed = results.iter().find(|result| result.outcome().is_none());
         if let Some(failed) = failed {
             self.engine.schedule(&only(message.pending(), &recipients));
             return Err(OperateError::NotReported(id, failed.verdict.text()));
         }
         self.log(id, "returned", by);
-        let updates = reported.results.iter().filter_map(|result| {
+        let updates = results.iter().filter_map(|result| {
             self.engine.log(&attempt, result);
             let (recipient, dsn) = (result.recipient, result.verdict.dsn());
             let (reply, at_us) = (result.verdict.text(), wall_us());
@@ -141,7 +141,7 @@ impl QueueManager {
         });
         let updates = updates.collect();
         self.engine.remove(&message, updates);
-        reported.generated.into_iter().for_each(|message| self.accept(message));
+        generated.into_iter().for_each(|message| self.accept(message));
         Ok(())
     }
 

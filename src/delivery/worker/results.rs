@@ -10,15 +10,15 @@ use std::time::{Duration, Instant};
 use mxfleet_cluster::settings;
 
 use super::Engine;
-use super::interface::Reported;
 use super::state::{Job, Next, QueueState};
 use crate::base::smtp::{Destination, Enhanced, Failure};
 use crate::base::system::clock::{self, wall_us};
 use crate::base::telemetry::attempts;
 use crate::base::telemetry::delivery_log::{self, Status};
 use crate::delivery::attempt::{Attempt, AttemptResults, LoadedMessage, RecipientResult};
+use crate::delivery::memory::Effect;
 use crate::delivery::schedule::{DeferredBy, Permit, Recipients, Rest, Ticket, retry, suspend};
-use crate::delivery::verdict::{Reason, Scope, Verdict, pause_after_unconfirmed};
+use crate::delivery::verdict::{Later, Reason, Scope, Verdict, pause_after_unconfirmed, revise};
 use crate::spool::{EntryId, Queued, StatusUpdate};
 
 /// Maximum length of a reply in the spool.
@@ -50,7 +50,7 @@ struct Unrecorded {
 }
 
 impl Engine {
-    /// Process the replies to an attempt and select what the connection does next. `sent`: the
+    /// Process the results of an attempt and select what the connection does next. `sent`: the
     /// number of messages it has sent, if it can send more.
     ///
     /// The connection does not wait for reports, which may need DNS lookups and a disk, unless too
@@ -60,20 +60,20 @@ impl Engine {
         permit: &Permit,
         job: Job,
         attempt: Attempt,
-        mut replies: AttemptResults,
-        sent: Option<u32>,
+        mut judged: AttemptResults,
+        mut sent: Option<u32>,
     ) -> Next {
-        let (error, works) = (replies.error.take(), replies.shows_working_server);
-        let (sent, is_recorded) = (sent.filter(|_| error.is_none()), replies.is_interrupted);
-        let mut unrecorded = self.begin_recording(job.ticket, attempt, replies);
-        unrecorded.retry.deferred_by =
-            if error.is_some() { DeferredBy::Server } else { DeferredBy::Message };
+        let (effect, is_recorded) = (std::mem::take(&mut judged.effect), judged.is_interrupted);
+        let mut unrecorded = self.begin_recording(job.ticket, attempt, judged);
+        if let Effect::Suspend(_) = effect {
+            (unrecorded.retry.deferred_by, sent) = (DeferredBy::Server, None);
+        }
         let record = |state: &mut QueueState, now: Instant| {
             if !is_recorded {
-                record_server(state, permit, works && error.is_none(), now);
+                record_server(state, permit, &effect, now);
             }
-            if let Some(error) = &error {
-                suspend(&mut state.schedule, permit, (None, error), now);
+            if let Effect::Suspend(failure) = &effect {
+                suspend(&mut state.schedule, permit, (None, failure), now);
             }
         };
         let select = |state: &mut QueueState, now: Instant| state.next(permit, sent, now);
@@ -99,30 +99,30 @@ impl Engine {
     }
 
     /// Record the final results of one server before the message is offered to the next one, and
-    /// keep the others in `replies`. Returns `false` if a bounce could not be stored.
+    /// keep the others in `judged`. Returns `false` if a bounce could not be stored.
     pub(super) async fn settle(
         self: &Arc<Self>,
         attempt: &Attempt,
-        replies: &mut AttemptResults,
+        judged: &mut AttemptResults,
     ) -> bool {
-        let results = std::mem::take(&mut replies.results);
+        let results = std::mem::take(&mut judged.results);
         let (left, done): (Vec<_>, Vec<_>) =
             results.into_iter().partition(|result| result.verdict.may_try_next_server());
-        replies.results = left;
+        judged.results = left;
         let retry = self.retry(attempt, &done);
-        let (unreported, recorded) = self.record_ready(attempt, done, &retry);
-        replies.has_progress |= !recorded.is_empty();
+        let (mut unreported, recorded) = self.record_ready(attempt, done, &retry);
+        judged.has_progress |= !recorded.is_empty();
         if unreported.is_empty() {
             return true;
         }
-        let Reported { results, generated } = self.parts.reporter.report(attempt, unreported).await;
+        let generated = self.report(attempt, &mut unreported).await;
         let (done, failed): (Vec<_>, Vec<_>) =
-            results.into_iter().partition(|result| result.outcome().is_some());
+            unreported.into_iter().partition(|result| result.outcome().is_some());
         self.record_reported(attempt, &done, &retry);
-        replies.has_progress |= !done.is_empty();
+        judged.has_progress |= !done.is_empty();
         generated.into_iter().for_each(|message| self.accept(message));
         let is_settled = failed.is_empty();
-        replies.results.extend(failed);
+        judged.results.extend(failed);
         is_settled
     }
 
@@ -140,8 +140,8 @@ impl Engine {
             RecipientResult::new(*recipient, Verdict::Fail { reason: Reason::Expired, failure })
         };
         let results = recipients.map(result).collect();
-        let replies = AttemptResults { results, ..AttemptResults::none(&[]) };
-        let unrecorded = self.begin_recording(ticket, attempt, replies);
+        let judged = AttemptResults { results, ..AttemptResults::default() };
+        let unrecorded = self.begin_recording(ticket, attempt, judged);
         self.report_and_conclude(unrecorded).await
     }
 
@@ -150,12 +150,12 @@ impl Engine {
         &self,
         ticket: Ticket<EntryId>,
         attempt: Attempt,
-        replies: AttemptResults,
+        judged: AttemptResults,
     ) -> Unrecorded {
-        let AttemptResults { mut results, untried, has_progress, generated, .. } = replies;
+        let AttemptResults { mut results, untried, has_progress, generated, .. } = judged;
         let retry = self.retry(&attempt, &results);
         if self.is_expired(&attempt, &results) {
-            results.iter_mut().for_each(RecipientResult::expire);
+            results.iter_mut().for_each(|result| revise(&mut result.verdict, Later::Expired));
         }
         let (unreported, recorded) = self.record_ready(&attempt, results, &retry);
         Unrecorded {
@@ -172,9 +172,9 @@ impl Engine {
 
     /// Returns whether every recipient of the job has a final outcome.
     async fn report_and_conclude(self: &Arc<Self>, mut unrecorded: Unrecorded) -> bool {
-        let unreported = std::mem::take(&mut unrecorded.unreported);
+        let mut results = std::mem::take(&mut unrecorded.unreported);
         let attempt = &unrecorded.attempt;
-        let Reported { results, generated } = self.parts.reporter.report(attempt, unreported).await;
+        let generated = self.report(attempt, &mut results).await;
         self.record_reported(attempt, &results, &unrecorded.retry);
         unrecorded.recorded.extend(results);
         unrecorded.generated.extend(generated);
@@ -248,8 +248,7 @@ impl Engine {
         results: Vec<RecipientResult>,
         retry: &Retry,
     ) -> (Vec<RecipientResult>, Vec<RecipientResult>) {
-        let must_report =
-            |result: &RecipientResult| self.parts.reporter.must_report(attempt, result);
+        let must_report = |result: &RecipientResult| self.must_report(attempt, result);
         let (unreported, ready): (Vec<_>, Vec<_>) = results.into_iter().partition(must_report);
         let delivered = unreported.iter().filter(|result| result.is_delivered());
         self.record(attempt, ready.iter().chain(delivered), retry);
@@ -270,6 +269,7 @@ impl Engine {
         let updates: Vec<StatusUpdate> = results
             .map(|result| {
                 self.log(attempt, result);
+                self.observe(attempt, result);
                 self.parts.reporter.recorded(attempt, result);
                 status_update(&attempt.message, result, retry)
             })
@@ -347,12 +347,16 @@ impl Engine {
     }
 }
 
-/// Record that the server that `permit` is connected to has replied. `works`: the replies show that
-/// it accepts mail for the destination.
-pub(super) fn record_server(state: &mut QueueState, permit: &Permit, works: bool, now: Instant) {
-    match works {
-        true => state.schedule.record_success(permit, now),
-        false => state.schedule.record_deferral(permit, now),
+/// Record that the server that `permit` is connected to has replied.
+pub(super) fn record_server(
+    state: &mut QueueState,
+    permit: &Permit,
+    effect: &Effect,
+    now: Instant,
+) {
+    match effect {
+        Effect::Works => state.schedule.record_success(permit, now),
+        Effect::Inconclusive | Effect::Suspend(_) => state.schedule.record_deferral(permit, now),
     }
 }
 

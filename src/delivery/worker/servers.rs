@@ -12,6 +12,7 @@ use crate::base::smtp::{Cause, Failure, Origin, Stage};
 use crate::base::system::clock;
 use crate::delivery::client::{Connection, Hop};
 use crate::delivery::schedule::{self, Addressing, Permit};
+use crate::delivery::verdict::is_server_down;
 
 /// The servers of a destination. At most one connection is open at a time.
 pub(super) struct Servers {
@@ -47,11 +48,6 @@ pub(super) struct Tried {
 }
 
 impl Tried {
-    /// Whether some server did not answer, or was not tried.
-    pub(super) fn is_incomplete(&self) -> bool {
-        self.has_skipped || self.unavailable.is_some()
-    }
-
     fn add(&mut self, server: usize, relay: Arc<str>, failure: Failure) {
         tracing::debug!(%relay, %failure, "server unavailable");
         self.servers.insert(server);
@@ -86,24 +82,8 @@ fn record_unavailable(
 
 /// An address has answered, or is down.
 fn note_connected(engine: &Engine, permit: &Permit, hop: &Hop, is_up: bool) {
-    let mut state = engine.lock();
-    state.addresses.connected(hop.address, is_up, clock::now());
-    state.schedule.record_greeting(permit); // it waits for none any more
-}
-
-/// Whether a failure to connect is the same for every destination at this address. From STARTTLS
-/// on, it depends on the name and the TLS policy.
-fn is_down(hop: &Hop, failure: &Failure) -> bool {
-    match failure.stage {
-        Stage::Connect | Stage::Banner => true,
-        Stage::Helo => !hop.smtp.without.contains(Extension::Ehlo),
-        Stage::Queue
-        | Stage::StartTls
-        | Stage::Mail
-        | Stage::Rcpt
-        | Stage::Data
-        | Stage::FinalDot => false,
-    }
+    engine.memory().addresses().connected(hop.address, is_up, clock::now());
+    engine.lock().schedule.record_greeting(permit); // it waits for none any more
 }
 
 impl Servers {
@@ -155,9 +135,11 @@ impl Servers {
             let server = untried[chosen?];
             let hop = &self.hops[server];
             let relay: Arc<str> = hop.relay().into();
-            engine.lock().addresses.connecting(hop.address, clock::now());
+            engine.memory().addresses().connecting(hop.address, clock::now());
             let connected = engine.parts.client.connect(hop).await;
-            let is_up = !connected.as_ref().is_err_and(|failure| is_down(hop, failure));
+            let uses_ehlo = !hop.smtp.without.contains(Extension::Ehlo);
+            let is_up =
+                !connected.as_ref().is_err_and(|failure| is_server_down(failure, uses_ehlo));
             note_connected(engine, permit, hop, is_up);
             match connected {
                 Ok(connection) => {
@@ -192,10 +174,10 @@ impl Servers {
     fn untried(&self, engine: &Engine, tried: &Tried) -> Vec<usize> {
         let mut untried: Vec<usize> =
             (0..self.hops.len()).filter(|server| !tried.servers.contains(server)).collect();
-        let (mut state, now) = (engine.lock(), clock::now());
+        let (mut failed, now) = (engine.memory().addresses(), clock::now());
         let is_same = |one: &usize, next: &usize| self.hops[*one].server == self.hops[*next].server;
         for addresses in untried.chunk_by_mut(is_same) {
-            addresses.sort_by_cached_key(|at| state.addresses.rank(self.hops[*at].address, now));
+            addresses.sort_by_cached_key(|at| failed.rank(self.hops[*at].address, now));
         }
         untried
     }
@@ -210,6 +192,13 @@ impl Servers {
             tried.blame_destination();
         }
         self.close().await;
+    }
+
+    /// Whether the route has a server besides the current one that was not asked, or did not answer.
+    pub(super) fn has_unasked(&self, tried: &Tried) -> bool {
+        tried.servers.len() + 1 < self.hops.len()
+            || tried.has_skipped
+            || tried.unavailable.is_some()
     }
 
     /// The server did not accept the message for all recipients. Returns whether there is another

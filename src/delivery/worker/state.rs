@@ -6,7 +6,6 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::oneshot;
 
-use super::addresses::FailedAddresses;
 use crate::base::smtp::Destination;
 use crate::delivery::attempt::LoadedMessage;
 use crate::delivery::schedule::{self, Permit, Schedule, Start, Ticket};
@@ -44,7 +43,7 @@ const FRESH_FOR: Duration = Duration::from_secs(5);
 
 pub(super) struct QueueState {
     pub(super) schedule: Schedule<EntryId>,
-    pub(super) addresses: FailedAddresses,
+
     /// Connections may be opened and used.
     pub(super) is_running: bool,
     /// Messages that a crash interrupted are complete, so that messages may be transferred.
@@ -64,7 +63,7 @@ impl QueueState {
     pub(super) fn new(schedule: Schedule<EntryId>) -> Self {
         Self {
             schedule,
-            addresses: FailedAddresses::default(),
+
             is_running: false,
             is_recovered: false,
             unread: VecDeque::new(),

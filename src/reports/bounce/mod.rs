@@ -13,7 +13,7 @@ pub mod notify;
 mod original;
 pub mod policy;
 mod recovery;
-mod reputation;
+
 mod results;
 pub mod verp;
 

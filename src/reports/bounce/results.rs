@@ -1,30 +1,22 @@
 //! Reports the results of deliveries: to senders as DSNs, and to the fleet for the blacklist.
 
-use std::collections::HashMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use mxfleet_cluster::{Cluster, State, domain_of};
+use mxfleet_cluster::Cluster;
 
-use super::local::LocalDomains;
 use super::notify::{Notifier, Original, RecipientReport};
-use super::policy::{Cause, NoBounce};
-use super::reputation::Reputation;
+use super::policy::Cause;
 use crate::base::smtp::authentication::Finding;
 use crate::base::smtp::generated::GeneratedKind;
-use crate::base::smtp::{self, Authentication, Enhanced, Failure};
+use crate::base::smtp::{self, Authentication, Enhanced};
 use crate::base::system::clock::{wall_ms, wall_us};
 use crate::base::telemetry::metrics::METRICS;
 use crate::delivery::attempt::{Attempt, LoadedMessage, RecipientResult};
-use crate::delivery::queue::{Observation, ServerMonitor};
-use crate::delivery::verdict::{Reason, Scope, Verdict};
-use crate::delivery::worker::{DelayReport, Delayed, Rejection, Reported, Reporter, excerpt};
+use crate::delivery::verdict::{Reason, Verdict};
+use crate::delivery::worker::{DelayReport, Delayed, Reported, Reporter, excerpt};
 use crate::reports::blacklist::{Event, EventRecorder};
 use crate::spool::StatusUpdate;
-
-/// RFC 3463 section 3.4: mail system full.
-const NOT_STORED: Enhanced = Enhanced(4, 3, 1);
 
 /// Implements [`Reporter`].
 pub struct ResultReporter {
@@ -34,146 +26,48 @@ pub struct ResultReporter {
     pub blacklist: EventRecorder,
     /// Has the customers' domains.
     pub cluster: Cluster,
-    /// The domains of this host.
-    pub domains: LocalDomains,
-    /// Watches how customers' servers treat their mail.
-    pub monitor: ServerMonitor,
-    reputation: Reputation,
 }
 
 impl ResultReporter {
-    /// A reporter that knows nothing about customers' servers yet.
-    pub fn new(
-        notifier: Arc<Notifier>,
-        blacklist: EventRecorder,
-        cluster: Cluster,
-        domains: LocalDomains,
-        monitor: ServerMonitor,
-    ) -> Self {
-        let reputation = Reputation::default();
-        Self { notifier, blacklist, cluster, domains, monitor, reputation }
-    }
-
-    /// The customer's domain that the results of an attempt are about.
-    fn customer_domain<'a>(&self, message: &'a LoadedMessage, recipient: u32) -> Option<&'a str> {
-        if message.envelope.is_generated() {
-            return None;
-        }
-        let recipient = message.envelope.recipients.get(recipient as usize)?;
-        Some(recipient.address.domain()).filter(|domain| !self.domains.contains(domain))
-    }
-
-    /// Watch how the server treats its mail.
-    fn observe(&self, view: &State, domain: &str, attempt: &Attempt, result: &RecipientResult) {
-        if result.is_about_client {
-            return;
-        }
-        let (message, delays) = (&attempt.message, &attempt.delays);
-        let recipient = message.envelope.recipients.get(result.recipient as usize);
-        let Some(address) = recipient.map(|recipient| &recipient.address) else { return };
-        let is_unknown =
-            matches!(result.verdict, Verdict::Fail { reason: Reason::UnknownUser, .. });
-        self.monitor.record(
-            domain,
-            &Observation {
-                recipient: address.as_str(),
-                is_valid: !is_unknown || is_valid(view, &address.canonical()),
-                verdict: &result.verdict,
-                age_ms: delays.total_us() / 1000,
-                bytes: message.bytes,
-                took: Duration::from_micros(delays.connect_us.saturating_add(delays.transmit_us)),
-            },
-        );
-    }
-
-    async fn report_all(&self, attempt: &Attempt, mut results: Vec<RecipientResult>) -> Reported {
-        let message = &*attempt.message;
-        self.check_forgery(message, &mut results).await;
-        let original = Original::queued(attempt.id, message);
-        let reports = |is_wanted: fn(&Verdict) -> bool| -> Vec<RecipientReport> {
-            let wanted = results.iter().filter(|result| is_wanted(&result.verdict));
-            wanted.filter_map(|result| report_of(attempt, result)).collect()
-        };
-        let failed = reports(|verdict| matches!(verdict, Verdict::Fail { .. }));
-        let relayed = reports(|verdict| matches!(verdict, Verdict::Delivered { .. }));
+    async fn report_all(&self, attempt: &Attempt, results: &[RecipientResult]) -> Reported {
+        let original = Original::queued(attempt.id, &attempt.message);
+        let reports = results.iter().filter_map(|result| report_of(attempt, result));
+        let (relayed, failed): (Vec<_>, Vec<_>) =
+            reports.partition(|report| report.cause == Cause::Relayed);
         let mut generated = Vec::new();
-        let notified = self.notifier.notify(original, &failed).await.map(|mut notified| {
-            generated.extend(notified.dsn.take());
-            notified
+        let no_bounces = self.notifier.notify(original, &failed).await.map(|notified| {
+            let why = |recipient| Some((recipient, notified.no_bounce(recipient)?.explain()));
+            let reasons = failed.iter().filter_map(|report| why(report.recipient)).collect();
+            generated.extend(notified.dsn);
+            reasons
         });
         match self.notifier.notify(original, &relayed).await {
             Ok(notified) => generated.extend(notified.dsn),
             Err(error) => self.notifier.record_lost(original, &relayed, &error),
         }
-        for result in &mut results {
-            match (&result.verdict, &notified) {
-                // Without a stored bounce there is no failure yet.
-                (Verdict::Fail { .. }, Err(error)) => {
-                    let text = result.verdict.text();
-                    let text = format!("{text} (trying again: the bounce was not stored: {error})");
-                    let failure = Failure::local(NOT_STORED, text);
-                    result.verdict = Verdict::Retry { scope: Scope::Message, failure };
-                }
-                (Verdict::Fail { .. }, Ok(notified)) => {
-                    result.no_bounce = notified.no_bounce(result.recipient).map(NoBounce::explain);
-                }
-                (Verdict::Retry { .. } | Verdict::Delivered { .. }, _) => {}
-            }
+        // Without a stored bounce there is no failure yet.
+        if no_bounces.is_ok() {
+            // They are on stable storage before the spool records the failures.
+            let rejections = results.iter().filter_map(|result| rejection(attempt, result));
+            self.blacklist.record(rejections.collect()).await;
         }
-        let rejections = results.iter().filter_map(|result| self.rejection(attempt, result));
-        // They are on stable storage before the spool records the failures.
-        self.blacklist.record(rejections.collect()).await;
-        Reported { results, generated }
-    }
-
-    /// SPF and DMARC fail at servers behind a relay, also for authentic mail. Only if they fail
-    /// here, too, the message is forged and the rejection final.
-    async fn check_forgery(&self, message: &LoadedMessage, results: &mut [RecipientResult]) {
-        let is_about_sender = |result: &&mut RecipientResult| {
-            matches!(result.verdict, Verdict::Retry { scope: Scope::Authentication, .. })
-        };
-        if !results.iter_mut().any(|result| is_about_sender(&result)) {
-            return;
-        }
-        let sender = message.envelope.mail_from.as_ref().map_or("", |sender| sender.domain());
-        let found = self.notifier.authentication(message).await;
-        let is_forged = found.is_some_and(|found| is_forged(&found, sender));
-        for result in results.iter_mut().filter(is_about_sender) {
-            let Some(failure) = result.verdict.failure().cloned() else { continue };
-            if is_forged {
-                result.verdict = Verdict::Fail { reason: Reason::OtherPermanent, failure };
-            } else if let Some(domain) = self.customer_domain(message, result.recipient) {
-                self.reputation.record_authentication_failure(domain, &failure.text);
-            }
-        }
-    }
-
-    /// The event for a recipient that does not exist. A message counts once for each mailbox, even
-    /// if it names the mailbox in several spellings.
-    fn rejection(&self, attempt: &Attempt, result: &RecipientResult) -> Option<Event> {
-        let (recipient, envelope) = (result.recipient, &attempt.message.envelope);
-        let Verdict::Fail { reason: Reason::UnknownUser, failure } = &result.verdict else {
-            return None;
-        };
-        self.customer_domain(&attempt.message, recipient)?;
-        if envelope.first_spelling(recipient) != recipient {
-            return None;
-        }
-        let address = envelope.recipients.get(recipient as usize)?.address.canonical();
-        Some(Event::rejected(attempt.id, recipient, address, wall_ms(), &failure.text))
+        Reported { no_bounces: no_bounces.map_err(|error| error.to_string()), generated }
     }
 }
 
 impl Reporter for ResultReporter {
-    fn interpret(&self, attempt: &Attempt, results: &mut [RecipientResult]) -> Option<Failure> {
-        let domain = self.customer_domain(&attempt.message, results.first()?.recipient)?;
-        self.reputation.interpret(domain, &attempt.message, results)
+    fn is_forged<'a>(&'a self, message: &'a LoadedMessage) -> BoxFuture<'a, bool> {
+        let sender = message.envelope.mail_from.as_ref().map_or("", |sender| sender.domain());
+        Box::pin(async {
+            let found = self.notifier.authentication(message).await;
+            found.is_some_and(|found| is_forged(&found, sender))
+        })
     }
 
     fn must_report(&self, attempt: &Attempt, result: &RecipientResult) -> bool {
         match &result.verdict {
             Verdict::Fail { .. } => true,
-            Verdict::Retry { scope, .. } => *scope == Scope::Authentication,
+            Verdict::Retry { .. } => false,
             // The sender requested a DSN of success, and the server will not send one (RFC 3461
             // section 5.2.2).
             Verdict::Delivered { .. } => {
@@ -187,7 +81,7 @@ impl Reporter for ResultReporter {
     fn report<'a>(
         &'a self,
         attempt: &'a Attempt,
-        results: Vec<RecipientResult>,
+        results: &'a [RecipientResult],
     ) -> BoxFuture<'a, Reported> {
         Box::pin(self.report_all(attempt, results))
     }
@@ -206,12 +100,10 @@ impl Reporter for ResultReporter {
     }
 
     fn recorded(&self, attempt: &Attempt, result: &RecipientResult) {
-        let Some(domain) = self.customer_domain(&attempt.message, result.recipient) else { return };
-        let view = self.cluster.view();
-        self.observe(&view, domain, attempt, result);
-        if !matches!(result.verdict, Verdict::Delivered { .. }) {
+        let Some(domain) = attempt.domain.as_deref().filter(|_| result.is_delivered()) else {
             return;
-        }
+        };
+        let view = self.cluster.view();
         // A server that sends bounces later accepts everything, which shows nothing.
         if view.return_paths().uses_verp(domain) {
             return;
@@ -258,19 +150,20 @@ impl Reporter for ResultReporter {
             }
         })
     }
-
-    fn rejecting_servers(&self) -> HashMap<String, Rejection> {
-        self.reputation.rejecting()
-    }
 }
 
-/// Whether a recipient exists as far as the fleet knows: its customer listed it, or it accepted
-/// mail recently.
-fn is_valid(view: &State, address: &str) -> bool {
-    let now_ms = wall_ms();
-    let entry = || view.blacklist().entry(address, now_ms);
-    let is_trusted = || entry().is_some_and(|entry| entry.trusted_until_ms > Some(now_ms));
-    view.recipients().list(domain_of(address)).is_some() || is_trusted()
+/// The event for a recipient that does not exist. A message counts once for each mailbox, even if
+/// it names the mailbox in several spellings.
+fn rejection(attempt: &Attempt, result: &RecipientResult) -> Option<Event> {
+    let (recipient, envelope) = (result.recipient, &attempt.message.envelope);
+    let Verdict::Fail { reason: Reason::UnknownUser, failure } = &result.verdict else {
+        return None;
+    };
+    if attempt.domain.is_none() || envelope.first_spelling(recipient) != recipient {
+        return None;
+    }
+    let address = envelope.recipients.get(recipient as usize)?.address.canonical();
+    Some(Event::rejected(attempt.id, recipient, address, wall_ms(), &failure.text))
 }
 
 /// Whether SPF denies that the sender's domain sent the message. No result denies nothing.

@@ -25,7 +25,6 @@ pub use self::letter::words;
 use self::notify::IncidentNotifier;
 use self::report::IncidentReporter;
 use crate::delivery::client::Client;
-use crate::delivery::queue::ServerMonitor;
 use crate::delivery::route::Router;
 use crate::service::customers::mail::Mailer;
 
@@ -47,8 +46,7 @@ pub struct Parts {
     pub cluster: Cluster,
     /// Queues letters, and has the queue.
     pub mailer: Mailer,
-    /// Watches the results of deliveries.
-    pub monitor: ServerMonitor,
+
     /// Finds the servers of a domain.
     pub router: Router,
     /// Connects to servers that this host has no mail for.
@@ -58,11 +56,11 @@ pub struct Parts {
 impl Incidents {
     /// Does nothing until [`Incidents::run`].
     pub fn new(parts: Parts) -> Self {
-        let Parts { cluster, mailer, monitor, router, client } = parts;
+        let Parts { cluster, mailer, router, client } = parts;
         let queue = mailer.deliveries.clone();
         let check = ServerCheck { router, client: Arc::new(client) };
         Self {
-            reporter: IncidentReporter { cluster: cluster.clone(), queue, monitor, check },
+            reporter: IncidentReporter { cluster: cluster.clone(), queue, check },
             notifier: IncidentNotifier { cluster, mailer },
         }
     }

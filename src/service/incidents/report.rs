@@ -15,7 +15,7 @@ use tokio::time::sleep;
 use super::check::ServerCheck;
 use super::pace;
 use crate::base::system::clock::wall_ms;
-use crate::delivery::queue::ServerMonitor;
+use crate::delivery::queue::Silence;
 use crate::delivery::worker::QueueManager;
 
 /// Reports are repeated after this time; the fleet forgets them after 30 minutes.
@@ -34,7 +34,7 @@ const ACTOR: &str = "node";
 pub(super) struct IncidentReporter {
     pub(super) cluster: Cluster,
     pub(super) queue: QueueManager,
-    pub(super) monitor: ServerMonitor,
+
     pub(super) check: ServerCheck,
 }
 
@@ -44,6 +44,7 @@ struct Checks {
     results: HashMap<String, (Instant, Finding)>,
     running: JoinSet<(String, Finding)>,
     waiting: Vec<String>,
+    silence: Silence,
 }
 
 impl IncidentReporter {
@@ -61,7 +62,7 @@ impl IncidentReporter {
 
     async fn report(&self, host: u64, state: &State, after: Duration, checks: &mut Checks) {
         let now_ms = wall_ms();
-        let mut findings = self.monitor.findings(&self.queue, state, after);
+        let mut findings = self.queue.findings(state, after);
         let incidents = state.incidents();
         let servers = incidents.servers(findings.keys().map(String::as_str)) as u64;
         checks.collect();
@@ -73,7 +74,7 @@ impl IncidentReporter {
             Some(Finding::Fails(_)) => false,
         };
         let unknown: Vec<_> = down.filter(is_unknown).map(|i| i.domain.to_owned()).collect();
-        let silent = self.monitor.silent(&self.queue, after);
+        let silent = checks.silence.domains(&self.queue, after);
         for domain in unknown.into_iter().chain(silent) {
             if let Some(found) = checks.result(&domain, &self.check) {
                 findings.insert(domain, found);

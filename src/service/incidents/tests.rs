@@ -14,8 +14,9 @@ use super::due::{Ended, started};
 use super::report::changes;
 use super::{contacts, letter};
 use crate::base::smtp::{Enhanced, Failure, Reply, Stage};
-use crate::delivery::queue::{Observation, ServerHealth, findings};
-use crate::delivery::verdict::Verdict;
+use crate::delivery::memory::{Observation, ServerMemory};
+use crate::delivery::queue::add_problems;
+use crate::delivery::verdict::{Facts, Verdict, judge};
 use crate::fleet::tests::new_host;
 
 const CUSTOMERS: u64 = 500;
@@ -33,7 +34,7 @@ struct World {
     state: State,
     index: u64,
     now_ms: u64,
-    hosts: Vec<HashMap<String, ServerHealth>>,
+    hosts: [ServerMemory; HOSTS],
     /// Since when a host cannot reach a server or is rejected by it.
     problems: Vec<HashMap<u64, ServerProblem>>,
     dice: u64,
@@ -41,7 +42,7 @@ struct World {
 
 impl World {
     fn new() -> Self {
-        let hosts = vec![HashMap::new(); HOSTS];
+        let hosts = Default::default();
         let problems = vec![HashMap::new(); HOSTS];
         let (state, now_ms) = (State::default(), START);
         let mut world = Self { state, index: 0, now_ms, hosts, problems, dice: 1 };
@@ -104,7 +105,7 @@ impl World {
         let reply = Reply { code, enhanced: Some(enhanced), lines: vec![text.to_owned()] };
         let verdict = match code {
             250 => Verdict::Delivered { reply },
-            _ => Verdict::from(Failure::reply(Stage::Rcpt, reply)),
+            _ => judge(Failure::reply(Stage::Rcpt, reply), &Facts::NONE),
         };
         let took = Duration::from_millis(50 + self.roll(3000));
         let seen = Observation {
@@ -116,7 +117,7 @@ impl World {
             took,
         };
         let domain = format!("c{customer}.test");
-        self.hosts[host].entry(domain).or_default().record(&seen, self.now_ms);
+        self.hosts[host].observe(&domain, &seen, self.now_ms);
     }
 
     /// Ten seconds with a message each for a twentieth of the customers at each host.
@@ -150,9 +151,8 @@ impl World {
     fn report(&mut self, host: usize) {
         let problems = self.problems[host].iter();
         let problems = problems.map(|(n, problem)| (format!("c{n}.test"), problem.clone()));
-        let frozen = BTreeSet::new();
-        let times = (AFTER, self.now_ms);
-        let found = findings(&self.hosts[host], problems.collect(), &frozen, times);
+        let mut found = self.hosts[host].findings(&BTreeSet::new(), AFTER, self.now_ms);
+        add_problems(&mut found, problems.collect(), AFTER, self.now_ms);
         let servers = self.state.incidents().servers(found.keys().map(String::as_str)) as u64;
         let id = host as u64 + 1;
         let reports = changes(&self.state, id, found, self.now_ms);

@@ -10,6 +10,7 @@ use super::inbox::{Inbox, defer};
 use super::webhook::NotTaken;
 use crate::base::smtp::{Destination, Enhanced, Failure, Reply, Role};
 use crate::delivery::attempt::{AttemptResults, LoadedMessage, RecipientResult};
+use crate::delivery::memory::Effect;
 use crate::delivery::verdict::Verdict;
 use crate::delivery::worker::{LocalDelivery, QueueManager};
 use crate::reports::bounce::verp::VerpReceiver;
@@ -34,8 +35,7 @@ impl LocalMail {
         let role = |recipient: u32| {
             Role::of(&message.envelope.recipients.get(recipient as usize)?.address)
         };
-        let mut replies =
-            AttemptResults { shows_working_server: true, ..AttemptResults::none(&[]) };
+        let mut replies = AttemptResults { effect: Effect::Works, ..AttemptResults::default() };
         let generated = &mut replies.generated;
         let (roles, others): (Vec<u32>, Vec<u32>) =
             recipients.iter().partition(|recipient| role(**recipient).is_some());
@@ -77,10 +77,7 @@ impl LocalMail {
                 }
             }
         };
-        Ok(AttemptResults {
-            shows_working_server: true,
-            ..AttemptResults::same(recipients, &verdict)
-        })
+        Ok(AttemptResults { effect: Effect::Works, ..AttemptResults::same(recipients, &verdict) })
     }
 }
 

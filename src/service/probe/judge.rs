@@ -2,7 +2,7 @@
 
 use crate::base::smtp::{Reply, Response, Stage};
 use crate::delivery::client::Grade;
-use crate::delivery::verdict::{Reason, Verdict};
+use crate::delivery::verdict::{self, Facts, Reason, Verdict};
 
 const NO_POSTMASTER: &str = "there is no postmaster mailbox, which RFC 5321 section 4.5.1 \
                              requires; mail to other recipients is not affected";
@@ -16,7 +16,7 @@ pub(super) fn judge(response: &Response, is_postmaster: bool) -> (Grade, Option<
         Response::Failed(failure) => failure,
         Response::NotTried => return (Grade::Bad, None),
     };
-    match Verdict::from(failure.clone()) {
+    match verdict::judge(failure.clone(), &Facts::NONE) {
         Verdict::Fail { reason, .. } if is_postmaster && failure.stage == Stage::Rcpt => {
             let remark = if reason == Reason::UnknownUser { NO_POSTMASTER } else { UNCLEAR };
             (Grade::Fair, Some(remark))

@@ -16,7 +16,7 @@ use crate::base::system::clock::wall_us;
 use crate::base::system::random::random_u64;
 use crate::delivery::client::{Hop, Outgoing, Text};
 use crate::delivery::verdict::{
-    Class, Grounds, Reason, Scope, Verdict, classify_deferral, names_greylisting,
+    Class, Facts, Grounds, Reason, Scope, Verdict, classify_deferral, judge, names_greylisting,
 };
 
 /// Time limit for the whole test. Servers may examine a message for long before they reply.
@@ -176,7 +176,7 @@ fn obstacle(response: &Response) -> Option<Obstacle> {
         Response::Failed(failure) => failure,
         Response::NotTried => return Some(Obstacle::Connection),
     };
-    Some(match Verdict::from(failure.clone()) {
+    Some(match judge(failure.clone(), &Facts::NONE) {
         Verdict::Delivered { .. } => return None,
         Verdict::Fail { reason: Reason::UnknownUser, .. } => Obstacle::Recipient,
         Verdict::Fail { .. } => Obstacle::Message,

@@ -10,9 +10,8 @@ use crate::delivery::client::Text;
 use crate::delivery::client::commands::{self, Request};
 use crate::delivery::client::connect::IGNORE;
 use crate::delivery::client::dialog::{Before, Ending};
-use crate::delivery::client::workarounds::{
-    Tried, Workarounds, is_about_parameters, needs_tls, suggest,
-};
+use crate::delivery::client::workarounds::{Tried, is_about_parameters, needs_tls, suggest};
+use crate::delivery::memory::Workarounds;
 
 /// The most attempts to send one message in other ways.
 const TRIES_MAX: u32 = 4;
@@ -206,7 +205,7 @@ impl Connection {
         let opened = Box::pin(client.open_any(&hop, next, ip, IGNORE)).await.inspect_err(|_| {
             // The server may only have been restarted, which is no reason to do without TLS.
             if loses_tls {
-                client.known.forget(&hop);
+                client.memory.forget_workarounds(&hop.key());
             }
         })?;
         *self = Self { introduced, ..Self::new(client, hop, opened) };
@@ -263,9 +262,9 @@ impl Connection {
         if self.is_trial && !self.is_introduced() && responses.iter().any(helped) {
             self.is_trial = false;
             if self.workarounds == Workarounds::default() {
-                return self.client.known.forget(&self.hop);
+                return self.client.memory.forget_workarounds(&self.hop.key());
             }
-            self.client.known.learn(&self.hop, self.workarounds, clock::now());
+            self.client.memory.learn(&self.hop.key(), self.workarounds, clock::now());
             let relay = self.relay();
             tracing::info!(relay, "this server needs workarounds: {}", self.workarounds);
         }

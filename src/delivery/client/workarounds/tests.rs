@@ -1,7 +1,6 @@
 //! Answers of servers that do not work as they announce.
 
-use mxfleet_cluster::Extension::{Dsn, Ehlo, EightBitMime, Pipelining, Size, StartTls};
-use mxfleet_cluster::{SmtpOptions, TlsPolicy};
+use mxfleet_cluster::Extension::{Dsn, Ehlo, EightBitMime, Size, StartTls};
 
 use super::*;
 use crate::base::smtp::parse::parse_reply;
@@ -81,40 +80,6 @@ fn a_connection_that_dies_after_the_handshake_is_repeated_without_tls() {
         tried.did_tls_fail = true;
     };
     assert_eq!(suggested(&insists, failed), None);
-}
-
-#[test]
-fn workarounds_are_remembered_for_a_limited_number_of_servers_and_time() {
-    let known = Known::default();
-    let hop = |n: u16| Hop {
-        name: "mx.example.test".to_owned(),
-        address: ([192, 0, 2, 1], n).into(),
-        server: ([192, 0, 2, 1], n).into(),
-        tls: TlsPolicy::Opportunistic,
-        smtp: SmtpOptions::default(),
-    };
-    let now = Instant::now();
-    let (slow, plain) =
-        (Workarounds::default().without(Pipelining), Workarounds::default().without(StartTls));
-    known.learn(&hop(1), plain, now);
-    known.learn(&hop(2), slow, now);
-    let helo = Workarounds::default().without(Ehlo);
-    known.learn(&hop(4), helo, now);
-    let later = now + FIRST_LIFETIME;
-    for (n, workarounds, next) in
-        [(1, plain, FIRST_LIFETIME), (2, slow, LIFETIME), (4, helo, FIRST_LIFETIME)]
-    {
-        assert_eq!(known.get(&hop(n), now), Some((workarounds, later)));
-        assert_eq!(known.get(&hop(n), later), None);
-        known.learn(&hop(n), workarounds, later);
-        assert_eq!(known.get(&hop(n), later), Some((workarounds, later + next)));
-    }
-    assert_eq!(known.get(&hop(3), now), None);
-    for n in 0..u16::try_from(SERVERS_MAX).unwrap() {
-        known.learn(&hop(10 + n), slow, later + Duration::from_secs(1));
-    }
-    assert_eq!(known.lock().len(), SERVERS_MAX);
-    assert_eq!(known.get(&hop(1), later), None, "the first to expire was forgotten");
 }
 
 #[test]

@@ -63,7 +63,7 @@ impl Output {
             troubled.map(|queue| (format!("queue {}", queue.domain), queue.state.into())).collect();
         let view = world.cluster.view();
         let after = view.settings().get(settings::incident::AFTER);
-        for (domain, finding) in world.delivery.monitor.findings(&world.deliveries, &view, after) {
+        for (domain, finding) in world.deliveries.findings(&view, after) {
             if let mxfleet_cluster::Finding::Fails(problem) = finding {
                 states.insert(format!("incident {domain}"), problem.kind.as_str().to_owned());
             }

@@ -1,8 +1,4 @@
-//! What a customer's server did with recent mail of this host. Pure.
-//!
-//! Servers that cannot be reached, or that permanently reject this relay, are found by the schedule
-//! and by [`RejectionHistory`](crate::delivery::verdict::RejectionHistory). This finds the others: servers
-//! that accept no recipient, or that are very slow.
+//! Finds servers that answer, but accept no recipient or are very slow. Pure.
 //!
 //! Most mail has unknown recipients, and much of the rest is greylisted, deferred because of its
 //! content, or for full mailboxes. None of that counts. What counts is reset by the next accepted
@@ -10,12 +6,13 @@
 
 use std::time::Duration;
 
-use mxfleet_cluster::{ProblemKind, ServerProblem};
+use mxfleet_cluster::{Finding, ProblemKind, ServerProblem};
 
+use super::streak::Streak;
 use crate::base::smtp::{Cause, Enhanced, Failure};
 use crate::base::system::clock::millis;
 use crate::delivery::verdict::{
-    Class, Grounds, Reason, Verdict, classify_deferral, names_greylisting,
+    Class, Grounds, Reason, Scope, Verdict, classify_deferral, names_greylisting,
 };
 
 /// Different recipients that are refused before it concerns all of them.
@@ -25,6 +22,8 @@ const RECIPIENTS_MIN: usize = 3;
 const PATIENCE: [u64; 2] = [15, 5];
 /// Refusals are forgotten after this time: messages are retried more often.
 const REFUSAL_LIFETIME_MS: u64 = 2 * 3_600_000;
+/// A server that has accepted a message within this time works.
+const RECENT_MS: u64 = 3_600_000;
 /// Greylisting ends within this time.
 const GREYLISTING_MS: u64 = 15 * 60_000;
 /// Messages in a row that take long.
@@ -52,25 +51,12 @@ pub struct Observation<'a> {
 
 /// What a server did since it last worked normally.
 #[derive(Debug, Clone, Default)]
-pub struct ServerHealth {
-    /// When it last replied to anything: milliseconds since 1970, UTC.
-    pub last_ms: u64,
-    /// When it last accepted a message.
-    pub accepted_ms: Option<u64>,
-    refused: Option<Refused>,
+pub(super) struct RecipientHistory {
+    /// When it last accepted a message: milliseconds since 1970, UTC.
+    accepted_ms: Option<u64>,
+    /// The recipients that it has refused since then, and what the last refusal means.
+    refused: Option<(Streak, ProblemKind)>,
     slow: Option<Slow>,
-}
-
-/// Recipients that were refused since the server last accepted one.
-#[derive(Debug, Clone)]
-struct Refused {
-    kind: ProblemKind,
-    since_ms: u64,
-    last_ms: u64,
-    reply: String,
-    is_permanent: bool,
-    /// Different ones, up to [`RECIPIENTS_MIN`].
-    recipients: Vec<String>,
 }
 
 /// Messages that took long, without a quick one in between.
@@ -81,31 +67,16 @@ struct Slow {
     last: Duration,
 }
 
-impl ServerHealth {
-    /// Record a result.
-    pub fn record(&mut self, seen: &Observation<'_>, now_ms: u64) {
-        self.last_ms = now_ms;
-        if matches!(seen.verdict, Verdict::Delivered { .. }) {
-            self.accepted_ms = Some(now_ms);
-            self.refused = None;
-            self.record_duration(seen, now_ms);
-            return;
-        }
-        let Some(kind) = refusal(seen) else { return };
-        let new = || Refused {
-            kind,
-            since_ms: now_ms,
-            last_ms: now_ms,
-            reply: String::new(),
-            is_permanent: false,
-            recipients: Vec::new(),
+impl RecipientHistory {
+    pub(super) fn record(&mut self, seen: &Observation<'_>, now_ms: u64) {
+        let Some(failure) = seen.verdict.failure() else {
+            (self.accepted_ms, self.refused) = (Some(now_ms), None);
+            return self.record_duration(seen, now_ms);
         };
-        let refused = self.refused.get_or_insert_with(new);
-        (refused.kind, refused.last_ms, refused.reply) = (kind, now_ms, seen.verdict.text());
-        refused.is_permanent = matches!(seen.verdict, Verdict::Fail { .. });
-        let is_new = !refused.recipients.iter().any(|known| known == seen.recipient);
-        if is_new && refused.recipients.len() < RECIPIENTS_MIN {
-            refused.recipients.push(seen.recipient.to_owned());
+        if let Some(kind) = refusal(seen) {
+            let before = self.refused.take().map(|(streak, _)| streak);
+            self.refused =
+                Some((Streak::extend(before, Some(seen.recipient), failure, now_ms), kind));
         }
     }
 
@@ -119,24 +90,30 @@ impl ServerHealth {
         (slow.count, slow.last) = (slow.count + 1, seen.took);
     }
 
+    /// The server's problem if it has one, or else whether it has worked recently.
+    pub(super) fn finding(&self, after: Duration, is_frozen: bool, now_ms: u64) -> Option<Finding> {
+        let recent = self.accepted_ms.filter(|at_ms| now_ms < at_ms.saturating_add(RECENT_MS));
+        let works = recent.map(|at_ms| Finding::Works { at_ms });
+        self.problem(after, is_frozen, now_ms).map(Finding::Fails).or(works)
+    }
+
     /// The server's problem, if it lasts for at least `after`. `is_frozen`: the fleet knows that
     /// the server rejects valid recipients.
-    pub fn problem(&self, after: Duration, is_frozen: bool, now_ms: u64) -> Option<ServerProblem> {
+    fn problem(&self, after: Duration, is_frozen: bool, now_ms: u64) -> Option<ServerProblem> {
         let lasts = |since_ms: u64, times: u64| {
             now_ms >= since_ms.saturating_add(millis(after).saturating_mul(times))
         };
-        let is_lasting = |refused: &&Refused| {
-            let times = match refused.recipients.len() {
+        let is_lasting = |(refused, _): &&(Streak, ProblemKind)| {
+            let times = match refused.count() {
                 RECIPIENTS_MIN.. => Some(1),
-                _ if refused.is_permanent => is_frozen.then_some(1),
+                _ if refused.last.status.0 == 5 => is_frozen.then_some(1),
                 count => Some(PATIENCE[count.clamp(1, 2) - 1]),
             };
             now_ms < refused.last_ms.saturating_add(REFUSAL_LIFETIME_MS)
                 && times.is_some_and(|times| lasts(refused.since_ms, times))
         };
-        if let Some(refused) = self.refused.as_ref().filter(is_lasting) {
-            let Refused { kind, since_ms, reply, .. } = refused.clone();
-            return Some(ServerProblem { kind, since_ms, reply });
+        if let Some((refused, kind)) = self.refused.as_ref().filter(is_lasting) {
+            return Some(refused.problem(*kind));
         }
         let slow = self.slow.filter(|slow| slow.count >= SLOW_MIN && lasts(slow.since_ms, 1))?;
         let reply = format!("the last message took {} seconds", slow.last.as_secs());
@@ -150,6 +127,7 @@ fn refusal(seen: &Observation<'_>) -> Option<ProblemKind> {
         Verdict::Fail { reason: Reason::UnknownUser, .. } => {
             return seen.is_valid.then_some(ProblemKind::RejectsRecipients);
         }
+        Verdict::Retry { scope: Scope::Client, .. } => return None,
         Verdict::Retry { failure, .. } => failure,
         Verdict::Fail { .. } | Verdict::Delivered { .. } => return None,
     };
@@ -177,7 +155,7 @@ fn refusal(seen: &Observation<'_>) -> Option<ProblemKind> {
 
 /// What a failure means that keeps all mail of a domain waiting. A server that answers only to
 /// reject us is not down.
-pub(super) fn kind_of(failure: &Failure) -> ProblemKind {
+pub fn problem_kind(failure: &Failure) -> ProblemKind {
     match &failure.reply {
         None if failure.cause == Cause::Loop => ProblemKind::Loop,
         Some(reply)
@@ -193,19 +171,20 @@ pub(super) fn kind_of(failure: &Failure) -> ProblemKind {
 mod tests {
     use super::*;
     use crate::base::smtp::{Reply, Stage};
+    use crate::delivery::verdict::{Facts, judge};
 
     const MINUTE: Duration = Duration::from_mins(1);
 
     /// What happened, as `RECIPIENT REPLY`, one a minute. The problem after each.
     fn problems(replies: &[(&str, &str)], age_ms: u64) -> Vec<Option<ProblemKind>> {
-        let mut health = ServerHealth::default();
+        let mut health = RecipientHistory::default();
         let step = |(at, (recipient, reply)): (u64, &(&str, &str))| {
             let code = reply[..3].parse().unwrap();
             let (enhanced, text) = Enhanced::parse_prefix(&reply[4..]).unwrap();
             let reply = Reply { code, enhanced: Some(enhanced), lines: vec![text.to_owned()] };
             let verdict = match code {
                 250 => Verdict::Delivered { reply },
-                _ => Verdict::from(Failure::reply(Stage::Rcpt, reply)),
+                _ => judge(Failure::reply(Stage::Rcpt, reply), &Facts::NONE),
             };
             let is_valid = !recipient.starts_with("unknown");
             let (bytes, took) = (1000, Duration::from_millis(80));
@@ -253,7 +232,7 @@ mod tests {
 
     #[test]
     fn three_slow_messages_in_a_row_are_a_problem() {
-        let mut health = ServerHealth::default();
+        let mut health = RecipientHistory::default();
         let reply = Reply { code: 250, enhanced: None, lines: vec!["ok".to_owned()] };
         let verdict = Verdict::Delivered { reply };
         let mut accept = |at_ms, seconds, bytes| {

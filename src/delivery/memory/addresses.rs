@@ -13,13 +13,17 @@ const AVOIDED_FOR: Duration = Duration::from_mins(5);
 const ENTRIES_MAX: usize = 10_000;
 
 /// When connections to an address failed, or will have taken too long.
-#[derive(Default)]
-pub(super) struct FailedAddresses(HashMap<SocketAddr, Instant>);
+#[derive(Debug, Default)]
+pub(in crate::delivery) struct FailedAddresses(HashMap<SocketAddr, Instant>);
 
 impl FailedAddresses {
     /// The address of a server with the lowest rank is tried first. After a while, one connection
     /// tries a failed address again.
-    pub(super) fn rank(&mut self, address: SocketAddr, now: Instant) -> Option<Instant> {
+    pub(in crate::delivery) fn rank(
+        &mut self,
+        address: SocketAddr,
+        now: Instant,
+    ) -> Option<Instant> {
         let failed = self.0.get_mut(&address).filter(|failed| **failed <= now)?;
         if now.duration_since(*failed) < AVOIDED_FOR {
             return Some(*failed);
@@ -29,7 +33,7 @@ impl FailedAddresses {
     }
 
     /// A connection is about to be opened.
-    pub(super) fn connecting(&mut self, address: SocketAddr, now: Instant) {
+    pub(in crate::delivery) fn connecting(&mut self, address: SocketAddr, now: Instant) {
         if self.0.len() >= ENTRIES_MAX {
             self.0.clear();
         }
@@ -37,7 +41,12 @@ impl FailedAddresses {
     }
 
     /// The connection was opened or failed.
-    pub(super) fn connected(&mut self, address: SocketAddr, is_open: bool, now: Instant) {
+    pub(in crate::delivery) fn connected(
+        &mut self,
+        address: SocketAddr,
+        is_open: bool,
+        now: Instant,
+    ) {
         if is_open {
             self.0.remove(&address);
         } else {

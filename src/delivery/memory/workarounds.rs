@@ -1,0 +1,144 @@
+//! Deviations from the usual dialog that have helped with a server. Pure.
+
+use std::collections::HashMap;
+use std::fmt;
+use std::net::SocketAddr;
+use std::time::{Duration, Instant};
+
+use mxfleet_cluster::{Extension, Extensions};
+
+/// The servers that are remembered.
+const SERVERS_MAX: usize = 10_000;
+/// How long a workaround is used first. The fault may have been a coincidence.
+const FIRST_LIFETIME: Duration = Duration::from_hours(1);
+/// How long it is used if it is needed again. TLS is tried every hour, since it protects mail.
+const LIFETIME: Duration = Duration::from_hours(24);
+/// How long a workaround is kept that could not be tried, because the server refused the second
+/// connection. The next attempt comes within this time.
+const UNTRIED_LIFETIME: Duration = Duration::from_mins(10);
+
+/// Deviations from the usual dialog that a server needs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Workarounds {
+    /// Extensions that are not used.
+    pub without: Extensions,
+    /// RSET before each further message.
+    pub resets: bool,
+    /// A pause after the banner and the reply to EHLO, since more replies follow late.
+    pub waits: bool,
+    /// Old versions and ciphers of TLS.
+    pub old_tls: bool,
+    /// The most messages on one connection.
+    pub transactions_max: Option<u32>,
+}
+
+impl Workarounds {
+    pub(crate) fn lacks(self, extension: Extension) -> bool {
+        self.without.contains(extension)
+    }
+
+    #[must_use]
+    pub(crate) fn without(self, extension: Extension) -> Self {
+        Self { without: self.without.with(extension), ..self }
+    }
+
+    /// The same, but the extension is used again.
+    #[must_use]
+    pub(crate) fn with(self, extension: Extension) -> Self {
+        Self { without: self.without.except(extension), ..self }
+    }
+}
+
+impl fmt::Display for Workarounds {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let without = (!self.without.is_empty()).then(|| format!("without {}", self.without));
+        let resets = self.resets.then(|| "RSET before each message".to_owned());
+        let waits = self.waits.then(|| "waiting for late replies".to_owned());
+        let old_tls = self.old_tls.then(|| "outdated TLS".to_owned());
+        let limit = self.transactions_max.map(|max| format!("messages per connection: {max}"));
+        let all = [without, resets, waits, old_tls, limit];
+        let all: Vec<String> = all.into_iter().flatten().collect();
+        f.write_str(&all.join(", "))
+    }
+}
+
+/// The name and address of a server. What helps may depend on the name, which TLS sends.
+pub type ServerName = (String, SocketAddr);
+
+/// The workarounds that helped, and until when they are used.
+#[derive(Debug, Default)]
+pub(super) struct Known(HashMap<ServerName, (Workarounds, Instant)>);
+
+impl Known {
+    pub(super) fn get(&self, server: &ServerName, now: Instant) -> Option<(Workarounds, Instant)> {
+        self.0.get(server).copied().filter(|(_, until)| *until > now)
+    }
+
+    pub(super) fn learn(&mut self, server: &ServerName, helped: Workarounds, now: Instant) {
+        let before = self.0.get(server).map(|(before, _)| *before);
+        let allows_tls = !helped.lacks(Extension::StartTls) && !helped.lacks(Extension::Ehlo);
+        let is_long = before == Some(helped) && allows_tls;
+        self.keep(server, helped, now, if is_long { LIFETIME } else { FIRST_LIFETIME });
+    }
+
+    pub(super) fn suppose(&mut self, server: &ServerName, untried: Workarounds, now: Instant) {
+        self.keep(server, untried, now, UNTRIED_LIFETIME);
+    }
+
+    fn keep(
+        &mut self,
+        server: &ServerName,
+        workarounds: Workarounds,
+        now: Instant,
+        lifetime: Duration,
+    ) {
+        if self.0.len() >= SERVERS_MAX {
+            self.0.retain(|_, (_, until)| *until > now);
+        }
+        if self.0.len() >= SERVERS_MAX {
+            let first = self.0.iter().min_by_key(|(_, (_, until))| *until).map(|(key, _)| key);
+            if let Some(first) = first.cloned() {
+                self.0.remove(&first);
+            }
+        }
+        self.0.insert(server.clone(), (workarounds, now + lifetime));
+    }
+
+    pub(super) fn forget(&mut self, server: &ServerName) {
+        self.0.remove(server);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use Extension::{Ehlo, Pipelining, StartTls};
+
+    #[test]
+    fn workarounds_are_remembered_for_a_limited_number_of_servers_and_time() {
+        let mut known = Known::default();
+        let hop = |n: u16| ("mx.example.test".to_owned(), SocketAddr::from(([192, 0, 2, 1], n)));
+        let now = Instant::now();
+        let (slow, plain) =
+            (Workarounds::default().without(Pipelining), Workarounds::default().without(StartTls));
+        known.learn(&hop(1), plain, now);
+        known.learn(&hop(2), slow, now);
+        let helo = Workarounds::default().without(Ehlo);
+        known.learn(&hop(4), helo, now);
+        let later = now + FIRST_LIFETIME;
+        for (n, workarounds, next) in
+            [(1, plain, FIRST_LIFETIME), (2, slow, LIFETIME), (4, helo, FIRST_LIFETIME)]
+        {
+            assert_eq!(known.get(&hop(n), now), Some((workarounds, later)));
+            assert_eq!(known.get(&hop(n), later), None);
+            known.learn(&hop(n), workarounds, later);
+            assert_eq!(known.get(&hop(n), later), Some((workarounds, later + next)));
+        }
+        assert_eq!(known.get(&hop(3), now), None);
+        for n in 0..u16::try_from(SERVERS_MAX).unwrap() {
+            known.learn(&hop(10 + n), slow, later + Duration::from_secs(1));
+        }
+        assert_eq!(known.0.len(), SERVERS_MAX);
+        assert_eq!(known.get(&hop(1), later), None, "the first to expire was forgotten");
+    }
+}

@@ -1,0 +1,87 @@
+//! The customers' servers that this host has problems with, from the schedule and from the memory of
+//! servers.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::time::{Duration, Instant};
+
+use mxfleet_cluster::{Finding, ServerProblem, State};
+
+use crate::base::system::clock::{self, millis, wall_ms};
+use crate::delivery::memory::problem_kind;
+use crate::delivery::schedule;
+use crate::delivery::worker::QueueManager;
+
+impl QueueManager {
+    /// What this host knows about the customers' servers that it delivers to. A problem counts once
+    /// it lasts for `after`.
+    pub fn findings(&self, state: &State, after: Duration) -> BTreeMap<String, Finding> {
+        let now_ms = wall_ms();
+        let frozen = state.blacklist().frozen(now_ms).filter(|row| row.signs > 0);
+        let frozen: BTreeSet<&str> = frozen.map(|row| row.domain).collect();
+        let mut found = self.memory().findings(&frozen, after, now_ms);
+        add_problems(&mut found, self.problems(now_ms), after, now_ms);
+        found
+    }
+
+    /// The domains with queued mail whose servers reject this relay, or have failed several probes.
+    fn problems(&self, now_ms: u64) -> Vec<(String, ServerProblem)> {
+        let (mut rejecting, now) = (self.memory().rejecting(), clock::now());
+        self.schedule(|schedule| {
+            let queued = schedule::summary(schedule).filter(|row| row.messages > 0);
+            let problems = queued.filter_map(|row| {
+                let domain = row.destination.relayed_domain()?;
+                let problem = rejecting.remove(domain).or_else(|| {
+                    let failing = row.failing.filter(|failing| failing.dead)?;
+                    let lasts_ms = millis(now.saturating_duration_since(failing.since));
+                    let (kind, since_ms) =
+                        (problem_kind(&failing.failure), now_ms.saturating_sub(lasts_ms));
+                    Some(ServerProblem { kind, since_ms, reply: failing.error })
+                });
+                Some((domain.to_owned(), problem?))
+            });
+            problems.collect()
+        })
+    }
+}
+
+/// Add problems that keep all mail of a domain waiting. They override what else was `found`.
+pub fn add_problems(
+    found: &mut BTreeMap<String, Finding>,
+    problems: Vec<(String, ServerProblem)>,
+    after: Duration,
+    now_ms: u64,
+) {
+    for (domain, problem) in problems {
+        if problem.since_ms.saturating_add(millis(after)) <= now_ms {
+            found.insert(domain, Finding::Fails(problem));
+        } else {
+            found.remove(&domain); // it may be over soon, so nothing is known
+        }
+    }
+}
+
+/// Deliveries in progress, by domain: since when there was no result, and the time of the last one.
+#[derive(Debug, Default)]
+pub struct Silence(HashMap<String, (Instant, u64)>);
+
+impl Silence {
+    /// Domains to which a delivery is in progress without any result for `after`. Timeouts are much
+    /// longer than people want to wait.
+    pub fn domains(&mut self, queue: &QueueManager, after: Duration) -> Vec<String> {
+        let now = clock::now();
+        let domains: HashSet<String> = queue.schedule(|schedule| {
+            let running = schedule::summary(schedule).filter(|row| row.running > 0);
+            running.filter_map(|row| row.destination.relayed_domain().map(str::to_owned)).collect()
+        });
+        self.0.retain(|domain, _| domains.contains(domain));
+        let is_silent = |domain: &String| {
+            let last_ms = queue.memory().last_reply_ms(domain);
+            let since = self.0.entry(domain.clone()).or_insert((now, last_ms));
+            if since.1 != last_ms {
+                *since = (now, last_ms);
+            }
+            now.saturating_duration_since(since.0) >= after
+        };
+        domains.into_iter().filter(is_silent).collect()
+    }
+}

@@ -150,7 +150,7 @@ impl<'a> Run<'a> {
                     self.chunk(id, text.into());
                     Ok(())
                 });
-                sent.map(|()| CopyOf::Entry {
+                sent.map(|()| CopyOf::IndexEntry {
                     id,
                     hold: snapshot.hold,
                     updates: stored.updates,
@@ -165,7 +165,7 @@ impl<'a> Run<'a> {
         };
         match copied {
             Ok(copy) => {
-                let CopyOf::Entry { text, parts, .. } = &copy else { return Ok(()) };
+                let CopyOf::IndexEntry { text, parts, .. } = &copy else { return Ok(()) };
                 let (bytes, large) = (text.len() as u64, !parts.is_empty());
                 self.send(copy, bytes + RECORD_BYTES);
                 // Afterwards the scan finds that its other chunks here are no longer needed.

@@ -52,7 +52,7 @@ impl Writer {
     /// changed since it was read.
     fn ready(&mut self, what: &CopyOf) -> Result<Ready, bool> {
         match what {
-            CopyOf::Entry { id, snapshot, hold, updates, envelope, text, parts, from } => {
+            CopyOf::IndexEntry { id, snapshot, hold, updates, envelope, text, parts, from } => {
                 let index = self.shared.index.lock();
                 let same = index.get(*id) == Some(snapshot) && index.hold_of(*id) == *hold;
                 drop(index);
@@ -101,7 +101,7 @@ impl Writer {
     pub(super) fn copied(&mut self, copy: CopyOf, moved: &[Part], parts: &[Part], at: Location) {
         let mut index = self.shared.index.lock();
         match copy {
-            CopyOf::Entry { id, snapshot, hold, .. } => {
+            CopyOf::IndexEntry { id, snapshot, hold, .. } => {
                 if index.rehome(id, &snapshot, at, parts) {
                     index.hold_folded(id, hold);
                 }
@@ -118,13 +118,13 @@ impl Writer {
 impl CopyOf {
     fn id(&self) -> EntryId {
         match self {
-            Self::Entry { id, .. } | Self::Update { id, .. } | Self::Ending { id, .. } => *id,
+            Self::IndexEntry { id, .. } | Self::Update { id, .. } | Self::Ending { id, .. } => *id,
         }
     }
 
     fn text(&self) -> &[u8] {
         match self {
-            Self::Entry { text, .. } => text,
+            Self::IndexEntry { text, .. } => text,
             Self::Update { .. } | Self::Ending { .. } => &[],
         }
     }
@@ -133,7 +133,7 @@ impl CopyOf {
 /// An upper bound of the record's size.
 fn bytes_of(what: &CopyOf) -> u64 {
     match what {
-        CopyOf::Entry { updates, envelope, text, parts, .. } => {
+        CopyOf::IndexEntry { updates, envelope, text, parts, .. } => {
             let updates: u64 = updates.iter().map(|update| record::update_size(update) + 4).sum();
             updates + entry_bytes(envelope, text, parts.len())
         }

@@ -62,7 +62,7 @@ enum Slots {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Entry {
+pub(super) struct IndexEntry {
     /// The position of its `Message` or `Commit` record.
     pub(super) home: Location,
     /// Size of its text. Larger messages are not accepted.
@@ -72,7 +72,7 @@ pub(super) struct Entry {
     slots: Slots,
 }
 
-impl Entry {
+impl IndexEntry {
     /// An entry whose record is at `home`.
     pub(super) fn new(home: Location, bytes: u64, recipients: usize) -> Self {
         let slots = match recipients {
@@ -156,7 +156,7 @@ pub(super) struct Applied {
 /// All entries and segments.
 #[derive(Debug, Default)]
 pub(super) struct Index {
-    entries: BTreeMap<EntryId, Entry>,
+    entries: BTreeMap<EntryId, IndexEntry>,
     /// The chunks of large messages.
     parts: HashMap<EntryId, Box<[Part]>>,
     /// The latest change of the hold, for entries with one since their record was written.
@@ -169,7 +169,7 @@ pub(super) struct Index {
 }
 
 impl Index {
-    pub(super) fn get(&self, id: EntryId) -> Option<&Entry> {
+    pub(super) fn get(&self, id: EntryId) -> Option<&IndexEntry> {
         self.entries.get(&id)
     }
 
@@ -198,7 +198,7 @@ impl Index {
     }
 
     /// Add an entry. It replaces an older copy with the same ID.
-    pub(super) fn insert(&mut self, id: EntryId, mut entry: Entry, parts: &[Part]) {
+    pub(super) fn insert(&mut self, id: EntryId, mut entry: IndexEntry, parts: &[Part]) {
         let new = entry.home.segment;
         if let Some(old) = self.remove(id) {
             self.segments.replaced(old.home.segment, new);
@@ -268,7 +268,7 @@ impl Index {
     pub(super) fn rehome(
         &mut self,
         id: EntryId,
-        snapshot: &Entry,
+        snapshot: &IndexEntry,
         home: Location,
         parts: &[Part],
     ) -> bool {
@@ -352,7 +352,7 @@ impl Index {
         }
     }
 
-    fn remove(&mut self, id: EntryId) -> Option<Entry> {
+    fn remove(&mut self, id: EntryId) -> Option<IndexEntry> {
         let entry = self.entries.remove(&id)?;
         self.totals.subtract(entry.sums());
         if self.oldest == Some(id) {
@@ -371,14 +371,14 @@ impl Index {
         Some(entry)
     }
 
-    fn keep_record(&mut self, entry: &Entry, parts: &[Part]) {
+    fn keep_record(&mut self, entry: &IndexEntry, parts: &[Part]) {
         self.segments.keep(entry.home.segment, record_bytes(entry));
         for part in parts {
             self.segments.keep(part.segment, u64::from(part.size));
         }
     }
 
-    fn release_record(&mut self, entry: &Entry, parts: &[Part]) {
+    fn release_record(&mut self, entry: &IndexEntry, parts: &[Part]) {
         self.segments.release(entry.home.segment, record_bytes(entry));
         self.segments.text_died(entry.home.segment);
         for part in parts {
@@ -389,7 +389,7 @@ impl Index {
 }
 
 /// Live bytes of the entry's own record. Chunks are counted in their segments.
-fn record_bytes(entry: &Entry) -> u64 {
+fn record_bytes(entry: &IndexEntry) -> u64 {
     ENTRY_BYTES + entry.inline_bytes()
 }
 
@@ -424,13 +424,13 @@ mod tests {
 
     #[test]
     fn an_entry_with_one_recipient_is_small() {
-        assert!(size_of::<EntryId>() + size_of::<Entry>() <= 56);
+        assert!(size_of::<EntryId>() + size_of::<IndexEntry>() <= 56);
     }
 
     #[test]
     fn only_the_latest_update_is_needed() {
         let mut index = index();
-        index.insert(id(1), Entry::new(at(1, 4096), 100, 1), &[]);
+        index.insert(id(1), IndexEntry::new(at(1, 4096), 100, 1), &[]);
         let entry = ENTRY_BYTES + 100;
         assert_eq!(live(&index), [entry, 0, 0]);
         index.apply(id(1), LATER, at(2, 1)).unwrap();
@@ -449,7 +449,7 @@ mod tests {
     #[test]
     fn the_first_outcome_of_a_recipient_stands() {
         let mut index = index();
-        index.insert(id(1), Entry::new(at(1, 4096), 100, 2), &[]);
+        index.insert(id(1), IndexEntry::new(at(1, 4096), 100, 2), &[]);
         assert_eq!(index.apply(id(1), FAILED, at(1, 2)).map(|applied| applied.ends), Some(false));
         assert_eq!(index.apply(id(1), LATER, at(1, 3)), None);
         assert_eq!(index.stats().recipients, 1);
@@ -461,7 +461,7 @@ mod tests {
     fn a_moved_entry_keeps_later_updates() {
         let mut index = index();
         let part = |segment| Part { segment, offset: 1, size: 1000 };
-        index.insert(id(1), Entry::new(at(1, 4096), 2000, 2), &[part(1), part(2)]);
+        index.insert(id(1), IndexEntry::new(at(1, 4096), 2000, 2), &[part(1), part(2)]);
         index.apply(id(1), LATER, at(1, 9)).unwrap();
         let snapshot = index.get(id(1)).unwrap().clone();
         let second = UpdateItem::Deferred { recipient: 1, attempts: 1, due_us: 0, warned: true };
@@ -477,7 +477,7 @@ mod tests {
     #[test]
     fn holds_are_counted_once() {
         let mut index = index();
-        index.insert(id(1), Entry::new(at(1, 4096), 5, 1), &[]);
+        index.insert(id(1), IndexEntry::new(at(1, 4096), 5, 1), &[]);
         let (on, off) = (Hold::Operator, Hold::No);
         let handed = Hold::Outgoing { to: 2, held: false };
         for (hold, count) in [(on, 1), (on, 1), (off, 0), (on, 1), (handed, 0)] {

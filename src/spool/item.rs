@@ -20,7 +20,7 @@ pub(super) struct Item {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum What {
-    Entry(EntryItem),
+    IndexEntry(EntryItem),
     /// An update of an entry that was in segment `home`. `ends`: it ended the entry.
     Update {
         home: u32,
@@ -77,7 +77,7 @@ impl Item {
     /// Whether all chunks of an entry in its own segment are in `chunks`. Some can be missing after
     /// an unfinished sync.
     pub(super) fn is_complete(&self, segment: u32, chunks: &HashSet<u32>) -> bool {
-        let What::Entry(entry) = &self.what else { return true };
+        let What::IndexEntry(entry) = &self.what else { return true };
         let mut here = entry.parts.iter().filter(|part| part.segment == segment);
         here.all(|part| chunks.contains(&part.offset))
     }
@@ -87,7 +87,7 @@ impl Item {
 pub(super) fn read(at: u32, header: &RecordHeader, meta: &[u8]) -> Result<Option<Item>, Invalid> {
     let what = match header.kind {
         Kind::Chunk => return Ok(None),
-        Kind::Message | Kind::Commit => What::Entry(read_entry(header, meta).ok_or(Invalid)?),
+        Kind::Message | Kind::Commit => What::IndexEntry(read_entry(header, meta).ok_or(Invalid)?),
         Kind::Update => {
             let (home, update) = record::decode_update_meta(meta).ok_or(Invalid)?;
             What::Update { home, ends: header.ends, update: UpdateItem::from(&update) }
@@ -127,8 +127,8 @@ const TAG_GENERATED: u8 = 4;
 impl Item {
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
         out.push(match self.what {
-            What::Entry(EntryItem { generated: Some(_), .. }) => TAG_GENERATED,
-            What::Entry(_) => TAG_ENTRY,
+            What::IndexEntry(EntryItem { generated: Some(_), .. }) => TAG_GENERATED,
+            What::IndexEntry(_) => TAG_ENTRY,
             What::Update { .. } => TAG_UPDATE,
             What::Removal { .. } => TAG_REMOVAL,
         });
@@ -136,7 +136,7 @@ impl Item {
         out.extend_from_slice(&self.id.node().to_le_bytes());
         out.extend_from_slice(&self.at.to_le_bytes());
         match &self.what {
-            What::Entry(entry) => entry.encode(out),
+            What::IndexEntry(entry) => entry.encode(out),
             What::Update { home, ends, update } => {
                 out.extend_from_slice(&home.to_le_bytes());
                 out.push(u8::from(*ends));
@@ -152,11 +152,11 @@ impl Item {
         let id = EntryId::new(micros, input.u16()?)?;
         let at = input.u32()?;
         let what = match tag {
-            TAG_ENTRY => What::Entry(EntryItem::decode(input)?),
+            TAG_ENTRY => What::IndexEntry(EntryItem::decode(input)?),
             TAG_GENERATED => {
                 let entry = EntryItem::decode(input)?;
                 let generated = serde_json::from_slice(input.counted()?).ok()?;
-                What::Entry(EntryItem { generated: Some(generated), ..entry })
+                What::IndexEntry(EntryItem { generated: Some(generated), ..entry })
             }
             TAG_UPDATE => {
                 let (home, ends) = (input.u32()?, input.u8()? != 0);
@@ -275,7 +275,8 @@ mod tests {
             What::Update { home: 4, ends: false, update }
         };
         let report = EntryItem { generated: Some(generated), ..entry.clone() };
-        for what in [What::Entry(entry), What::Entry(report), update(false), update(true)] {
+        for what in [What::IndexEntry(entry), What::IndexEntry(report), update(false), update(true)]
+        {
             let item = Item { id: EntryId::new(5, 6).unwrap(), at: 7, what };
             let mut bytes = Vec::new();
             item.encode(&mut bytes);

@@ -14,7 +14,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
 use super::error::SpoolError;
 use super::format::{Kind, Location};
-use super::index::Entry;
+use super::index::IndexEntry;
 use super::record::{EntryChange, Part, RemovalReason};
 use super::state::StatusUpdate;
 use super::{EntryId, Hold};
@@ -118,9 +118,9 @@ pub(super) struct Copy {
 pub(super) enum CopyOf {
     /// An entry in the state of `snapshot`, with its updates. Its `parts` in segment `from` were
     /// sent before as chunks with the same ID.
-    Entry {
+    IndexEntry {
         id: EntryId,
-        snapshot: Entry,
+        snapshot: IndexEntry,
         hold: Option<Location>,
         updates: Vec<StatusUpdate>,
         envelope: Vec<u8>,

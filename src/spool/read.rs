@@ -9,7 +9,7 @@ use bytes::Bytes;
 use super::EntryId;
 use super::format::{Kind, Location, RECORD_HEADER_BYTES, RecordHeader};
 use super::fs::SpoolFile;
-use super::index::{Entry, Slot};
+use super::index::{IndexEntry, Slot};
 use super::record::{self, EntryMeta, Part};
 use super::shared::Shared;
 use super::state::StatusUpdate;
@@ -41,7 +41,7 @@ impl From<io::Error> for Fault {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Snapshot {
     pub(super) id: EntryId,
-    pub(super) entry: Entry,
+    pub(super) entry: IndexEntry,
     pub(super) hold: Option<Location>,
 }
 

@@ -18,7 +18,7 @@ use super::EntryId;
 use super::error::OpenError;
 use super::format::{Cut, HeaderError, Kind, Location, SEGMENT_HEADER_BYTES, SegmentHeader};
 use super::fs::{SpoolFile, SpoolFs};
-use super::index::{Entry, Index};
+use super::index::{Index, IndexEntry};
 use super::item::{self, EntryItem, Item, What};
 use super::quarantine;
 use super::scan::{Bad, Depth, Found, Scan, Tail};
@@ -369,10 +369,10 @@ impl Recovery<'_> {
         while let Some(Item { id, at, what }) = sidecar.item_at(&mut position) {
             let here = Location { segment: number, offset: at };
             match what {
-                What::Entry(entry) if self.has_ended(&entry) => {
+                What::IndexEntry(entry) if self.has_ended(&entry) => {
                     tracing::info!(%id, "obsolete record of a message ignored");
                 }
-                What::Entry(entry) => {
+                What::IndexEntry(entry) => {
                     self.damaged.remove(&id);
                     self.index.insert(id, indexed(&entry, here), &entry.parts);
                 }
@@ -448,8 +448,8 @@ pub(super) fn stored_sidecar(
     Sidecar::decode(bytes).filter(|sidecar| sidecar.segment == segment && sidecar.salt == salt)
 }
 
-fn indexed(item: &EntryItem, home: Location) -> Entry {
-    let mut entry = Entry::new(home, item.size, item.recipients());
+fn indexed(item: &EntryItem, home: Location) -> IndexEntry {
+    let mut entry = IndexEntry::new(home, item.size, item.recipients());
     entry.fold(item.hold, &item.updates);
     entry
 }

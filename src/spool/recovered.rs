@@ -74,7 +74,7 @@ impl Recovered {
 
     /// The entry of an item, unless it has ended or a newer copy exists.
     fn entry(&self, segment: u32, item: Item) -> Option<RecoveredEntry> {
-        let What::Entry(found) = item.what else { return None };
+        let What::IndexEntry(found) = item.what else { return None };
         let index = self.shared.index.lock();
         let home = Location { segment, offset: item.at };
         let entry = index.get(item.id).filter(|entry| entry.home == home)?;

@@ -3,7 +3,7 @@
 //! A copy keeps its ID, its envelope and the state of each recipient. It stays on hold until this
 //! host becomes its owner.
 
-use super::index::Entry;
+use super::index::IndexEntry;
 use super::queue::Request;
 use super::record::{EntryChange, RemovalReason};
 use super::state::{RecipientState, StatusUpdate, updates_for};
@@ -33,7 +33,7 @@ impl Spool {
 
     /// Why an entry is not delivered at the moment; `None` if there is none with this ID.
     pub fn hold_of(&self, id: EntryId) -> Option<Hold> {
-        self.handle.shared.index.lock().get(id).map(Entry::hold)
+        self.handle.shared.index.lock().get(id).map(IndexEntry::hold)
     }
 
     /// Whether a new message is being stored and copied. Its client has no reply yet.
@@ -49,7 +49,7 @@ impl Spool {
 
     /// The number of an entry's recipients without an outcome; 0 if there is no such entry.
     pub fn open_recipients(&self, id: EntryId) -> u64 {
-        self.handle.shared.index.lock().get(id).map_or(0, Entry::pending)
+        self.handle.shared.index.lock().get(id).map_or(0, IndexEntry::pending)
     }
 
     /// Change the hold of an entry. Durable after [`Spool::flush`].

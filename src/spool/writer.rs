@@ -18,7 +18,7 @@ use tokio::sync::oneshot;
 use super::active::Active;
 use super::error::SpoolError;
 use super::format::{Cut, Kind, Location, RECORD_HEADER_BYTES, RecordHeader};
-use super::index::{Entry, Index};
+use super::index::{Index, IndexEntry};
 use super::item::UpdateItem;
 use super::queue::{Commit, CopyOf, Pace, Receipt, Request};
 use super::record::{self, EntryChange, EntryMeta, Part};
@@ -56,9 +56,9 @@ pub(super) struct Writer {
 pub(super) enum Unsynced {
     Commit {
         id: EntryId,
-        entry: Entry,
+        entry: IndexEntry,
         parts: Vec<Part>,
-        answer: Answer,
+        answer: ReceiptSender,
     },
     Chunk {
         answer: Option<oneshot::Sender<Result<(), SpoolError>>>,
@@ -80,7 +80,7 @@ pub(super) enum Unsynced {
     Flush(oneshot::Sender<Result<(), SpoolError>>),
 }
 
-pub(super) type Answer = oneshot::Sender<Result<Receipt, SpoolError>>;
+pub(super) type ReceiptSender = oneshot::Sender<Result<Receipt, SpoolError>>;
 
 /// A change to be written after a segment failed.
 pub(super) enum Redo {
@@ -236,7 +236,7 @@ impl Writer {
             0 => text.len() as u64,
             _ => meta.parts.iter().map(|part| u64::from(part.size)).sum(),
         };
-        let mut entry = Entry::new(at, size, recipients);
+        let mut entry = IndexEntry::new(at, size, recipients);
         entry.fold(hold, &meta.updates.iter().map(UpdateItem::from).collect::<Vec<_>>());
         self.unsynced.push(Unsynced::Commit { id, entry, parts: meta.parts, answer });
         self.sync_needed = true;
@@ -285,7 +285,7 @@ impl Writer {
     }
 
     fn change_copy(&mut self, id: EntryId, owner: Option<u16>, change: EntryChange) {
-        let hold = self.shared.index.lock().get(id).map(Entry::hold);
+        let hold = self.shared.index.lock().get(id).map(IndexEntry::hold);
         let is_copy = hold.and_then(Hold::owner).is_some_and(|of| owner.is_none_or(|o| o == of));
         if let EntryChange::Update(StatusUpdate::Hold(new)) = &change
             && hold == Some(*new)

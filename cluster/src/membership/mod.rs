@@ -48,7 +48,7 @@ pub(crate) enum Role {
 
 /// One change of Raft's membership.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Step {
+pub(crate) enum MembershipChange {
     /// To any other voter.
     TransferLeadership,
     AddLearner(NodeId),
@@ -118,17 +118,17 @@ pub(crate) fn next_step(
     me: NodeId,
     voters_max: usize,
     leader_for_ms: u64,
-) -> Option<Step> {
+) -> Option<MembershipChange> {
     let find = |matches: &dyn Fn(&NodeId, &MemberView) -> bool| {
         nodes.iter().find(|(id, node)| matches(id, node)).map(|(id, _)| *id)
     };
     if let Some(id) = find(&|_, node| node.is_host && node.role.is_none()) {
-        return Some(Step::AddLearner(id));
+        return Some(MembershipChange::AddLearner(id));
     }
     if let Some(id) =
         find(&|id, node| *id != me && !node.is_host && node.role == Some(Role::Learner))
     {
-        return Some(Step::RemoveLearner(id));
+        return Some(MembershipChange::RemoveLearner(id));
     }
     let candidate = find(&|_, node| node.may_vote() && node.preferred)
         .or_else(|| find(&|_, node| node.may_vote()));
@@ -141,8 +141,10 @@ pub(crate) fn next_step(
     if nodes.get(&me).is_some_and(|node| !node.keeps_vote()) {
         // openraft cannot remove its own leader, so the next leader does it.
         return match find(&|id, node| *id != me && node.keeps_vote() && node.is_up()) {
-            Some(_) => (leader_for_ms >= LEADS_MS_MIN).then_some(Step::TransferLeadership),
-            None => candidate.map(Step::Promote),
+            Some(_) => {
+                (leader_for_ms >= LEADS_MS_MIN).then_some(MembershipChange::TransferLeadership)
+            }
+            None => candidate.map(MembershipChange::Promote),
         };
     }
     if nodes.values().filter(|node| node.keeps_vote()).count() > wanted {
@@ -150,11 +152,11 @@ pub(crate) fn next_step(
             .iter()
             .filter(|(id, node)| **id != me && node.keeps_vote())
             .max_by_key(|(id, node)| (!node.is_up(), !node.preferred, **id))
-            .map(|(id, _)| Step::Demote(*id));
+            .map(|(id, _)| MembershipChange::Demote(*id));
     }
     let up = candidate?;
     if voters < wanted {
-        return Some(Step::Promote(up));
+        return Some(MembershipChange::Promote(up));
     }
     let is_lost =
         |node: &MemberView| node.silent_ms.unwrap_or(u64::MAX).min(leader_for_ms) > LOST_MS;
@@ -162,7 +164,7 @@ pub(crate) fn next_step(
     let not_preferred = find(&|id, node| *id != me && node.votes() && !node.preferred);
     let is_preferred = nodes.get(&up).is_some_and(|node| node.preferred);
     let down = lost.or(if is_preferred { not_preferred } else { None })?;
-    Some(Step::Swap { up, down })
+    Some(MembershipChange::Swap { up, down })
 }
 
 /// The step by which a voter of a drained, retired or removed host loses its vote, if that is safe.
@@ -174,7 +176,7 @@ fn give_up_vote(
     me: NodeId,
     wanted: usize,
     candidate: Option<NodeId>,
-) -> Option<Step> {
+) -> Option<MembershipChange> {
     let voters = nodes.values().filter(|node| node.votes()).count();
     let up = nodes.values().filter(|node| node.votes() && node.is_up()).count();
     let mut leaving: Vec<(NodeId, &MemberView)> = nodes
@@ -187,9 +189,13 @@ fn give_up_vote(
     leaving.into_iter().find_map(|(down, node)| {
         // The process of a removed host exits by itself.
         let is_lost = !node.is_host || !node.is_up();
-        let swap = candidate.map(|up| Step::Swap { up, down });
+        let swap = candidate.map(|up| MembershipChange::Swap { up, down });
         let swap = swap.filter(|_| is_lost || is_quorum(up, voters, wanted));
-        let leave = if node.is_host { Step::Demote(down) } else { Step::RemoveVoter(down) };
+        let leave = if node.is_host {
+            MembershipChange::Demote(down)
+        } else {
+            MembershipChange::RemoveVoter(down)
+        };
         let leave = Some(leave).filter(|_| {
             voters > 1 && (is_lost || is_quorum(up.saturating_sub(1), voters - 1, wanted))
         });

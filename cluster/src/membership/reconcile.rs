@@ -7,7 +7,7 @@ use openraft::ChangeMembers;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 
-use super::{MemberView, Role, Step, leadership, next_step};
+use super::{MemberView, MembershipChange, Role, leadership, next_step};
 use crate::handle::Cluster;
 use crate::node::Node;
 use crate::node::network::progress;
@@ -43,7 +43,7 @@ pub(crate) async fn step(cluster: &Cluster) {
         let step = next_step(&views, node.id(), voters_max, leader_for_ms);
         let is_unfit =
             node.has_wrong_clock() && voters.len() > 1 && leader_for_ms >= WRONG_CLOCK_LEADS_MS;
-        match step.or(is_unfit.then_some(Step::TransferLeadership)) {
+        match step.or(is_unfit.then_some(MembershipChange::TransferLeadership)) {
             Some(step) => take(node, &state, step, voters).await,
             None => return,
         }
@@ -93,37 +93,37 @@ fn member_views(
 async fn take(
     node: &Node,
     state: &State,
-    step: Step,
+    step: MembershipChange,
     mut voters: BTreeSet<NodeId>,
 ) -> Result<(), String> {
     tracing::info!(?step, "changing the Raft membership");
     match step {
-        Step::TransferLeadership => {
+        MembershipChange::TransferLeadership => {
             let transferred = leadership::transfer(&node.forwarder.proposer).await;
             // If it failed, this node leads for a while before the next attempt.
             *node.leader_since.lock() = None;
             transferred
         }
-        Step::AddLearner(id) => {
+        MembershipChange::AddLearner(id) => {
             let Some(host) = state.hosts().get(id) else { return Ok(()) };
             let (name, address) = (host.name.clone(), host.address.clone());
             let peer = Peer { name, address, key: host.key };
             change(node, ChangeMembers::AddNodes(BTreeMap::from([(id, peer)]))).await
         }
-        Step::RemoveLearner(id) => {
+        MembershipChange::RemoveLearner(id) => {
             change(node, ChangeMembers::RemoveNodes(BTreeSet::from([id]))).await
         }
-        Step::Promote(up) => {
+        MembershipChange::Promote(up) => {
             voters.insert(up);
             change(node, ChangeMembers::ReplaceAllVoters(voters)).await
         }
-        Step::Swap { up, down } => {
+        MembershipChange::Swap { up, down } => {
             voters.insert(up);
             voters.remove(&down);
             require_quorum(node, &voters).await?;
             change(node, ChangeMembers::ReplaceAllVoters(voters)).await
         }
-        Step::Demote(down) | Step::RemoveVoter(down) => {
+        MembershipChange::Demote(down) | MembershipChange::RemoveVoter(down) => {
             voters.remove(&down);
             require_quorum(node, &voters).await?;
             change(node, ChangeMembers::ReplaceAllVoters(voters)).await

@@ -4,12 +4,16 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 
 use super::{
-    BTreeMap, LEADS_MS_MIN, LOST_MS, Member, MemberView, NodeId, Role, Step, UP_MS, voters_wanted,
-    votes_missing,
+    BTreeMap, LEADS_MS_MIN, LOST_MS, Member, MemberView, MembershipChange, NodeId, Role, UP_MS,
+    voters_wanted, votes_missing,
 };
 
 /// With a leader that was elected long ago.
-fn next_step(nodes: &BTreeMap<NodeId, MemberView>, me: NodeId, max: usize) -> Option<Step> {
+fn next_step(
+    nodes: &BTreeMap<NodeId, MemberView>,
+    me: NodeId,
+    max: usize,
+) -> Option<MembershipChange> {
     super::next_step(nodes, me, max, u64::MAX)
 }
 
@@ -29,37 +33,37 @@ fn fleet(voters: u64, learners: u64) -> BTreeMap<NodeId, MemberView> {
 fn a_new_host_becomes_a_learner_and_then_a_voter() {
     let mut nodes = fleet(1, 0);
     nodes.insert(2, member(None));
-    assert_eq!(next_step(&nodes, 1, 5), Some(Step::AddLearner(2)));
+    assert_eq!(next_step(&nodes, 1, 5), Some(MembershipChange::AddLearner(2)));
     nodes.insert(2, MemberView { lag_entries: Some(5000), ..member(Some(Role::Learner)) });
     assert_eq!(next_step(&nodes, 1, 5), None, "too far behind");
     nodes.insert(2, MemberView { silent_ms: None, ..member(Some(Role::Learner)) });
     assert_eq!(next_step(&nodes, 1, 5), None, "it never answered");
-    assert_eq!(next_step(&fleet(1, 1), 1, 5), Some(Step::Promote(2)));
+    assert_eq!(next_step(&fleet(1, 1), 1, 5), Some(MembershipChange::Promote(2)));
 }
 
 #[test]
 fn the_number_of_voters_is_odd_and_limited() {
     assert_eq!([1, 2, 3, 4, 5, 6, 50].map(|hosts| voters_wanted(hosts, 5)), [1, 2, 3, 3, 5, 5, 5]);
     assert_eq!(next_step(&fleet(3, 1), 1, 5), None);
-    assert_eq!(next_step(&fleet(3, 2), 1, 5), Some(Step::Promote(4)));
+    assert_eq!(next_step(&fleet(3, 2), 1, 5), Some(MembershipChange::Promote(4)));
     assert_eq!(next_step(&fleet(5, 3), 1, 5), None);
-    assert_eq!(next_step(&fleet(5, 0), 5, 3), Some(Step::Demote(4)));
+    assert_eq!(next_step(&fleet(5, 0), 5, 3), Some(MembershipChange::Demote(4)));
 }
 
 #[test]
 fn a_lost_or_removed_voter_is_replaced_if_possible() {
     let mut nodes = fleet(3, 1);
     nodes.insert(2, MemberView { silent_ms: Some(LOST_MS + 1), ..member(Some(Role::Voter)) });
-    assert_eq!(next_step(&nodes, 1, 5), Some(Step::Swap { up: 4, down: 2 }));
+    assert_eq!(next_step(&nodes, 1, 5), Some(MembershipChange::Swap { up: 4, down: 2 }));
     nodes.remove(&4);
     assert_eq!(next_step(&nodes, 1, 5), None);
     let gone = MemberView { is_host: false, ..member(Some(Role::Voter)) };
     let mut nodes = fleet(3, 0);
     nodes.insert(3, gone);
-    assert_eq!(next_step(&nodes, 1, 5), Some(Step::RemoveVoter(3)));
+    assert_eq!(next_step(&nodes, 1, 5), Some(MembershipChange::RemoveVoter(3)));
     let mut nodes = fleet(5, 1);
     nodes.insert(2, gone);
-    assert_eq!(next_step(&nodes, 1, 5), Some(Step::Swap { up: 6, down: 2 }));
+    assert_eq!(next_step(&nodes, 1, 5), Some(MembershipChange::Swap { up: 6, down: 2 }));
 }
 
 #[test]
@@ -71,19 +75,19 @@ fn a_leader_that_gives_up_its_vote_transfers_leadership_first() {
         let mut nodes = fleet(3, 1);
         nodes.insert(1, me);
         let soon = super::next_step(&nodes, 1, 5, LEADS_MS_MIN - 1);
-        assert!(!matches!(soon, Some(Step::TransferLeadership)), "{soon:?}");
-        assert_eq!(next_step(&nodes, 1, 5), Some(Step::TransferLeadership));
+        assert!(!matches!(soon, Some(MembershipChange::TransferLeadership)), "{soon:?}");
+        assert_eq!(next_step(&nodes, 1, 5), Some(MembershipChange::TransferLeadership));
         let silent = MemberView { silent_ms: Some(UP_MS + 1), ..member(Some(Role::Voter)) };
         nodes.extend([(2, silent), (3, drained)]);
         assert_ne!(
             next_step(&nodes, 1, 5),
-            Some(Step::TransferLeadership),
+            Some(MembershipChange::TransferLeadership),
             "there is no successor"
         );
     }
     let mut nodes = fleet(1, 1);
     nodes.insert(1, drained);
-    assert_eq!(next_step(&nodes, 1, 5), Some(Step::Promote(2)), "no other voter");
+    assert_eq!(next_step(&nodes, 1, 5), Some(MembershipChange::Promote(2)), "no other voter");
     nodes.remove(&2);
     assert_eq!(next_step(&nodes, 1, 5), None, "the last host keeps its vote");
 }
@@ -93,10 +97,10 @@ fn a_voter_of_a_drained_host_is_replaced_or_demoted() {
     let down = MemberView { gives_up_vote: true, ..member(Some(Role::Voter)) };
     let mut nodes = fleet(3, 1);
     nodes.insert(1, down);
-    assert_eq!(next_step(&nodes, 2, 5), Some(Step::Swap { up: 4, down: 1 }));
+    assert_eq!(next_step(&nodes, 2, 5), Some(MembershipChange::Swap { up: 4, down: 1 }));
     let mut nodes = fleet(3, 0);
     nodes.insert(1, down);
-    assert_eq!(next_step(&nodes, 2, 5), Some(Step::Demote(1)));
+    assert_eq!(next_step(&nodes, 2, 5), Some(MembershipChange::Demote(1)));
     nodes.insert(1, MemberView { gives_up_vote: true, ..member(Some(Role::Learner)) });
     assert_eq!(next_step(&nodes, 2, 5), None, "it is not promoted again");
 }
@@ -115,13 +119,13 @@ fn a_voter_keeps_its_vote_until_a_majority_of_the_others_answers() {
     nodes.insert(4, retired);
     assert_eq!(next_step(&nodes, 3, 5), None, "4 is out of service and cannot vote");
     nodes.insert(4, member(Some(Role::Learner)));
-    assert_eq!(next_step(&nodes, 3, 5), Some(Step::Swap { up: 4, down: 1 }));
+    assert_eq!(next_step(&nodes, 3, 5), Some(MembershipChange::Swap { up: 4, down: 1 }));
     nodes.insert(4, retired);
     nodes.insert(2, member(Some(Role::Voter)));
-    assert_eq!(next_step(&nodes, 3, 5), Some(Step::Demote(1)), "2 is back");
+    assert_eq!(next_step(&nodes, 3, 5), Some(MembershipChange::Demote(1)), "2 is back");
     // An operator drains the silent one as well: it is demoted first.
     nodes.insert(2, MemberView { gives_up_vote: true, ..silent });
-    assert_eq!(next_step(&nodes, 3, 5), Some(Step::Demote(2)));
+    assert_eq!(next_step(&nodes, 3, 5), Some(MembershipChange::Demote(2)));
 }
 
 #[test]
@@ -145,7 +149,7 @@ fn as_many_drained_hosts_as_possible_give_up_their_vote() {
 fn settle(nodes: &mut BTreeMap<NodeId, MemberView>, mut me: NodeId) {
     for _ in 0..60 {
         let Some(step) = next_step(nodes, me, 5) else { return };
-        if step == Step::TransferLeadership {
+        if step == MembershipChange::TransferLeadership {
             let next = nodes.iter().find(|(_, node)| node.keeps_vote() && node.is_up());
             me = *next.unwrap().0;
         }
@@ -157,19 +161,19 @@ fn settle(nodes: &mut BTreeMap<NodeId, MemberView>, mut me: NodeId) {
     panic!("the steps do not end: {nodes:#?}");
 }
 
-fn take(nodes: &mut BTreeMap<NodeId, MemberView>, step: Step) {
+fn take(nodes: &mut BTreeMap<NodeId, MemberView>, step: MembershipChange) {
     let mut set = |id, role| {
         nodes.insert(id, MemberView { role: Some(role), ..nodes[&id] });
     };
     match step {
-        Step::TransferLeadership => {}
-        Step::AddLearner(id) | Step::Demote(id) => set(id, Role::Learner),
-        Step::Promote(id) => set(id, Role::Voter),
-        Step::Swap { up, down } => {
+        MembershipChange::TransferLeadership => {}
+        MembershipChange::AddLearner(id) | MembershipChange::Demote(id) => set(id, Role::Learner),
+        MembershipChange::Promote(id) => set(id, Role::Voter),
+        MembershipChange::Swap { up, down } => {
             set(up, Role::Voter);
             set(down, Role::Learner);
         }
-        Step::RemoveVoter(id) | Step::RemoveLearner(id) => {
+        MembershipChange::RemoveVoter(id) | MembershipChange::RemoveLearner(id) => {
             nodes.remove(&id);
         }
     }
@@ -236,7 +240,7 @@ fn a_new_leader_waits_before_it_considers_a_voter_lost() {
         nodes.insert(2, MemberView { silent_ms, ..member(Some(Role::Voter)) });
         assert_eq!(super::next_step(&nodes, 1, 5, 0), None);
         assert_eq!(super::next_step(&nodes, 1, 5, LOST_MS), None);
-        let swap = Some(Step::Swap { up: 4, down: 2 });
+        let swap = Some(MembershipChange::Swap { up: 4, down: 2 });
         assert_eq!(super::next_step(&nodes, 1, 5, LOST_MS + 1), swap);
     }
 }
@@ -245,7 +249,7 @@ fn a_new_leader_waits_before_it_considers_a_voter_lost() {
 fn a_preferred_learner_takes_a_voters_place() {
     let mut nodes = fleet(3, 1);
     nodes.insert(4, MemberView { preferred: true, ..member(Some(Role::Learner)) });
-    assert_eq!(next_step(&nodes, 1, 5), Some(Step::Swap { up: 4, down: 2 }));
+    assert_eq!(next_step(&nodes, 1, 5), Some(MembershipChange::Swap { up: 4, down: 2 }));
 }
 
 #[test]
@@ -254,7 +258,7 @@ fn the_steps_end_in_every_fleet() {
         let mut nodes = fleet(voters, learners);
         for _ in 0..20 {
             match next_step(&nodes, 1, max) {
-                None | Some(Step::TransferLeadership) => break,
+                None | Some(MembershipChange::TransferLeadership) => break,
                 Some(step) => take(&mut nodes, step),
             }
         }

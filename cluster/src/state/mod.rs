@@ -98,7 +98,7 @@ pub struct State {
     domains: Domains,
     staged_domains: collections::Staging<Domain>,
     recipient_lists: recipients::RecipientLists,
-    answers: recipients::Answers,
+    answers: recipients::CalloutResults,
     blacklist: Blacklist,
     /// Derived from the settings.
     default_policy: DefaultPolicy,

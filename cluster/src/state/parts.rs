@@ -54,7 +54,7 @@ pub(crate) enum Part {
     Traffic(Vec<(String, CustomerTraffic)>),
     RecipientList(ListPiece),
     StagedRecipients(Staged<String>),
-    Answers(AnswersChunk),
+    CalloutResults(AnswersChunk),
     DomainAnswers(Vec<(Arc<str>, RecipientAnswer)>),
     BlacklistLeaves(Vec<(u32, Blob)>),
     ReturnPaths(ReturnPaths),
@@ -88,7 +88,7 @@ impl State {
             .chain(name_parts(self))
             .chain(self.recipient_lists.pieces().map(Part::RecipientList))
             .chain(self.recipient_lists.staged().map(Part::StagedRecipients))
-            .chain(self.answers.chunks().map(Part::Answers))
+            .chain(self.answers.chunks().map(Part::CalloutResults))
             .chain(in_pieces(self.answers.domains(), ROWS).map(Part::DomainAnswers))
             .chain(in_pieces(self.blacklist.leaves(), LEAVES).map(Part::BlacklistLeaves))
             .chain(self.return_paths.pieces(ROWS).map(Part::ReturnPaths))
@@ -137,7 +137,7 @@ impl State {
             Part::Traffic(rows) => self.traffic.absorb(rows),
             Part::RecipientList(piece) => self.recipient_lists.absorb(piece),
             Part::StagedRecipients(staged) => self.recipient_lists.absorb_staged(staged),
-            Part::Answers(chunk) => self.answers.absorb(chunk),
+            Part::CalloutResults(chunk) => self.answers.absorb(chunk),
             Part::DomainAnswers(rows) => self.answers.absorb_domains(rows),
             Part::BlacklistLeaves(leaves) => self.blacklist.absorb_leaves(leaves),
             Part::ReturnPaths(piece) => self.return_paths.absorb(piece),

@@ -25,10 +25,10 @@ pub(super) enum Cached {
 }
 
 #[derive(Debug)]
-pub(super) struct Cache(quick_cache::sync::Cache<Key, Entry, Bytes>);
+pub(super) struct Cache(quick_cache::sync::Cache<Key, CachedLookup, Bytes>);
 
 #[derive(Debug, Clone)]
-struct Entry {
+struct CachedLookup {
     /// The name servers that it is from. Others may have other answers.
     servers: ServerList,
     until: Instant,
@@ -39,8 +39,8 @@ struct Entry {
 #[derive(Debug, Clone)]
 struct Bytes;
 
-impl Weighter<Key, Entry> for Bytes {
-    fn weight(&self, _: &Key, entry: &Entry) -> u64 {
+impl Weighter<Key, CachedLookup> for Bytes {
+    fn weight(&self, _: &Key, entry: &CachedLookup) -> u64 {
         entry.bytes as u64
     }
 }
@@ -52,7 +52,8 @@ impl Cache {
     }
 
     pub(super) fn get(&self, servers: &ServerList, key: &Key) -> Option<Cached> {
-        let Entry { until, outcome, .. } = self.0.get(key).filter(|e| e.servers == *servers)?;
+        let CachedLookup { until, outcome, .. } =
+            self.0.get(key).filter(|e| e.servers == *servers)?;
         Some(if Instant::now() < until { Cached::Valid(outcome) } else { Cached::Expired(outcome) })
     }
 
@@ -61,6 +62,6 @@ impl Cache {
             Ok(answer) => ENTRY_BYTES + answer.bytes(),
             Err(error) => ENTRY_BYTES + error.name.len() + error.why.len(),
         };
-        self.0.insert(key, Entry { servers, until: Instant::now() + ttl, outcome, bytes });
+        self.0.insert(key, CachedLookup { servers, until: Instant::now() + ttl, outcome, bytes });
     }
 }

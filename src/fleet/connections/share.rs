@@ -28,7 +28,7 @@ pub(super) struct HostShares(HashMap<SocketAddr, Need>);
 
 /// The result of a step.
 #[derive(Debug, Default)]
-pub(super) struct Step {
+pub(super) struct ShareUpdate {
     /// What to propose.
     pub(super) reports: Vec<ConnectionReport>,
     /// Some share has become smaller: the queue manager must apply that.
@@ -79,8 +79,8 @@ impl HostShares {
         host: u64,
         loads: &[ServerLoad],
         now: Instant,
-    ) -> Step {
-        let mut step = Step::default();
+    ) -> ShareUpdate {
+        let mut step = ShareUpdate::default();
         let loads: HashMap<SocketAddr, &ServerLoad> =
             loads.iter().map(|load| (load.address, load)).collect();
         let short = loads.values().filter(|load| load.is_short).map(|load| load.address);

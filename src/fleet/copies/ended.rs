@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 
 use parking_lot::Mutex;
 
-use super::entries::{self, BYTES, Entry};
+use super::entries::{self, BYTES, IdSlot};
 use crate::base::telemetry::metrics::METRICS;
 use crate::spool::EntryId;
 
@@ -128,7 +128,7 @@ impl Ended {
                 });
                 is_done = bytes.as_chunks().0.iter().any(|entry| {
                     let is_valid =
-                        || matches!(entries::decode(entry, self.writer), Entry::Valid(_));
+                        || matches!(entries::decode(entry, self.writer), IdSlot::Valid(_));
                     entries::peek(entry).is_some_and(|id| look(id, &is_valid))
                 });
             }
@@ -151,10 +151,10 @@ impl Ended {
             let (mut newest_us, mut foreign, mut invalid) = (0, 0, 0);
             for entry in bytes.as_chunks().0 {
                 match entries::decode(entry, self.writer) {
-                    Entry::Valid(id) => newest_us = id.micros().max(newest_us),
-                    Entry::Unused => {}
-                    Entry::Foreign => foreign += 1,
-                    Entry::Damaged => invalid += 1,
+                    IdSlot::Valid(id) => newest_us = id.micros().max(newest_us),
+                    IdSlot::Unused => {}
+                    IdSlot::Foreign => foreign += 1,
+                    IdSlot::Damaged => invalid += 1,
                 }
             }
             let path = path.display();

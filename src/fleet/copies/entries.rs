@@ -10,7 +10,7 @@ pub(super) const BYTES: usize = 16;
 
 /// An entry that was read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Entry {
+pub(super) enum IdSlot {
     Valid(EntryId),
     /// Zeros: the space is reserved, or a power loss has interrupted the write.
     Unused,
@@ -39,14 +39,14 @@ pub(super) fn peek(bytes: &[u8; BYTES]) -> Option<EntryId> {
 }
 
 /// Check an entry that the host `writer` should have written.
-pub(super) fn decode(bytes: &[u8; BYTES], writer: u16) -> Entry {
+pub(super) fn decode(bytes: &[u8; BYTES], writer: u16) -> IdSlot {
     match peek(bytes) {
-        _ if *bytes == [0; BYTES] => Entry::Unused,
-        Some(id) if encode(id, writer) == *bytes => Entry::Valid(id),
+        _ if *bytes == [0; BYTES] => IdSlot::Unused,
+        Some(id) if encode(id, writer) == *bytes => IdSlot::Valid(id),
         Some(id) if encode(id, u16::from_le_bytes([bytes[10], bytes[11]])) == *bytes => {
-            Entry::Foreign
+            IdSlot::Foreign
         }
-        Some(_) | None => Entry::Damaged,
+        Some(_) | None => IdSlot::Damaged,
     }
 }
 
@@ -57,13 +57,13 @@ mod tests {
     #[test]
     fn an_entry_is_invalid_if_any_bit_differs_or_another_host_wrote_it() {
         let id = EntryId::new(1_780_000_000_000_000, 3).unwrap();
-        assert_eq!(decode(&encode(id, 2), 2), Entry::Valid(id));
-        assert_eq!(decode(&encode(id, 2), 1), Entry::Foreign);
-        assert_eq!(decode(&[0; BYTES], 2), Entry::Unused);
+        assert_eq!(decode(&encode(id, 2), 2), IdSlot::Valid(id));
+        assert_eq!(decode(&encode(id, 2), 1), IdSlot::Foreign);
+        assert_eq!(decode(&[0; BYTES], 2), IdSlot::Unused);
         for bit in 0..8 * BYTES {
             let mut bytes = encode(id, 2);
             bytes[bit / 8] ^= 1 << (bit % 8);
-            assert_eq!(decode(&bytes, 2), Entry::Damaged, "bit {bit}");
+            assert_eq!(decode(&bytes, 2), IdSlot::Damaged, "bit {bit}");
         }
     }
 }

@@ -12,7 +12,7 @@ use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use super::entries::{self, BYTES, Entry};
+use super::entries::{self, BYTES, IdSlot};
 use crate::base::smtp::Destination;
 use crate::spool::EntryId;
 
@@ -57,7 +57,7 @@ impl Part {
         let bytes = std::fs::read(path)?;
         let mut ids = Vec::new();
         for (end, entry) in (1..).zip(bytes.as_chunks().0) {
-            if let Entry::Valid(id) = entries::decode(entry, writer) {
+            if let IdSlot::Valid(id) = entries::decode(entry, writer) {
                 ids.push(id);
                 self.bytes = end * BYTES as u64;
             }

@@ -27,7 +27,7 @@ use crate::base::system::clock::wall_ms;
 use crate::base::system::gate::Pass;
 use crate::inbound::filter::{Link, Screening};
 use crate::inbound::policy::Decision;
-use crate::inbound::session::{Facts, Framed, LineReader, Outbox, Session, Step};
+use crate::inbound::session::{Facts, Framed, LineReader, Outbox, Session, SessionAction};
 
 /// Size of the read buffer for commands.
 const INPUT_BYTES_MIN: usize = 8 * 1024;
@@ -197,16 +197,18 @@ where
             self.message = None;
         }
         match step {
-            Step::Rcpt(rcpt) => self.rcpt(rcpt).await?,
-            Step::StartTls => self.start_tls().await?,
-            Step::Data(incoming) => self.data(incoming).await?,
-            Step::Chunk(chunk, incoming) => self.chunk(chunk, incoming).await?,
-            Step::Discard(bytes, reply) => {
+            SessionAction::Rcpt(rcpt) => self.rcpt(rcpt).await?,
+            SessionAction::StartTls => self.start_tls().await?,
+            SessionAction::Data(incoming) => self.data(incoming).await?,
+            SessionAction::Chunk(chunk, incoming) => self.chunk(chunk, incoming).await?,
+            SessionAction::Discard(bytes, reply) => {
                 self.discard(bytes).await?;
                 let step = self.session.reject(reply, &mut self.out);
                 self.check_end(&step)?;
             }
-            Step::Read | Step::Quit | Step::Close => self.check_end(&step)?,
+            SessionAction::Read | SessionAction::Quit | SessionAction::Close => {
+                self.check_end(&step)?
+            }
         }
         if self.session.mail_command().is_none() && !self.session.is_chunking() {
             self.screening = Screening::default();
@@ -215,10 +217,10 @@ where
     }
 
     /// Whether a step ends the connection.
-    pub(super) fn check_end(&self, step: &Step) -> Result<(), End> {
+    pub(super) fn check_end(&self, step: &SessionAction) -> Result<(), End> {
         match step {
-            Step::Quit => Err(End::Quit),
-            Step::Close => Err(End::Close),
+            SessionAction::Quit => Err(End::Quit),
+            SessionAction::Close => Err(End::Close),
             _ => Ok(()),
         }
     }

@@ -14,7 +14,7 @@ use super::message::{Message, NotAccepted};
 use crate::base::smtp::canned;
 use crate::base::smtp::command::Chunk;
 use crate::base::telemetry::metrics::METRICS;
-use crate::inbound::session::{Incoming, Step};
+use crate::inbound::session::{Incoming, SessionAction};
 
 impl<S, I> Conversation<'_, '_, '_, S, I>
 where
@@ -127,7 +127,7 @@ where
         Ok(())
     }
 
-    async fn open(&mut self, incoming: Box<Incoming>) -> Result<Message<I::Draft>, Step> {
+    async fn open(&mut self, incoming: Box<Incoming>) -> Result<Message<I::Draft>, SessionAction> {
         let due = self.text_is_due();
         Message::open(self.inbound, incoming, due)
             .await

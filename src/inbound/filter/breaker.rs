@@ -38,7 +38,7 @@ struct State {
 
 /// What to do with a message.
 #[derive(Debug, PartialEq, Eq)]
-enum Step {
+enum Admission {
     Ask,
     /// Ask only if the filter passes the test.
     Test,
@@ -68,9 +68,9 @@ impl Breaker {
         ask: impl Future<Output = Result<T, FilterError>>,
     ) -> Result<T, Failure> {
         let is_up = match self.next(Instant::now()) {
-            Step::Ask => true,
-            Step::Test => self.passes(within, test()).await,
-            Step::Skip => false,
+            Admission::Ask => true,
+            Admission::Test => self.passes(within, test()).await,
+            Admission::Skip => false,
         };
         if !is_up {
             self.count("skipped");
@@ -98,14 +98,14 @@ impl Breaker {
 
     /// After a pause, one message tests the filter, and the others are not checked until it has a
     /// result.
-    fn next(&self, now: Instant) -> Step {
+    fn next(&self, now: Instant) -> Admission {
         let mut state = self.state.lock();
         match state.paused_until {
-            None => Step::Ask,
-            Some(until) if now < until => Step::Skip,
+            None => Admission::Ask,
+            Some(until) if now < until => Admission::Skip,
             Some(_) => {
                 state.paused_until = Some(now + PAUSE);
-                Step::Test
+                Admission::Test
             }
         }
     }
@@ -200,7 +200,7 @@ mod tests {
             || ready((tokio::time::Instant::now() >= up).then_some(()).ok_or(FilterError::Busy));
         let crashed = breaker.run(WITHIN, test, ready::<Answer>(Err(FilterError::Busy))).await;
         assert_eq!(crashed, Err(Failure::Message("it is busy")));
-        assert_eq!(breaker.next(Instant::now()), Step::Ask);
+        assert_eq!(breaker.next(Instant::now()), Admission::Ask);
     }
 
     #[tokio::test(start_paused = true)]
@@ -212,10 +212,10 @@ mod tests {
         }
         assert_eq!(start.elapsed(), WITHIN + TEST_WAIT);
         let later = Instant::now() + PAUSE;
-        assert_eq!(breaker.next(later), Step::Test);
-        assert_eq!(breaker.next(later), Step::Skip, "another message is testing it");
+        assert_eq!(breaker.next(later), Admission::Test);
+        assert_eq!(breaker.next(later), Admission::Skip, "another message is testing it");
         assert!(breaker.passes(WITHIN, ready(Ok(()))).await);
-        assert_eq!(breaker.next(later), Step::Ask);
+        assert_eq!(breaker.next(later), Admission::Ask);
     }
 
     #[tokio::test(start_paused = true)]

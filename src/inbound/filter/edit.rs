@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use super::entry::{Entry, Origin, Reader};
+use super::entry::{HeaderField, Origin, Reader};
 use super::envelope::EnvelopeEdit;
 use super::error::FilterError;
 use super::field::Field;
@@ -67,7 +67,7 @@ impl Changes {
 /// there are, and how many of them a filter removes.
 pub(super) struct Editor {
     /// Each field, and whether it was removed. The lists below hold indexes of this one.
-    slots: Vec<(Entry, bool)>,
+    slots: Vec<(HeaderField, bool)>,
     /// All fields, from the top.
     order: Vec<usize>,
     /// For each name in lowercase, the fields that the filter counts, from the top.
@@ -77,7 +77,7 @@ pub(super) struct Editor {
 }
 
 impl Editor {
-    pub(super) fn new(entries: Vec<Entry>, reader: Reader) -> Self {
+    pub(super) fn new(entries: Vec<HeaderField>, reader: Reader) -> Self {
         let mut named = HashMap::<_, Vec<usize>>::new();
         for (slot, entry) in entries.iter().enumerate().filter(|(_, one)| one.is_seen_by(reader)) {
             named.entry(entry.field.name().to_ascii_lowercase()).or_default().push(slot);
@@ -96,7 +96,7 @@ impl Editor {
     }
 
     /// The fields, and whether one of the sender was changed or removed.
-    pub(super) fn finish(self) -> (Vec<Entry>, bool) {
+    pub(super) fn finish(self) -> (Vec<HeaderField>, bool) {
         let slots = self.order.iter().map(|slot| &self.slots[*slot]);
         let kept = slots.filter(|(_, is_removed)| !is_removed).map(|(entry, _)| entry.clone());
         (kept.collect(), self.is_edited)
@@ -120,7 +120,7 @@ impl Editor {
         }
         same.insert(rank, self.slots.len());
         self.order.insert(at, self.slots.len());
-        self.slots.push((Entry { field, origin: Origin::Filter }, false));
+        self.slots.push((HeaderField { field, origin: Origin::Filter }, false));
     }
 
     fn change(&mut self, name: &[u8], place: usize, field: Option<Field>) {

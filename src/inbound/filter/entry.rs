@@ -4,7 +4,7 @@ use super::field::Field;
 
 /// A field of a header.
 #[derive(Debug, Clone)]
-pub(super) struct Entry {
+pub(super) struct HeaderField {
     pub(super) field: Field,
     pub(super) origin: Origin,
 }
@@ -30,7 +30,7 @@ pub(super) enum Reader {
     Rspamd,
 }
 
-impl Entry {
+impl HeaderField {
     pub(super) fn is_seen_by(&self, reader: Reader) -> bool {
         self.origin != Origin::Received || reader == Reader::Rspamd
     }

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::edit::{Edit, Editor};
-use super::entry::{Entry, Origin, Reader};
+use super::entry::{HeaderField, Origin, Reader};
 use super::field::Field;
 use crate::base::smtp::Insertion;
 
@@ -13,7 +13,7 @@ const INSERTED_BYTES_MAX: usize = 64 * 1024;
 /// The fields of a message, from the top.
 #[derive(Debug, Default)]
 pub(super) struct Header {
-    entries: Vec<Entry>,
+    entries: Vec<HeaderField>,
     /// Whether a field of the stored text was changed or removed.
     is_edited: bool,
 }
@@ -32,7 +32,7 @@ pub(super) struct Stored {
 impl Header {
     /// The header of a stored text, which begins with our Received field.
     pub(super) fn new(stored: Bytes) -> Self {
-        let entries = Field::split(stored).enumerate().map(|(number, field)| Entry {
+        let entries = Field::split(stored).enumerate().map(|(number, field)| HeaderField {
             field,
             origin: if number == 0 { Origin::Received } else { Origin::Sender },
         });
@@ -42,7 +42,8 @@ impl Header {
     /// Set the fields that this relay puts before the stored text.
     pub(super) fn set_own(&mut self, fields: String) {
         let old = self.entries.iter().take_while(|entry| entry.origin == Origin::Own).count();
-        let new = Field::split(fields.into()).map(|field| Entry { field, origin: Origin::Own });
+        let new =
+            Field::split(fields.into()).map(|field| HeaderField { field, origin: Origin::Own });
         self.entries.splice(..old, new);
     }
 
@@ -68,7 +69,7 @@ impl Header {
         let mut stored =
             Stored { text: Vec::new(), is_changed: self.is_edited, insertions: Vec::new() };
         let mut room = INSERTED_BYTES_MAX;
-        for Entry { field, origin } in &self.entries {
+        for HeaderField { field, origin } in &self.entries {
             match origin {
                 Origin::Own => {}
                 Origin::Received | Origin::Sender => stored.text.extend_from_slice(field.stuffed()),

@@ -1,8 +1,8 @@
 //! The SMTP server as a state machine. It turns a command line into a reply and the next step.
 //! Pure: no I/O, no clock.
 //!
-//! The connection splits its input with [`LineReader`] and executes each [`Step`]. The text of a
-//! message goes through [`Text`], not through the session.
+//! The connection splits its input with [`LineReader`] and executes each [`SessionAction`].
+//! The text of a message goes through [`Text`], not through the session.
 
 mod forged;
 mod header;
@@ -46,7 +46,7 @@ pub struct Facts {
 
 /// What the connection must do after a line.
 #[derive(Debug)]
-pub enum Step {
+pub enum SessionAction {
     /// Send the replies and read the next line.
     Read,
     /// Check this recipient and call [`Session::decide`].
@@ -121,7 +121,7 @@ impl Session {
     }
 
     /// Handle one line, without its CRLF.
-    pub fn line(&mut self, line: &[u8], facts: &Facts, out: &mut Outbox) -> Step {
+    pub fn line(&mut self, line: &[u8], facts: &Facts, out: &mut Outbox) -> SessionAction {
         self.commands = self.commands.saturating_add(1);
         let utf8 = self.transaction.as_ref().is_some_and(|t| t.mail.parameters.smtputf8);
         let command = command::parse(line, utf8);
@@ -145,7 +145,7 @@ impl Session {
         }
     }
 
-    fn command(&mut self, command: Command, facts: &Facts, out: &mut Outbox) -> Step {
+    fn command(&mut self, command: Command, facts: &Facts, out: &mut Outbox) -> SessionAction {
         match command {
             Command::Rcpt(rcpt) => self.rcpt(rcpt, out),
             Command::Mail(mail) => self.mail(mail, facts, out),
@@ -164,7 +164,7 @@ impl Session {
             Command::StartTls => self.start_tls(facts, out),
             Command::Quit => {
                 out.canned(canned::BYE);
-                Step::Quit
+                SessionAction::Quit
             }
             Command::Unsupported => self.reject(canned::UNSUPPORTED, out),
             Command::Foreign => Self::close(canned::FOREIGN, out),
@@ -173,17 +173,23 @@ impl Session {
 
     /// EHLO and HELO end the transaction (RFC 5321 section 4.1.4). No command may be pipelined
     /// after them (RFC 2920 section 3.1).
-    fn hello(&mut self, name: String, extended: bool, facts: &Facts, out: &mut Outbox) -> Step {
+    fn hello(
+        &mut self,
+        name: String,
+        extended: bool,
+        facts: &Facts,
+        out: &mut Outbox,
+    ) -> SessionAction {
         if facts.buffered {
             return Self::close(canned::TALKED_EARLY, out);
         }
         self.reset();
         self.helo = Some(Helo { name, extended });
         out.line(250, self.server.hello(extended, facts.tls && self.tls.is_none()));
-        Step::Read
+        SessionAction::Read
     }
 
-    fn mail(&mut self, mail: Mail, facts: &Facts, out: &mut Outbox) -> Step {
+    fn mail(&mut self, mail: Mail, facts: &Facts, out: &mut Outbox) -> SessionAction {
         let limits = self.server.limits();
         if self.helo.is_none() {
             return self.reject(canned::NEED_HELO, out);
@@ -209,7 +215,7 @@ impl Session {
         respond(canned::MAIL_OK, out)
     }
 
-    fn rcpt(&mut self, rcpt: Rcpt, out: &mut Outbox) -> Step {
+    fn rcpt(&mut self, rcpt: Rcpt, out: &mut Outbox) -> SessionAction {
         if self.chunking {
             return self.reject(canned::AFTER_BDAT, out);
         }
@@ -221,7 +227,7 @@ impl Session {
             Some(t) if t.accepted >= self.server.limits().recipients_max || !t.has_room(&rcpt) => {
                 respond(canned::TOO_MANY_RECIPIENTS, out)
             }
-            Some(_) => Step::Rcpt(rcpt),
+            Some(_) => SessionAction::Rcpt(rcpt),
         }
     }
 
@@ -256,8 +262,12 @@ impl Session {
         self.transaction.as_ref().map_or(&[], |transaction| &transaction.recipients)
     }
 
-    /// Reply to the recipient of [`Step::Rcpt`] with the policy's decision.
-    pub fn decide(&mut self, decision: Result<Recipient, Reply>, out: &mut Outbox) -> Step {
+    /// Reply to the recipient of [`SessionAction::Rcpt`] with the policy's decision.
+    pub fn decide(
+        &mut self,
+        decision: Result<Recipient, Reply>,
+        out: &mut Outbox,
+    ) -> SessionAction {
         match (decision, &mut self.transaction) {
             (Ok(recipient), Some(transaction)) => {
                 transaction.add(recipient);
@@ -275,7 +285,7 @@ impl Session {
 
     /// Accept a return path that somebody verifies. Its message will be rejected, so it must be the
     /// only recipient.
-    pub fn accept_without_message(&mut self, out: &mut Outbox) -> Step {
+    pub fn accept_without_message(&mut self, out: &mut Outbox) -> SessionAction {
         match &mut self.transaction {
             Some(transaction) if transaction.recipients.is_empty() => {
                 transaction.only_bounces = true;
@@ -287,28 +297,28 @@ impl Session {
 
     /// DATA ends a group of pipelined commands (RFC 2920 section 3.1). A client that sends text
     /// before our 354 does not read replies.
-    fn data(&mut self, facts: &Facts, out: &mut Outbox) -> Step {
+    fn data(&mut self, facts: &Facts, out: &mut Outbox) -> SessionAction {
         if facts.buffered {
             return Self::close(canned::TALKED_EARLY, out);
         }
         match self.incoming() {
-            Ok(incoming) => Step::Data(incoming),
+            Ok(incoming) => SessionAction::Data(incoming),
             Err(_) if self.deferred => respond(canned::SPOOL_FULL, out),
             Err(reply) => self.reject(reply, out),
         }
     }
 
     /// The chunk follows BDAT even if we reject it (RFC 3030 section 2).
-    fn bdat(&mut self, chunk: Chunk) -> Step {
+    fn bdat(&mut self, chunk: Chunk) -> SessionAction {
         if self.chunking {
-            return Step::Chunk(chunk, None);
+            return SessionAction::Chunk(chunk, None);
         }
         match self.incoming() {
             Ok(incoming) => {
                 self.chunking = true;
-                Step::Chunk(chunk, Some(incoming))
+                SessionAction::Chunk(chunk, Some(incoming))
             }
-            Err(reply) => Step::Discard(chunk.bytes, reply),
+            Err(reply) => SessionAction::Discard(chunk.bytes, reply),
         }
     }
 
@@ -340,7 +350,7 @@ impl Session {
         Ok(Box::new(Incoming { transaction, helo, ip: self.ip, protocol, tls, mx_name }))
     }
 
-    fn start_tls(&mut self, facts: &Facts, out: &mut Outbox) -> Step {
+    fn start_tls(&mut self, facts: &Facts, out: &mut Outbox) -> SessionAction {
         if self.tls.is_some() {
             return self.reject(canned::TLS_ALREADY, out);
         }
@@ -354,7 +364,7 @@ impl Session {
             return Self::close(canned::TALKED_EARLY, out);
         }
         out.canned(canned::START_TLS);
-        Step::StartTls
+        SessionAction::StartTls
     }
 
     /// TLS is established, and the session starts again (RFC 3207 section 4.2). `mx_name` is the
@@ -373,23 +383,23 @@ impl Session {
     }
 
     /// The message is rejected after its text.
-    pub fn reject_message(&mut self, reply: Canned, out: &mut Outbox) -> Step {
+    pub fn reject_message(&mut self, reply: Canned, out: &mut Outbox) -> SessionAction {
         self.chunking = false;
         self.reject(reply, out)
     }
 
     /// A filter has rejected the message.
-    pub fn reject_filtered(&mut self, reply: &Reply, out: &mut Outbox) -> Step {
+    pub fn reject_filtered(&mut self, reply: &Reply, out: &mut Outbox) -> SessionAction {
         self.chunking = false;
         self.reject_with(reply, out)
     }
 
-    fn reject_with(&mut self, reply: &Reply, out: &mut Outbox) -> Step {
+    fn reject_with(&mut self, reply: &Reply, out: &mut Outbox) -> SessionAction {
         match self.count_error() {
             Some(last_reply) => Self::close(last_reply, out),
             None => {
                 out.reply(reply);
-                Step::Read
+                SessionAction::Read
             }
         }
     }
@@ -400,7 +410,7 @@ impl Session {
     }
 
     /// Reply with an error. Too many errors end the session.
-    pub fn reject(&mut self, reply: Canned, out: &mut Outbox) -> Step {
+    pub fn reject(&mut self, reply: Canned, out: &mut Outbox) -> SessionAction {
         match self.count_error() {
             Some(last_reply) => Self::close(last_reply, out),
             None => respond(reply, out),
@@ -408,9 +418,9 @@ impl Session {
     }
 
     /// Reply and end the session.
-    pub fn close(reply: Canned, out: &mut Outbox) -> Step {
+    pub fn close(reply: Canned, out: &mut Outbox) -> SessionAction {
         out.canned(reply);
-        Step::Close
+        SessionAction::Close
     }
 
     fn count_error(&mut self) -> Option<Canned> {
@@ -425,9 +435,9 @@ impl Session {
     }
 }
 
-fn respond(reply: Canned, out: &mut Outbox) -> Step {
+fn respond(reply: Canned, out: &mut Outbox) -> SessionAction {
     out.canned(reply);
-    Step::Read
+    SessionAction::Read
 }
 
 #[cfg(test)]

@@ -14,10 +14,10 @@ fn facts() -> Facts {
 }
 
 /// The reply and next step for a line. Recipients are accepted.
-fn send(session: &mut Session, line: &str, facts: &Facts) -> (String, Step) {
+fn send(session: &mut Session, line: &str, facts: &Facts) -> (String, SessionAction) {
     let mut out = Outbox::default();
     let mut step = session.line(line.as_bytes(), facts, &mut out);
-    if let Step::Rcpt(Rcpt { to: Some(address), parameters }) = step {
+    if let SessionAction::Rcpt(Rcpt { to: Some(address), parameters }) = step {
         let (notify, orcpt) = (parameters.notify, parameters.orcpt);
         step = session.decide(Ok(Recipient { address, notify, orcpt }), &mut out);
     }
@@ -34,7 +34,7 @@ fn envelope(session: &mut Session) {
 fn data_completes_the_envelope_and_ends_the_transaction() {
     let mut session = session();
     envelope(&mut session);
-    let (_, Step::Data(mut incoming)) = send(&mut session, "DATA", &facts()) else {
+    let (_, SessionAction::Data(mut incoming)) = send(&mut session, "DATA", &facts()) else {
         panic!("no DATA")
     };
     let envelope = incoming.take_envelope(7, HeaderFields::default(), None);
@@ -59,7 +59,7 @@ fn a_repeated_recipient_is_accepted_and_stored_once() {
     ] {
         assert!(send(&mut session, line, &facts()).0.starts_with("250"), "{line}");
     }
-    let (_, Step::Data(mut incoming)) = send(&mut session, "DATA", &facts()) else {
+    let (_, SessionAction::Data(mut incoming)) = send(&mut session, "DATA", &facts()) else {
         panic!("no DATA")
     };
     let kept = incoming.take_envelope(7, HeaderFields::default(), None).recipients;
@@ -76,7 +76,7 @@ fn no_command_may_be_pipelined_after_one_that_ends_its_group() {
         envelope(&mut session);
         let (reply, step) = send(&mut session, line, &buffered);
         assert_eq!(reply, canned::TALKED_EARLY.line(), "{line}");
-        assert!(matches!(step, Step::Close), "{line}");
+        assert!(matches!(step, SessionAction::Close), "{line}");
     }
 }
 
@@ -97,11 +97,11 @@ fn a_pipelined_envelope_is_deferred_as_a_whole_while_the_spool_is_full() {
 fn starttls_resets_the_session() {
     let mut session = session();
     envelope(&mut session);
-    assert!(matches!(send(&mut session, "STARTTLS", &facts()).1, Step::StartTls));
+    assert!(matches!(send(&mut session, "STARTTLS", &facts()).1, SessionAction::StartTls));
     session.secured("TLSv1.3", Some("mx-a.relay.test".to_owned()));
     assert_eq!(send(&mut session, "MAIL FROM:<a@b.test>", &facts()).0, canned::NEED_HELO.line());
     envelope(&mut session);
-    let (_, Step::Data(mut incoming)) = send(&mut session, "DATA", &facts()) else {
+    let (_, SessionAction::Data(mut incoming)) = send(&mut session, "DATA", &facts()) else {
         panic!("no DATA")
     };
     assert!(incoming.trace("mx1", None, &"x", 0).contains("with ESMTPS id x"));
@@ -116,7 +116,9 @@ fn the_received_field_does_not_disclose_other_recipients() {
     let mut session = session();
     envelope(&mut session);
     send(&mut session, "RCPT TO:<secret@customer.test>", &facts());
-    let (_, Step::Data(incoming)) = send(&mut session, "DATA", &facts()) else { panic!("no DATA") };
+    let (_, SessionAction::Data(incoming)) = send(&mut session, "DATA", &facts()) else {
+        panic!("no DATA")
+    };
     assert!(!incoming.trace("mx1", None, &"x", 0).contains("customer.test"));
 }
 
@@ -125,11 +127,11 @@ fn a_stopping_node_only_finishes_messages_between_chunks() {
     let stopping = Facts { stopping: true, ..facts() };
     let mut session = session();
     envelope(&mut session);
-    assert!(matches!(send(&mut session, "BDAT 1", &facts()).1, Step::Chunk(_, Some(_))));
-    assert!(matches!(send(&mut session, "BDAT 1", &stopping).1, Step::Chunk(_, None)));
+    assert!(matches!(send(&mut session, "BDAT 1", &facts()).1, SessionAction::Chunk(_, Some(_))));
+    assert!(matches!(send(&mut session, "BDAT 1", &stopping).1, SessionAction::Chunk(_, None)));
     let (reply, step) = send(&mut session, "NOOP", &stopping);
     assert_eq!(reply, canned::STOPPING.line());
-    assert!(matches!(step, Step::Close));
+    assert!(matches!(step, SessionAction::Close));
 }
 
 #[test]
@@ -161,7 +163,7 @@ fn the_memory_of_an_envelope_is_limited() {
     let taken = long_recipients(&mut session);
     assert!((100..=64 * 1024 / 490).contains(&taken), "{taken}");
     let (_, step) = send(&mut session, "DATA", &facts());
-    assert!(matches!(step, Step::Data(_)), "earlier recipients get the message");
+    assert!(matches!(step, SessionAction::Data(_)), "earlier recipients get the message");
 }
 
 #[test]

@@ -55,7 +55,7 @@ pub(crate) struct AnswersChunk {
 
 /// See the module.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Answers {
+pub(crate) struct CalloutResults {
     rows: Sharded<Arc<str>, RecipientAnswer>,
     known: Ring<Arc<str>, KNOWN_MAX>,
     unknown: Ring<Arc<str>, UNKNOWN_MAX>,
@@ -63,7 +63,7 @@ pub(crate) struct Answers {
     domains: Sharded<Arc<str>, RecipientAnswer>,
 }
 
-impl Answers {
+impl CalloutResults {
     /// Set the secret of the fleet, so that attackers cannot choose the leaf of an address.
     pub(crate) fn set_seed(&mut self, seed: u64) {
         let before = std::mem::replace(&mut self.rows, Sharded::seeded(seed));
@@ -72,7 +72,7 @@ impl Answers {
         }
     }
 
-    /// Answers in the largest leaf.
+    /// Results in the largest leaf.
     #[cfg(test)]
     pub(crate) fn leaf_rows_max(&self) -> usize {
         self.rows.leaf_rows_max()
@@ -184,7 +184,7 @@ mod tests {
 
     #[test]
     fn a_dictionary_attack_does_not_drop_positive_answers() {
-        let mut answers = Answers::default();
+        let mut answers = CalloutResults::default();
         answers.put("jane@x.test", answer(true));
         answers.put("u0@x.test", answer(true));
         for n in 0..UNKNOWN_MAX + 1000 {
@@ -193,7 +193,7 @@ mod tests {
         assert_eq!(answers.get("jane@x.test"), Some(&answer(true)));
         assert_eq!(answers.get("u0@x.test"), None, "the oldest is dropped");
         assert!(answers.remove("u9000@x.test") && !answers.remove("u9000@x.test"));
-        let mut copy = Answers::default();
+        let mut copy = CalloutResults::default();
         answers.chunks().for_each(|chunk| copy.absorb(chunk));
         assert!(copy.chunks().eq(answers.chunks()));
         for n in 0..1000 {

@@ -6,7 +6,7 @@ mod lists;
 mod observations;
 
 pub use answers::RecipientAnswer;
-pub(super) use answers::{Answers, AnswersChunk};
+pub(super) use answers::{AnswersChunk, CalloutResults};
 pub use commands::RecipientsCommand;
 pub use lists::RecipientList;
 pub(super) use lists::{ListPiece, RecipientLists};

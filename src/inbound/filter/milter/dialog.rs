@@ -6,7 +6,7 @@ use tokio::net::{TcpStream, UnixStream};
 
 use super::answer::{self, Ending, Next, Stop};
 use super::opening::{self, Context, Opening};
-use super::packet::{self, DATA_BYTES_MAX, Negotiated, Step};
+use super::packet::{self, DATA_BYTES_MAX, MilterEvent, Negotiated};
 use crate::base::smtp::dots::Unstuffer;
 use crate::base::smtp::{Enhanced, Recipient, Reply};
 use crate::inbound::filter::entry::Reader;
@@ -25,7 +25,7 @@ pub(super) struct Dialog {
     out: Vec<u8>,
     negotiated: Negotiated,
     /// The kind of step of which the milter needs no more.
-    skipped: Option<Step>,
+    skipped: Option<MilterEvent>,
 }
 
 impl Dialog {
@@ -136,7 +136,12 @@ impl Dialog {
     }
 
     /// Send a step, and read the answer if there is one.
-    async fn step(&mut self, context: Context<'_>, step: Step, data: &[u8]) -> Result<(), Stop> {
+    async fn step(
+        &mut self,
+        context: Context<'_>,
+        step: MilterEvent,
+        data: &[u8],
+    ) -> Result<(), Stop> {
         let is_answered = self.queue(context, step, data) && self.negotiated.answers(step);
         if is_answered || self.out.len() >= DATA_BYTES_MAX {
             self.flush().await?;
@@ -148,7 +153,7 @@ impl Dialog {
     }
 
     /// Returns whether the milter wants the step. It gets the macros in any case.
-    fn queue(&mut self, context: Context<'_>, step: Step, data: &[u8]) -> bool {
+    fn queue(&mut self, context: Context<'_>, step: MilterEvent, data: &[u8]) -> bool {
         if !self.negotiated.knows(step) {
             return false;
         }
@@ -162,7 +167,7 @@ impl Dialog {
         is_wanted
     }
 
-    fn wants(&self, step: Step) -> bool {
+    fn wants(&self, step: MilterEvent) -> bool {
         self.negotiated.wants(step) && self.skipped != Some(step)
     }
 

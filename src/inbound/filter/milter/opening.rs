@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use super::packet::{self, Negotiated, Step};
+use super::packet::{self, MilterEvent, Negotiated};
 use crate::base::smtp::command::Mail;
 use crate::base::smtp::{Address, BodyType, Notify, Recipient, Ret};
 
@@ -56,7 +56,7 @@ pub(super) struct Context<'a> {
 
 impl Context<'_> {
     /// The data of the packet with the macros of a step; `None` if it has none.
-    pub(super) fn macros(self, step: Step, negotiated: &Negotiated) -> Option<Vec<u8>> {
+    pub(super) fn macros(self, step: MilterEvent, negotiated: &Negotiated) -> Option<Vec<u8>> {
         let stage = step.stage?;
         let names = negotiated.macros[stage].as_deref().unwrap_or(DEFAULT_MACROS[stage]);
         let mut data = vec![step.command];

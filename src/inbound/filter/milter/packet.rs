@@ -25,7 +25,7 @@ const STAGES: usize = 7;
 
 /// A step of the dialog.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Step {
+pub(super) struct MilterEvent {
     pub(super) command: u8,
     /// Its flags in the negotiation: the filter does not want it, or does not answer it.
     unwanted: u32,
@@ -34,19 +34,19 @@ pub(super) struct Step {
     pub(super) stage: Option<usize>,
 }
 
-const fn step(command: u8, unwanted: u32, unanswered: u32, stage: Option<usize>) -> Step {
-    Step { command, unwanted, unanswered, stage }
+const fn step(command: u8, unwanted: u32, unanswered: u32, stage: Option<usize>) -> MilterEvent {
+    MilterEvent { command, unwanted, unanswered, stage }
 }
 
-pub(super) const CONNECT: Step = step(b'C', 0x1, 0x1000, Some(0));
-pub(super) const HELO: Step = step(b'H', 0x2, 0x2000, Some(1));
-pub(super) const MAIL: Step = step(b'M', 0x4, 0x4000, Some(2));
-pub(super) const RCPT: Step = step(b'R', 0x8, 0x8000, Some(3));
-pub(super) const DATA: Step = step(b'T', 0x200, 0x1_0000, Some(4));
-pub(super) const HEADER: Step = step(b'L', 0x20, 0x80, None);
-pub(super) const HEADER_END: Step = step(b'N', 0x40, 0x4_0000, Some(6));
-pub(super) const BODY: Step = step(b'B', 0x10, 0x8_0000, None);
-pub(super) const END: Step = step(b'E', 0, 0, Some(5));
+pub(super) const CONNECT: MilterEvent = step(b'C', 0x1, 0x1000, Some(0));
+pub(super) const HELO: MilterEvent = step(b'H', 0x2, 0x2000, Some(1));
+pub(super) const MAIL: MilterEvent = step(b'M', 0x4, 0x4000, Some(2));
+pub(super) const RCPT: MilterEvent = step(b'R', 0x8, 0x8000, Some(3));
+pub(super) const DATA: MilterEvent = step(b'T', 0x200, 0x1_0000, Some(4));
+pub(super) const HEADER: MilterEvent = step(b'L', 0x20, 0x80, None);
+pub(super) const HEADER_END: MilterEvent = step(b'N', 0x40, 0x4_0000, Some(6));
+pub(super) const BODY: MilterEvent = step(b'B', 0x10, 0x8_0000, None);
+pub(super) const END: MilterEvent = step(b'E', 0, 0, Some(5));
 
 /// What both sides support.
 #[derive(Debug, Default)]
@@ -80,17 +80,17 @@ impl Negotiated {
     }
 
     /// Whether the filter's version of the protocol has this step.
-    pub(super) fn knows(&self, step: Step) -> bool {
+    pub(super) fn knows(&self, step: MilterEvent) -> bool {
         step != DATA || self.version >= 4
     }
 
     /// Whether the filter wants it.
-    pub(super) fn wants(&self, step: Step) -> bool {
+    pub(super) fn wants(&self, step: MilterEvent) -> bool {
         self.steps & step.unwanted == 0
     }
 
     /// Whether the filter answers it.
-    pub(super) fn answers(&self, step: Step) -> bool {
+    pub(super) fn answers(&self, step: MilterEvent) -> bool {
         self.steps & step.unanswered == 0
     }
 

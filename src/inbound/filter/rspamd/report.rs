@@ -31,7 +31,7 @@ pub(in crate::inbound::filter) struct Report {
 }
 
 #[derive(Deserialize)]
-struct Answer {
+struct ScanResult {
     action: String,
     score: Option<f64>,
     /// The score from which on Rspamd rejects.
@@ -46,7 +46,7 @@ struct Answer {
 
 /// Read the JSON of `/checkv2`.
 pub(in crate::inbound::filter) fn read(json: &[u8]) -> Result<Report, FilterError> {
-    let answer: Answer =
+    let answer: ScanResult =
         serde_json::from_slice(json).map_err(|error| FilterError::invalid(error.to_string()))?;
     let score = answer.score.unwrap_or_default();
     let name = answer.action.replace('_', " ");

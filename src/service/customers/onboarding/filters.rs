@@ -1,13 +1,13 @@
 //! Steps for spam filters, and for mailcow, which contains one.
 
-use super::guide::{Guide, Step, Values};
+use super::guide::{Guide, Instruction, Values};
 use crate::service::probe::Obstacle::{Address, Authentication, Later};
 
 /// See the documentation of Rspamd's module `external_relay`.
 pub(super) fn rspamd(values: Values<'_>) -> Guide {
     let quoted = values.each(|address| format!("\"{address}\"")).join(", ");
     let mut steps = vec![
-        Step::new(
+        Instruction::new(
             "Check the address of the original sender instead of ours",
             "With Rspamd 3.7 or later, write this to /etc/rspamd/local.d/external_relay.conf and \
              restart Rspamd. SPF, DMARC and blocklists then use the address in our Received field:",
@@ -24,7 +24,7 @@ pub(super) fn rspamd(values: Values<'_>) -> Guide {
         .solves(&[Authentication, Address]),
     ];
     let if_only_mx = [
-        Step::new(
+        Instruction::new(
             "With older versions: skip one server for all mail",
             "Older versions, such as the one in Debian 12, can only skip a fixed number of \
              servers. Use this instead if all your mail arrives through us:",
@@ -39,7 +39,7 @@ pub(super) fn rspamd(values: Values<'_>) -> Guide {
             "}",
         ])
         .solves(&[Authentication, Address]),
-        Step::new(
+        Instruction::new(
             "Turn off greylisting if it delays mail",
             "Write this to /etc/rspamd/local.d/greylist.conf if all your mail arrives through us:",
         )
@@ -56,7 +56,7 @@ pub(super) fn rspamd(values: Values<'_>) -> Guide {
 pub(super) fn spamassassin(values: Values<'_>) -> Guide {
     let all = values.joined(" ");
     let steps = vec![
-        Step::new(
+        Instruction::new(
             "Trust our Received fields",
             "Add these lines to /etc/spamassassin/local.cf, and restart the program that runs \
              SpamAssassin. Blocklists then check the address of the original sender, and SPF no \
@@ -72,7 +72,7 @@ pub(super) fn spamassassin(values: Values<'_>) -> Guide {
 /// See "Forwarding Hosts" in mailcow's administration.
 pub(super) fn mailcow(values: Values<'_>) -> Guide {
     let steps = vec![
-        Step::new(
+        Instruction::new(
             "Add our addresses to the forwarding hosts",
             "In the mailcow UI, log in as administrator, open the configuration, and select \
              \"Forwarding Hosts\". Add each of these addresses. Mail from them is not checked \

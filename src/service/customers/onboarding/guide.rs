@@ -14,11 +14,11 @@ pub struct Guide {
     /// The name of the product.
     pub server: String,
     /// The steps, in order.
-    pub steps: Vec<Step>,
+    pub steps: Vec<Instruction>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Step {
+pub struct Instruction {
     /// What it achieves.
     pub title: String,
     /// What to do.
@@ -53,12 +53,12 @@ impl Values<'_> {
 }
 
 impl Guide {
-    pub(super) fn new(id: &str, server: &str, steps: Vec<Step>) -> Self {
+    pub(super) fn new(id: &str, server: &str, steps: Vec<Instruction>) -> Self {
         Self { id: id.to_owned(), server: server.to_owned(), steps }
     }
 }
 
-impl Step {
+impl Instruction {
     pub(super) fn new(title: &str, text: &str) -> Self {
         let (title, text) = (title.to_owned(), text.to_owned());
         Self { title, text, lines: Vec::new(), solves: Vec::new() }

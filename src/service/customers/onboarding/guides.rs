@@ -56,7 +56,7 @@ fn likely_server(name: &str) -> Option<&'static str> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::Step;
+    use super::super::Instruction;
     use super::*;
 
     fn all() -> Vec<Guide> {
@@ -72,7 +72,7 @@ mod tests {
             assert!(lines.contains("192.0.2.1"), "{guide:#?}");
             // Microsoft 365 accepts no IPv6 addresses.
             assert_eq!(lines.contains("2001:db8::1"), guide.id != "microsoft-365", "{guide:#?}");
-            let solves = |step: &Step| step.solves.contains(&Obstacle::Authentication);
+            let solves = |step: &Instruction| step.solves.contains(&Obstacle::Authentication);
             assert!(guide.steps.iter().any(solves), "{guide:#?}");
         }
     }

@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use super::guide::{Guide, Step, Values};
+use super::guide::{Guide, Instruction, Values};
 use crate::service::probe::Obstacle::{Address, Authentication, Later};
 
 pub(super) const MICROSOFT_365: &str = "microsoft-365";
@@ -14,7 +14,7 @@ pub(super) fn microsoft_365(values: Values<'_>) -> Guide {
     let v4: Vec<IpAddr> = values.addresses.iter().copied().filter(IpAddr::is_ipv4).collect();
     let v4 = Values { addresses: &v4, ..values }.joined(",");
     let mut steps = vec![
-        Step::new(
+        Instruction::new(
             "Add an inbound connector for our addresses",
             "With it, Exchange Online skips our address and checks SPF and DMARC for the address \
              of the original sender (Enhanced Filtering for Connectors). Run this in Exchange \
@@ -28,7 +28,7 @@ pub(super) fn microsoft_365(values: Values<'_>) -> Guide {
     ];
     if values.addresses.iter().any(IpAddr::is_ipv6) {
         steps.push(
-            Step::new(
+            Instruction::new(
                 "Turn off IPv6 for your domain",
                 "A connector accepts only IPv4 addresses, so mail that we deliver over IPv6 would \
                  bypass it:",
@@ -38,7 +38,7 @@ pub(super) fn microsoft_365(values: Values<'_>) -> Guide {
         );
     }
     steps.push(
-        Step::new(
+        Instruction::new(
             "Write to us if Microsoft has blocked one of our addresses",
             "The reply is then 550 5.7.606 to 5.7.649, \"banned sending IP\". Only we can request \
              the removal, so please send us the reply.",
@@ -47,7 +47,7 @@ pub(super) fn microsoft_365(values: Values<'_>) -> Guide {
     );
     if !values.is_backup {
         steps.push(
-            Step::new(
+            Instruction::new(
                 "Optional: reject mail that bypasses us",
                 "Do this only when we are the only MX of all your domains, not a backup MX, and \
                  nothing else sends mail directly to Microsoft 365. From then on, add each new \
@@ -66,21 +66,21 @@ pub(super) fn google_workspace(values: Values<'_>) -> Guide {
         false => "unless we are the only MX of all your domains",
     };
     let steps = vec![
-        Step::new(
+        Instruction::new(
             "Open the inbound gateway",
             "In the Google Admin console, go to Apps > Google Workspace > Gmail > Spam, Phishing \
              and Malware. Select your top-level organization, scroll to \"Inbound gateway\" and \
              click Edit.",
         )
         .solves(&[Authentication, Address, Later]),
-        Step::new(
+        Instruction::new(
             "Add our addresses",
             "Enable the gateway. Under \"Gateway IPs\", add each of these addresses. Gmail then \
              makes no SPF and DMARC checks for mail from them:",
         )
         .lines(values.each(ToString::to_string))
         .solves(&[Authentication, Address, Later]),
-        Step::new(
+        Instruction::new(
             "Check the options and save",
             &format!(
                 "Select \"Automatically detect external IP\" and \"Require TLS for connections \

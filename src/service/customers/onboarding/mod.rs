@@ -13,7 +13,7 @@ mod hosts;
 mod servers;
 mod text;
 
-pub use self::guide::{Guide, Step};
+pub use self::guide::{Guide, Instruction};
 pub use self::guides::{guides, likely_first, solving};
 pub use self::hosts::{DeliveryHost, DeliveryHosts};
 pub use self::text::{conclusion, render, render_guides};

@@ -2,21 +2,21 @@
 
 use std::net::IpAddr;
 
-use super::guide::{Guide, Step, Values};
+use super::guide::{Guide, Instruction, Values};
 use crate::service::probe::Obstacle::{Address, Authentication, Later};
 
 /// See Microsoft's documentation of `Set-TransportConfig` and `New-ReceiveConnector`.
 pub(super) fn exchange(values: Values<'_>) -> Guide {
     let quoted = values.each(|address| format!("\"{address}\"")).join(",");
     let steps = vec![
-        Step::new(
+        Instruction::new(
             "Add our addresses to your internal SMTP servers",
             "Sender ID and connection filtering then ignore our addresses and check the one of the \
              original sender. Run this in the Exchange Management Shell:",
         )
         .lines([format!("Set-TransportConfig -InternalSMTPServers @{{Add={quoted}}}")])
         .solves(&[Authentication, Address]),
-        Step::new(
+        Instruction::new(
             "Add a receive connector without limits per sender",
             "By default, Exchange accepts few connections from one address and delays replies. \
              Replace SERVER with the name of your server:",
@@ -36,14 +36,14 @@ pub(super) fn exchange(values: Values<'_>) -> Guide {
 /// One table serves SMTP access restrictions, postscreen and the limits of anvil.
 pub(super) fn postfix(values: Values<'_>) -> Guide {
     let steps = vec![
-        Step::new(
+        Instruction::new(
             "List our addresses",
             "Write these lines to /etc/postfix/mail-relay.cidr. Do not add our addresses to \
              mynetworks: that would let us send mail through your server.",
         )
         .lines(values.each(|address| format!("{} permit", network(address))))
         .solves(&[Authentication, Address, Later]),
-        Step::new(
+        Instruction::new(
             "Accept us before other checks",
             "In /etc/postfix/main.cf, put check_client_access directly after \
              reject_unauth_destination, before blocklists (reject_rbl_client) and policy services \
@@ -58,7 +58,7 @@ pub(super) fn postfix(values: Values<'_>) -> Guide {
             "    reject_rbl_client zen.spamhaus.org, check_policy_service unix:private/policyd-spf",
         ])
         .solves(&[Authentication, Address, Later]),
-        Step::new(
+        Instruction::new(
             "Exempt us from postscreen and from limits per client",
             "Add this to /etc/postfix/main.cf, then run `postfix reload`:",
         )
@@ -67,13 +67,13 @@ pub(super) fn postfix(values: Values<'_>) -> Guide {
             "smtpd_client_event_limit_exceptions = $mynetworks, cidr:/etc/postfix/mail-relay.cidr",
         ])
         .solves(&[Address, Later]),
-        Step::new(
+        Instruction::new(
             "If policyd-spf is used elsewhere, too: skip the SPF check",
             "Add this to /etc/postfix-policyd-spf-python/policyd-spf.conf:",
         )
         .lines([format!("Whitelist = {}", values.each(network).join(","))])
         .solves(&[Authentication]),
-        Step::new(
+        Instruction::new(
             "If you use OpenDMARC: ignore our connections",
             "Add these lines to the file that IgnoreHosts in /etc/opendmarc.conf names, and \
              restart opendmarc:",
@@ -87,7 +87,7 @@ pub(super) fn postfix(values: Values<'_>) -> Guide {
 /// The file belongs to Debian's configuration of Exim.
 pub(super) fn exim(values: Values<'_>) -> Guide {
     let steps = vec![
-        Step::new(
+        Instruction::new(
             "Exempt us from blocklists and SPF",
             "With the configuration of Debian and Ubuntu, add these lines to \
              /etc/exim4/host_local_deny_exceptions. With your own configuration, add the addresses \
@@ -96,7 +96,7 @@ pub(super) fn exim(values: Values<'_>) -> Guide {
         )
         .lines(values.each(ToString::to_string))
         .solves(&[Authentication, Address]),
-        Step::new(
+        Instruction::new(
             "If you use greylistd: do not delay us",
             "Add the same lines to /etc/greylistd/whitelist-hosts.",
         )

@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use super::{DeliveryHosts, Guide, Step};
+use super::{DeliveryHosts, Guide, Instruction};
 use crate::service::customers::mail::paragraph;
 use crate::service::probe::Obstacle;
 
@@ -73,7 +73,7 @@ pub fn conclusion(obstacle: Option<Obstacle>) -> &'static str {
 }
 
 /// A step with its number. Lines to copy are never wrapped.
-fn numbered(number: usize, step: &Step) -> String {
+fn numbered(number: usize, step: &Instruction) -> String {
     let mut text = format!("\n{number}. {}\n", step.title);
     for line in paragraph(&step.text).lines() {
         let _ = writeln!(text, "   {line}");

@@ -25,7 +25,7 @@ const PAYLOAD: [u8; 32] = [0; 32];
 
 /// The meaning of a reply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Answer {
+pub(super) enum HopResult {
     /// A router: the hop limit was reached.
     Passed,
     /// The destination: the port is closed.
@@ -40,7 +40,7 @@ pub(super) async fn send(
     to: IpAddr,
     hops: u8,
     within: Duration,
-) -> io::Result<Option<(IpAddr, Answer, Duration)>> {
+) -> io::Result<Option<(IpAddr, HopResult, Duration)>> {
     let socket = open(to, hops)?;
     let sent = Instant::now();
     socket.send(&PAYLOAD).await?;
@@ -80,7 +80,7 @@ fn open(to: IpAddr, hops: u8) -> io::Result<UdpSocket> {
 }
 
 /// The next reply in the error queue; `None` if it does not come from a router or the destination.
-fn read(socket: RawFd) -> io::Result<Option<(IpAddr, Answer)>> {
+fn read(socket: RawFd) -> io::Result<Option<(IpAddr, HopResult)>> {
     let (mut returned, mut control) =
         ([0; PAYLOAD.len()], cmsg_space!(sock_extended_err, sockaddr_in6));
     let mut place = [IoSliceMut::new(&mut returned)];
@@ -109,29 +109,29 @@ fn ip_v4(from: sockaddr_in) -> IpAddr {
 }
 
 /// RFC 792, RFC 1812 section 5.2.7.
-fn answer_v4(error: &sock_extended_err) -> Option<Answer> {
+fn answer_v4(error: &sock_extended_err) -> Option<HopResult> {
     match (error.ee_origin, error.ee_type, error.ee_code) {
         (origin, _, _) if origin != SO_EE_ORIGIN_ICMP => None,
-        (_, 11, 0) => Some(Answer::Passed),
-        (_, 3, 3) => Some(Answer::Reached),
-        (_, 3, 0 | 6 | 11) => Some(Answer::Refused("no route to the network")),
-        (_, 3, 1 | 7 | 12) => Some(Answer::Refused("no route to the host")),
-        (_, 3, 9 | 10 | 13) => Some(Answer::Refused("blocked by a filter")),
-        (_, 3, _) => Some(Answer::Refused("unreachable from here")),
+        (_, 11, 0) => Some(HopResult::Passed),
+        (_, 3, 3) => Some(HopResult::Reached),
+        (_, 3, 0 | 6 | 11) => Some(HopResult::Refused("no route to the network")),
+        (_, 3, 1 | 7 | 12) => Some(HopResult::Refused("no route to the host")),
+        (_, 3, 9 | 10 | 13) => Some(HopResult::Refused("blocked by a filter")),
+        (_, 3, _) => Some(HopResult::Refused("unreachable from here")),
         _ => None,
     }
 }
 
 /// RFC 4443 section 3.
-fn answer_v6(error: &sock_extended_err) -> Option<Answer> {
+fn answer_v6(error: &sock_extended_err) -> Option<HopResult> {
     match (error.ee_origin, error.ee_type, error.ee_code) {
         (origin, _, _) if origin != SO_EE_ORIGIN_ICMP6 => None,
-        (_, 3, 0) => Some(Answer::Passed),
-        (_, 1, 4) => Some(Answer::Reached),
-        (_, 1, 0) => Some(Answer::Refused("no route to the network")),
-        (_, 1, 3) => Some(Answer::Refused("no route to the host")),
-        (_, 1, 1 | 5 | 6) => Some(Answer::Refused("blocked by a filter")),
-        (_, 1, _) => Some(Answer::Refused("unreachable from here")),
+        (_, 3, 0) => Some(HopResult::Passed),
+        (_, 1, 4) => Some(HopResult::Reached),
+        (_, 1, 0) => Some(HopResult::Refused("no route to the network")),
+        (_, 1, 3) => Some(HopResult::Refused("no route to the host")),
+        (_, 1, 1 | 5 | 6) => Some(HopResult::Refused("blocked by a filter")),
+        (_, 1, _) => Some(HopResult::Refused("unreachable from here")),
         _ => None,
     }
 }
@@ -154,13 +154,13 @@ mod tests {
 
     #[test]
     fn replies_of_routers_are_interpreted() {
-        assert_eq!(answer_v4(&error(SO_EE_ORIGIN_ICMP, 11, 0)), Some(Answer::Passed));
-        assert_eq!(answer_v4(&error(SO_EE_ORIGIN_ICMP, 3, 3)), Some(Answer::Reached));
+        assert_eq!(answer_v4(&error(SO_EE_ORIGIN_ICMP, 11, 0)), Some(HopResult::Passed));
+        assert_eq!(answer_v4(&error(SO_EE_ORIGIN_ICMP, 3, 3)), Some(HopResult::Reached));
         assert_eq!(answer_v4(&error(SO_EE_ORIGIN_ICMP, 4, 0)), None);
         assert_eq!(answer_v4(&error(SO_EE_ORIGIN_ICMP6, 3, 3)), None);
-        assert_eq!(answer_v6(&error(SO_EE_ORIGIN_ICMP6, 3, 0)), Some(Answer::Passed));
-        assert_eq!(answer_v6(&error(SO_EE_ORIGIN_ICMP6, 1, 4)), Some(Answer::Reached));
-        let forbidden = Some(Answer::Refused("blocked by a filter"));
+        assert_eq!(answer_v6(&error(SO_EE_ORIGIN_ICMP6, 3, 0)), Some(HopResult::Passed));
+        assert_eq!(answer_v6(&error(SO_EE_ORIGIN_ICMP6, 1, 4)), Some(HopResult::Reached));
+        let forbidden = Some(HopResult::Refused("blocked by a filter"));
         assert_eq!(answer_v4(&error(SO_EE_ORIGIN_ICMP, 3, 13)), forbidden);
         assert_eq!(answer_v6(&error(SO_EE_ORIGIN_ICMP6, 1, 1)), forbidden);
     }
@@ -170,7 +170,7 @@ mod tests {
         for ip in ["127.0.0.1", "::1"] {
             let ip: IpAddr = ip.parse().unwrap();
             let reply = send(ip, 9, Duration::from_secs(5)).await.unwrap().unwrap();
-            assert_eq!((reply.0, reply.1), (ip, Answer::Reached));
+            assert_eq!((reply.0, reply.1), (ip, HopResult::Reached));
         }
     }
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tokio::task::JoinSet;
 
-use self::datagram::Answer;
+use self::datagram::HopResult;
 use super::ping::port;
 use super::report::{Details, Finding, milliseconds};
 use crate::delivery::client::Grade;
@@ -27,7 +27,7 @@ const WAIT: Duration = Duration::from_millis(900);
 struct Hop {
     number: u8,
     /// Who replied, the meaning, and the time.
-    reply: Option<(IpAddr, Answer, Duration)>,
+    reply: Option<(IpAddr, HopResult, Duration)>,
 }
 
 /// The path to a server, and whether its SMTP port is open. Routers that are not `shown` appear
@@ -63,7 +63,7 @@ async fn hops(to: IpAddr) -> io::Result<Vec<Hop>> {
                 Err(_) => Hop { number, reply: None },
             };
             hops.push(hop);
-            if hop.reply.is_some_and(|(_, answer, _)| answer != Answer::Passed) {
+            if hop.reply.is_some_and(|(_, answer, _)| answer != HopResult::Passed) {
                 return Ok(hops);
             }
         }
@@ -106,11 +106,11 @@ fn row(hop: &Hop, shown: &impl Fn(IpAddr) -> bool) -> Finding {
     };
     let took = milliseconds(time_us);
     match answer {
-        Answer::Passed => Finding::new(details, None, &format!("{who}, {took}")),
-        Answer::Reached => {
+        HopResult::Passed => Finding::new(details, None, &format!("{who}, {took}")),
+        HopResult::Reached => {
             Finding::new(details, Some(Grade::Good), &format!("{who}, {took}: the server"))
         }
-        Answer::Refused(why) => {
+        HopResult::Refused(why) => {
             Finding::new(details, Some(Grade::Fair), &format!("{who}, {took}: {why}"))
         }
     }
@@ -120,7 +120,7 @@ fn row(hop: &Hop, shown: &impl Fn(IpAddr) -> bool) -> Finding {
 mod tests {
     use super::*;
 
-    fn at(number: u8, reply: Option<(&str, Answer)>) -> Hop {
+    fn at(number: u8, reply: Option<(&str, HopResult)>) -> Hop {
         let after = Duration::from_micros(1230);
         Hop { number, reply: reply.map(|(ip, answer)| (ip.parse().unwrap(), answer, after)) }
     }
@@ -133,10 +133,10 @@ mod tests {
     #[test]
     fn a_path_is_reported_with_gaps() {
         let way = [
-            at(1, Some(("10.0.0.1", Answer::Passed))),
+            at(1, Some(("10.0.0.1", HopResult::Passed))),
             at(2, None),
-            at(3, Some(("192.0.2.7", Answer::Passed))),
-            at(4, Some(("192.0.2.9", Answer::Reached))),
+            at(3, Some(("192.0.2.7", HopResult::Passed))),
+            at(4, Some(("192.0.2.9", HopResult::Reached))),
         ];
         let expected = [
             "a private address, 1.23 ms",
@@ -146,10 +146,10 @@ mod tests {
         ];
         assert_eq!(text(&way), expected);
         let silent = "no more replies; many networks do not reply to traceroute";
-        let ends = [at(1, Some(("192.0.2.7", Answer::Passed))), at(2, None), at(3, None)];
+        let ends = [at(1, Some(("192.0.2.7", HopResult::Passed))), at(2, None), at(3, None)];
         assert_eq!(text(&ends), ["192.0.2.7, 1.23 ms", silent]);
         assert_eq!(text(&[at(1, None), at(2, None)]), [silent]);
-        let refused = [at(1, Some(("192.0.2.7", Answer::Refused("no route to the host"))))];
+        let refused = [at(1, Some(("192.0.2.7", HopResult::Refused("no route to the host"))))];
         assert_eq!(text(&refused), ["192.0.2.7, 1.23 ms: no route to the host"]);
     }
 }

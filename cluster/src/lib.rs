@@ -51,7 +51,7 @@ pub use file::replace_file;
 pub use handle::gauges::{Gauges, PeerGauges};
 pub use handle::join::JoinError;
 pub use handle::peers::PeerError;
-pub use handle::status::{DifferingHost, Member, Status};
+pub use handle::status::{DifferingHost, Member, MemberRole, MemberState, Status};
 pub use handle::token::{Token, TokenError};
 pub use handle::{Cluster, Detached, ManageError};
 pub use identity::secret_files;

@@ -6,8 +6,9 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::Subcommand;
-use mxfleet_cluster::{Cluster, Difference, Token, render_duration, some_of};
-use serde_json::Value;
+use mxfleet_cluster::{
+    Cluster, Difference, DifferingHost, Member, Status, Token, render_duration, some_of,
+};
 
 use super::output::{brief, or_dash, write_json, write_out};
 use super::run::{in_runtime, load};
@@ -17,7 +18,7 @@ use crate::fleet;
 use crate::interface::admin::call::Call;
 use crate::interface::admin::client::AdminClient;
 use crate::interface::admin::cluster::{AuditRow, BackupRow, ClusterCall, TokenRow};
-use crate::interface::admin::protocol::Changed;
+use crate::interface::admin::protocol::{Changed, word};
 
 /// The most characters of a change or an error in the audit log; JSON has the whole text.
 const AUDIT_TEXT_CHARS_MAX: usize = 100;
@@ -181,19 +182,19 @@ pub(super) fn run(call: ClusterCall, client: &AdminClient, output: Output) -> an
     output.message(&changed, &message)
 }
 
-fn status(status: &Value, output: Output) -> anyhow::Result<()> {
+fn status(status: &Status, output: Output) -> anyhow::Result<()> {
     if output == Output::Json {
         return write_json(status);
     }
-    let leader = status["leader"].as_str().unwrap_or("none (changes are impossible)");
+    let Status { term, applied_index, .. } = status;
+    let leader = status.leader.as_deref().unwrap_or("none (changes are impossible)");
+    let version = status.cluster_version.map_or("-".to_owned(), |version| version.to_string());
     write_out(&format!(
-        "leader {leader}, term {}, applied index {}, cluster version {}\n",
-        status["term"], status["applied_index"], status["cluster_version"],
+        "leader {leader}, term {term}, applied index {applied_index}, cluster version {version}\n"
     ))?;
-    members(&status["members"], output)?;
-    for host in status["differing_hosts"].as_array().into_iter().flatten() {
-        let name = host["name"].as_str().unwrap_or_default();
-        write_out(&match serde_json::from_value(host["difference"].clone())? {
+    members(&status.members, output)?;
+    for DifferingHost { name, difference } in &status.differing_hosts {
+        write_out(&match difference {
             Difference::Differs => format!(
                 "the state of {name} differs from that of other hosts; it is replaced as soon as \
                  enough voters agree on the right one\n"
@@ -207,28 +208,23 @@ fn status(status: &Value, output: Output) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn members(members: &Value, output: Output) -> anyhow::Result<()> {
+fn members(members: &Vec<Member>, output: Output) -> anyhow::Result<()> {
     let header = ["HOST", "ID", "ROLE", "STATE", "LAG", "LAST CONTACT", "ADDRESS", "VERSION"];
     output.print(members, &header, |members| {
-        let text = |value: &Value| match value {
-            Value::Null => "-".to_owned(),
-            Value::String(text) => text.clone(),
-            other => other.to_string(),
-        };
-        let row = |member: &Value| {
-            let contact = member["last_contact_seconds"].as_f64();
+        let row = |member: &Member| {
+            let contact = member.last_contact_seconds;
             vec![
-                text(&member["name"]),
-                text(&member["id"]),
-                text(&member["role"]),
-                text(&member["state"]),
-                text(&member["lag_entries"]),
+                member.name.clone(),
+                member.id.to_string(),
+                word(member.role),
+                word(member.state),
+                member.lag_entries.map_or("-".to_owned(), |lag| lag.to_string()),
                 contact.map_or("-".to_owned(), |seconds| format!("{seconds:.0}s ago")),
-                text(&member["address"]),
-                text(&member["version"]),
+                member.address.clone(),
+                member.version.clone(),
             ]
         };
-        members.as_array().map(|members| members.iter().map(row).collect()).unwrap_or_default()
+        members.iter().map(row).collect()
     })
 }
 

@@ -5,7 +5,7 @@ use super::output::{print_one, write_json, write_out};
 use crate::interface::admin::call::Call;
 use crate::interface::admin::client::AdminClient;
 use crate::interface::admin::customers::{CustomerCall, CustomerRow, LinkRow};
-use crate::interface::admin::protocol::Changed;
+use crate::interface::admin::protocol::{Changed, word};
 
 pub(super) fn run(call: CustomerCall, client: &AdminClient, output: Output) -> anyhow::Result<()> {
     let message = match &call {
@@ -44,7 +44,7 @@ fn list(customers: &Vec<CustomerRow>, output: Output) -> anyhow::Result<()> {
     output.print(customers, &header, |customers| {
         let row = |c: &CustomerRow| {
             let (contacts, names) = (c.contacts.join(" "), c.names.join(" "));
-            vec![c.id.clone(), c.status.clone(), c.name.clone(), contacts, names]
+            vec![c.id.clone(), word(c.status), c.name.clone(), contacts, names]
         };
         customers.iter().map(row).collect()
     })

@@ -1,5 +1,7 @@
 //! `mxfleet domain`.
 
+use mxfleet_cluster::{Cause, Extensions, ProblemKind};
+
 use super::confirm::confirm;
 use super::output::{brief, counted, or_dash, print_one, write_out};
 use super::{Output, import, input, onboarding};
@@ -7,9 +9,10 @@ use crate::delivery::queue::EntryView;
 use crate::interface::admin::call::Call;
 use crate::interface::admin::client::AdminClient;
 use crate::interface::admin::domains::{
-    DomainCall, DomainRow, DomainSet, RecipientFile, ReturnPath, WorkaroundRow,
+    Blacklisting, DomainCall, DomainRow, DomainSet, RecipientCheck, RecipientFile, ReturnPath,
+    WorkaroundRow,
 };
-use crate::interface::admin::protocol::Changed;
+use crate::interface::admin::protocol::{Changed, word};
 use crate::interface::admin::queue::QueueCall;
 
 /// Allowed and blocked senders that are listed by name.
@@ -79,7 +82,8 @@ fn confirm_removal(name: &str, yes: bool, client: &AdminClient) -> anyhow::Resul
 }
 
 fn show(domain: DomainRow, output: Output) -> anyhow::Result<()> {
-    let without = (domain.without != "none").then(|| domain.without.clone());
+    let without =
+        (domain.without != Extensions::default().to_string()).then(|| domain.without.clone());
     let (workarounds, ownership) = (domain.workarounds.clone(), domain.ownership.clone());
     let options = [
         (domain.xclient, "The address of the original client is sent with XCLIENT"),
@@ -136,16 +140,17 @@ fn list(domains: &Vec<DomainRow>, output: Output) -> anyhow::Result<()> {
 /// The incident or maintenance of its servers.
 fn server(domain: &DomainRow) -> String {
     if let Some(incident) = &domain.incident {
-        let problem = match incident.problem.as_str() {
-            "rejects_relay" => "rejects us",
-            "rejects_recipients" => "rejects all recipients",
-            "loop" => "mail loop",
-            other => other,
+        let problem = match incident.problem {
+            ProblemKind::Down => "down",
+            ProblemKind::RejectsRelay => "rejects us",
+            ProblemKind::RejectsRecipients => "rejects all recipients",
+            ProblemKind::Loop => "mail loop",
+            ProblemKind::Slow => "slow",
         };
-        let cause = match incident.cause.as_str() {
-            "path" => format!(" for {}", incident.failing_hosts.join(", ")),
-            "host" => " (cause: our hosts)".to_owned(),
-            _ => String::new(),
+        let cause = match incident.cause {
+            Cause::Path => format!(" for {}", incident.failing_hosts.join(", ")),
+            Cause::Host => " (cause: our hosts)".to_owned(),
+            Cause::Server => String::new(),
         };
         let (since, reply) = (&incident.since, brief(&incident.reply, 80));
         return format!("{problem}{cause} since {since}: {reply}");
@@ -161,7 +166,7 @@ fn options(domain: &DomainRow) -> Vec<String> {
     let mut options = Vec::new();
     options.extend(domain.connections_max.map(|count| format!("{count} connections")));
     options.extend(domain.copies.as_ref().map(|rule| format!("copies {rule}")));
-    if domain.blacklist == "off" {
+    if domain.blacklist == Blacklisting::Off {
         options.push("no blacklist".to_owned());
     }
     let threshold = domain.blacklist_threshold.map(|count| count.to_string());
@@ -176,8 +181,8 @@ fn options(domain: &DomainRow) -> Vec<String> {
         0 => format!("{} valid recipients", list.addresses),
         patterns => format!("{} valid recipients, {patterns} patterns", list.addresses),
     }));
-    if domain.verify != "off" {
-        options.push(domain.verify.clone());
+    if domain.verify != RecipientCheck::Off {
+        options.push(word(domain.verify));
     }
     let filter = [
         ("spam filter", domain.filter.as_ref()),

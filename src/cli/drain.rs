@@ -8,7 +8,8 @@ use super::Output;
 use super::output::{StatusLine, clean, counted, write_out};
 use crate::interface::admin::call::Call;
 use crate::interface::admin::client::AdminClient;
-use crate::interface::admin::hosts::{DrainRow, HostCall, HostRow};
+use crate::interface::admin::hosts::{DrainRow, DrainStep, HostCall, HostRow, ServiceState};
+use crate::interface::admin::protocol::word;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The node may be away for this long, for example during a restart.
@@ -44,7 +45,7 @@ pub(super) fn watch(name: &str, client: &AdminClient, output: Output) -> anyhow:
 
 /// The bar shows the transfer of the queue, which begins after the MX names have moved.
 fn progress(name: &str, drain: &DrainRow) -> String {
-    let counts = drain.mail_first.zip(drain.mail_left).filter(|_| drain.step != "names");
+    let counts = drain.mail_first.zip(drain.mail_left).filter(|_| drain.step != DrainStep::Names);
     let (cells, transferred) = match counts {
         None => (0, String::new()),
         Some((first, left)) => {
@@ -64,8 +65,8 @@ fn progress(name: &str, drain: &DrainRow) -> String {
 }
 
 fn end(row: &HostRow, output: Output) -> anyhow::Result<()> {
-    if row.state != "retired" {
-        bail!("{} is {} again: the drain was canceled", row.name, row.state);
+    if row.state != ServiceState::Retired {
+        bail!("{} is {} again: the drain was canceled", row.name, word(row.state));
     }
     if output == Output::Table {
         let message = match &row.vote_waits_for {
@@ -85,10 +86,10 @@ fn end(row: &HostRow, output: Output) -> anyhow::Result<()> {
 mod tests {
     use super::*;
 
-    fn drain(step: &str, counts: Option<(u64, u64)>) -> DrainRow {
+    fn drain(step: DrainStep, counts: Option<(u64, u64)>) -> DrainRow {
         let (mail_first, mail_left) = counts.unzip();
         DrainRow {
-            step: step.to_owned(),
+            step,
             waits_for: "it".to_owned(),
             since: String::new(),
             deadline: None,
@@ -101,14 +102,14 @@ mod tests {
     #[test]
     fn the_bar_shows_the_transfer_of_the_queue() {
         for (step, counts, expected) in [
-            ("names", None, "mx1 [--------------------] it"),
-            ("names", Some((20, 0)), "mx1 [--------------------] it"),
-            ("mail", None, "mx1 [--------------------] it"),
-            ("mail", Some((20, 20)), "mx1 [--------------------] 0/20 messages; it"),
-            ("mail", Some((20, 15)), "mx1 [#####---------------] 5/20 messages; it"),
-            ("mail", Some((1, 1)), "mx1 [--------------------] 0/1 message; it"),
-            ("votes", Some((20, 0)), "mx1 [####################] 20/20 messages; it"),
-            ("votes", Some((0, 0)), "mx1 [####################] 0/0 messages; it"),
+            (DrainStep::Names, None, "mx1 [--------------------] it"),
+            (DrainStep::Names, Some((20, 0)), "mx1 [--------------------] it"),
+            (DrainStep::Mail, None, "mx1 [--------------------] it"),
+            (DrainStep::Mail, Some((20, 20)), "mx1 [--------------------] 0/20 messages; it"),
+            (DrainStep::Mail, Some((20, 15)), "mx1 [#####---------------] 5/20 messages; it"),
+            (DrainStep::Mail, Some((1, 1)), "mx1 [--------------------] 0/1 message; it"),
+            (DrainStep::Votes, Some((20, 0)), "mx1 [####################] 20/20 messages; it"),
+            (DrainStep::Votes, Some((0, 0)), "mx1 [####################] 0/0 messages; it"),
         ] {
             assert_eq!(progress("mx1", &drain(step, counts)), expected);
         }
@@ -116,11 +117,15 @@ mod tests {
 
     #[test]
     fn the_deadline_is_shown_in_every_step() {
-        for (step, counts) in [("names", None), ("mail", Some((20, 5))), ("votes", Some((20, 0)))] {
+        for (step, counts) in [
+            (DrainStep::Names, None),
+            (DrainStep::Mail, Some((20, 5))),
+            (DrainStep::Votes, Some((20, 0))),
+        ] {
             let row = DrainRow { deadline: Some("noon".to_owned()), ..drain(step, counts) };
-            assert!(progress("mx1", &row).ends_with("it (deadline noon)"), "{step}");
+            assert!(progress("mx1", &row).ends_with("it (deadline noon)"), "{step:?}");
             let row = DrainRow { late: true, ..row };
-            assert!(progress("mx1", &row).ends_with("it (late: deadline noon)"), "{step}");
+            assert!(progress("mx1", &row).ends_with("it (late: deadline noon)"), "{step:?}");
         }
     }
 }

@@ -4,13 +4,14 @@ use std::io::IsTerminal as _;
 use std::time::{Duration, Instant};
 
 use anyhow::bail;
+use mxfleet_cluster::MemberState;
 
 use super::output::{clean, counted, or_dash, print_one, write_out};
 use super::{Output, drain};
 use crate::interface::admin::call::Call;
 use crate::interface::admin::client::AdminClient;
 use crate::interface::admin::hosts::{HostCall, HostRow, StopRow, TakeoverRow};
-use crate::interface::admin::protocol::Changed;
+use crate::interface::admin::protocol::{Changed, word};
 
 /// The pause between two checks of `ok-to-stop --wait`.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
@@ -143,11 +144,11 @@ fn retire(name: &str, force: bool, client: &AdminClient, output: Output) -> anyh
     let changed: Changed = client.call(&Call::Host(retire))?;
     let row = show(name, client)?;
     let message = match row.vote_waits_for {
-        Some(waits_for) if row.answers != "down" => format!(
+        Some(waits_for) if row.answers != MemberState::Down => format!(
             "{name} is retired but still a voter: keep it running until `mxfleet host show {name}` \
              shows that it can be switched off; its vote waits for {waits_for}"
         ),
-        _ if row.answers == "down" => format!("{name} is retired"),
+        _ if row.answers == MemberState::Down => format!("{name} is retired"),
         _ => format!("{name} is retired and can be switched off"),
     };
     output.message(&changed, &message)
@@ -176,10 +177,10 @@ fn list(hosts: &Vec<HostRow>, output: Output) -> anyhow::Result<()> {
     output.print(hosts, &header, |hosts| {
         let row = |host: &HostRow| {
             let addresses: Vec<String> = host.addresses.iter().map(ToString::to_string).collect();
-            let is_down = host.answers == "down";
+            let is_down = host.answers == MemberState::Down;
             vec![
                 host.name.clone(),
-                if is_down { format!("{}, down", host.state) } else { host.state.clone() },
+                if is_down { format!("{}, down", word(host.state)) } else { word(host.state) },
                 or_dash(host.zone.as_ref()),
                 host.load.to_string(),
                 host.version.clone(),

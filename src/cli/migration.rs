@@ -6,9 +6,10 @@ use super::output::{clean, counted, write_json, write_out};
 use crate::interface::admin::call::Call;
 use crate::interface::admin::client::AdminClient;
 use crate::interface::admin::migrations::{
-    FinishRow, MigrationCall, MigrationCustomerRow, MigrationRow,
+    FinishRow, LetterState, MigrationCall, MigrationCustomerRow, MigrationRow, MigrationState,
+    MxRecords,
 };
-use crate::interface::admin::protocol::Changed;
+use crate::interface::admin::protocol::{Changed, word};
 
 /// The most customers in a table, unless all are requested.
 const SHOWN_MAX: usize = 50;
@@ -40,7 +41,10 @@ pub(super) fn run(call: MigrationCall, client: &AdminClient, output: Output) -> 
         MigrationCall::Cancel => {
             // Without a migration, cancelling it returns the error.
             let status = Call::Migration(MigrationCall::Status { all: false });
-            match client.call::<MigrationRow>(&status).is_ok_and(|row| row.state == "planned") {
+            match client
+                .call::<MigrationRow>(&status)
+                .is_ok_and(|row| row.state == MigrationState::Planned)
+            {
                 true => "the plan is deleted; nobody had been notified",
                 false => {
                     "canceled; customers that had to change their MX records are notified by mail"
@@ -81,11 +85,11 @@ fn show(row: &MigrationRow, all: bool, output: Output) -> anyhow::Result<()> {
         )))?;
     }
     let needs_attention = |customer: &MigrationCustomerRow| {
-        let has_contact = customer.notified != "no contact";
+        let has_contact = customer.notified != LetterState::NoContact;
         customer.would_break
             || is_left_out(customer)
             || !has_contact
-            || customer.records == "elsewhere"
+            || customer.records == MxRecords::Elsewhere
             || !customer.disallowed_by.is_empty()
     };
     let customers = row.customers.iter().filter(|customer| all || needs_attention(customer));
@@ -102,9 +106,9 @@ fn summary(row: &MigrationRow) -> String {
     let count = |matches: &dyn Fn(&MigrationCustomerRow) -> bool| {
         row.customers.iter().filter(|customer| matches(customer)).count()
     };
-    let notified = |state: &str| count(&|customer| customer.notified == state);
-    let records = |state: &str| count(&|customer| customer.records == state);
-    let mut lines = vec![format!("migration {} is {}", row.id, row.state)];
+    let notified = |state| count(&|customer| customer.notified == state);
+    let records = |state| count(&|customer| customer.records == state);
+    let mut lines = vec![format!("migration {} is {}", row.id, word(row.state))];
     if !row.retire.is_empty() {
         lines.push(format!("old names: {}, removed at {}", row.retire.join(", "), row.ends));
     }
@@ -116,16 +120,16 @@ fn summary(row: &MigrationRow) -> String {
     lines.push(format!("{moves} of {all} must change their MX records"));
     lines.push(format!(
         "emails: {} sent, {} not sent yet, {} customers without a contact",
-        notified("sent"),
-        notified("not yet"),
-        notified("no contact"),
+        notified(LetterState::Sent),
+        notified(LetterState::NotYet),
+        notified(LetterState::NoContact),
     ));
     lines.push(format!(
         "MX records: {} changed, {} with old names, {} without our names, {} unknown",
-        records("moved"),
-        records("old"),
-        records("elsewhere"),
-        records("unknown"),
+        records(MxRecords::Moved),
+        records(MxRecords::Old),
+        records(MxRecords::Elsewhere),
+        records(MxRecords::Unknown),
     ));
     let disallowed = count(&|customer| !customer.disallowed_by.is_empty());
     if disallowed > 0 {
@@ -152,11 +156,11 @@ fn summary(row: &MigrationRow) -> String {
 
 /// What the DNS records contain.
 fn records(customer: &MigrationCustomerRow) -> String {
-    let records = match customer.records.as_str() {
-        "moved" => "changed",
-        "old" => "old names",
-        "elsewhere" => "not our names",
-        records => records,
+    let records = match customer.records {
+        MxRecords::Moved => "changed",
+        MxRecords::Old => "old names",
+        MxRecords::Elsewhere => "not our names",
+        MxRecords::Unknown => "unknown",
     };
     match customer.disallowed_by.join(" ") {
         domains if domains.is_empty() => records.to_owned(),
@@ -182,7 +186,7 @@ fn print_customers(
                 customer.customer.clone(),
                 customer.before.join(" "),
                 customer.after.join(" "),
-                customer.notified.clone(),
+                word(customer.notified),
                 records(customer),
                 super::output::or_dash(customer.why.as_ref()),
             ]

@@ -7,7 +7,7 @@ use super::{Output, certificate};
 use crate::interface::admin::call::Call;
 use crate::interface::admin::client::AdminClient;
 use crate::interface::admin::names::{LoadRow, MoveRow, NameCall, NameRow, RebalanceRow};
-use crate::interface::admin::protocol::Changed;
+use crate::interface::admin::protocol::{Changed, word};
 
 /// The most DNS faults below a list; `name show` has those of each name.
 const FAULTS_SHOWN_MAX: usize = 5;
@@ -112,7 +112,7 @@ fn cells(row: &NameRow) -> Vec<String> {
     });
     vec![
         row.name.clone(),
-        row.state.clone(),
+        word(row.state),
         row.home.clone(),
         points_to,
         row.customers.to_string(),

@@ -5,7 +5,7 @@ use super::output::or_dash;
 use crate::interface::admin::call::Call;
 use crate::interface::admin::client::AdminClient;
 use crate::interface::admin::notices::{NoticeCall, NoticeRow};
-use crate::interface::admin::protocol::Changed;
+use crate::interface::admin::protocol::{Changed, word};
 
 pub(super) fn run(call: NoticeCall, client: &AdminClient, output: Output) -> anyhow::Result<()> {
     let message = match &call {
@@ -29,7 +29,7 @@ fn list(rows: &Vec<NoticeRow>, output: Output) -> anyhow::Result<()> {
             let latest = row.updates.last().map_or(&row.text, |update| &update.text);
             vec![
                 row.id.to_string(),
-                row.state.clone(),
+                word(row.state),
                 or_dash(row.component.as_ref()),
                 row.starts.clone(),
                 or_dash(row.resolved.as_ref().or(row.ends.as_ref())),

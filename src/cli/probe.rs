@@ -7,6 +7,7 @@ use crate::delivery::client::Grade;
 use crate::interface::admin::call::Call;
 use crate::interface::admin::client::AdminClient;
 use crate::interface::admin::probe::{ProbeCall, ProbeRow};
+use crate::interface::admin::protocol::word;
 use crate::service::probe::{Details, Finding, SideBySide, Tool};
 
 pub(super) fn run(call: ProbeCall, client: &AdminClient, output: Output) -> anyhow::Result<()> {
@@ -81,14 +82,13 @@ fn cells(rows: &[ProbeRow], nodes: &[String]) -> Vec<Vec<String>> {
 
 /// The same labels as in JSON.
 fn label(details: &Details) -> String {
-    let word = match details {
-        Details::Step { step } => serde_json::to_value(step),
-        Details::Line { by } => serde_json::to_value(by),
-        Details::Echo { .. } => Ok("echo".into()),
-        Details::Port { .. } => Ok("port".into()),
-        Details::Hop { hop, .. } => return hop.to_string(),
-    };
-    word.ok().and_then(|word| word.as_str().map(str::to_owned)).unwrap_or_default()
+    match details {
+        Details::Step { step } => word(step),
+        Details::Line { by } => word(by),
+        Details::Echo { .. } => "echo".to_owned(),
+        Details::Port { .. } => "port".to_owned(),
+        Details::Hop { hop, .. } => hop.to_string(),
+    }
 }
 
 fn text(finding: &Finding) -> String {

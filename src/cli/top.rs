@@ -9,9 +9,10 @@ use mxfleet_cluster::abbreviate_seconds;
 
 use super::Output;
 use super::output::{brief, clean, or_dash, screen, write_json, write_out};
+use crate::delivery::queue::DestinationState;
 use crate::interface::admin::call::Call;
 use crate::interface::admin::client::AdminClient;
-use crate::interface::admin::protocol::OnHost;
+use crate::interface::admin::protocol::{OnHost, word};
 use crate::interface::admin::top::{FleetLoad, HostLoad};
 
 /// Time between two answers. Rates are counted between them.
@@ -115,7 +116,7 @@ fn lists(text: &mut String, now: &FleetLoad, rejected: &BTreeMap<&str, u64>, ela
     }
     let _ = writeln!(text, "\nSLOW AND FAILING SERVERS");
     let rows = now.hosts.iter().flat_map(|OnHost { host, row }| {
-        let failing = row.destinations.iter().filter(|found| found.state != "ok");
+        let failing = row.destinations.iter().filter(|found| found.state != DestinationState::Ok);
         failing.map(move |destination| (host, destination))
     });
     let mut rows: Vec<_> = rows.collect();
@@ -127,7 +128,7 @@ fn lists(text: &mut String, now: &FleetLoad, rejected: &BTreeMap<&str, u64>, ela
             "{:>9}  {} on {host}, {}: {}",
             found.messages,
             clean(&found.domain),
-            found.state,
+            word(found.state),
             clean(&error)
         );
     }

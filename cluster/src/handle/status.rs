@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use serde::Serialize;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
 use crate::handle::{Cluster, Detached};
@@ -20,7 +21,7 @@ const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 const UP_MS: u64 = 3_000;
 
 /// The state of the fleet as this node sees it.
-#[derive(Debug, Clone, Serialize)]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct Status {
     /// This node's name.
     pub node: String,
@@ -41,7 +42,7 @@ pub struct Status {
 }
 
 /// A host whose state differs or differed from that of the fleet.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DifferingHost {
     pub name: String,
     /// Whether it still differs.
@@ -49,16 +50,14 @@ pub struct DifferingHost {
 }
 
 /// A node of the fleet.
-#[derive(Debug, Clone, Serialize)]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct Member {
     pub name: String,
     pub id: u64,
     /// The address at which other nodes reach it.
     pub address: String,
-    /// `voter`, `learner`, `joining` or `leaving`.
-    pub role: &'static str,
-    /// `up` or `down`; `unknown` without a leader, which is the one that knows.
-    pub state: &'static str,
+    pub role: MemberRole,
+    pub state: MemberState,
     /// The number of log entries that it is behind the leader.
     pub lag_entries: Option<u64>,
     /// The time since it last answered the leader.
@@ -67,6 +66,29 @@ pub struct Member {
     pub version: String,
     /// The newest cluster version that it supports; `None` if it is leaving.
     pub protocol_version: Option<u16>,
+}
+
+/// The part that a member has in Raft.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum MemberRole {
+    Voter,
+    /// It receives the log, but does not count for the quorum.
+    Learner,
+    /// Its host was added, and Raft does not know it yet.
+    Joining,
+    /// Its host was removed, and Raft still knows it.
+    Leaving,
+}
+
+/// Whether a member answers the leader.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum MemberState {
+    Up,
+    Down,
+    /// There is no leader, which is the one that knows.
+    Unknown,
 }
 
 impl Cluster {
@@ -113,16 +135,16 @@ async fn look(node: &Node, state: &State) -> (Option<String>, Vec<Member>, Vec<D
         let known = progress.iter().flatten().find(|progress| progress.node == id);
         let silent_ms = known.and_then(|progress| progress.silent_ms);
         let role = match (host, peer, is_voter(id)) {
-            (None, ..) => "leaving",
-            (Some(_), None, _) => "joining",
-            (Some(_), Some(_), true) => "voter",
-            (Some(_), Some(_), false) => "learner",
+            (None, ..) => MemberRole::Leaving,
+            (Some(_), None, _) => MemberRole::Joining,
+            (Some(_), Some(_), true) => MemberRole::Voter,
+            (Some(_), Some(_), false) => MemberRole::Learner,
         };
         let state = match (&progress, silent_ms) {
-            (None, _) if id == node.id() => "up",
-            (None, _) => "unknown",
-            (Some(_), Some(ms)) if ms <= UP_MS => "up",
-            (Some(_), _) => "down",
+            (None, _) if id == node.id() => MemberState::Up,
+            (None, _) => MemberState::Unknown,
+            (Some(_), Some(ms)) if ms <= UP_MS => MemberState::Up,
+            (Some(_), _) => MemberState::Down,
         };
         let name = host.map(|h| h.name.clone()).or_else(|| peer.map(|p| p.name.clone()));
         let address = host.map(|h| h.address.clone()).or_else(|| peer.map(|p| p.address.clone()));

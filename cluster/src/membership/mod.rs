@@ -10,7 +10,7 @@ mod tests;
 
 use std::collections::BTreeMap;
 
-use crate::handle::status::Member;
+use crate::handle::status::{Member, MemberState};
 use crate::raft::NodeId;
 
 /// A voter that is silent for longer is replaced if a learner is up. Only the time since the leader
@@ -105,7 +105,7 @@ pub fn votes_missing<'a>(stay: &[&'a Member], voters_max: u64) -> Vec<&'a str> {
     let wanted = voters_wanted(stay.len(), usize::try_from(voters_max).unwrap_or(usize::MAX));
     let down: Vec<&str> = stay
         .iter()
-        .filter(|member| member.state != "up")
+        .filter(|member| member.state != MemberState::Up)
         .map(|member| member.name.as_str())
         .collect();
     let up = (stay.len() - down.len()).min(wanted);

@@ -7,6 +7,7 @@ use super::{
     BTreeMap, LEADS_MS_MIN, LOST_MS, Member, MemberView, MembershipChange, NodeId, Role, UP_MS,
     voters_wanted, votes_missing,
 };
+use crate::handle::status::{MemberRole, MemberState};
 
 /// With a leader that was elected long ago.
 fn next_step(
@@ -213,8 +214,8 @@ proptest! {
             name: format!("mx{id}"),
             id: *id,
             address: String::new(),
-            role: "voter",
-            state: if node.is_up() { "up" } else { "down" },
+            role: MemberRole::Voter,
+            state: if node.is_up() { MemberState::Up } else { MemberState::Down },
             lag_entries: None,
             last_contact_seconds: None,
             version: String::new(),

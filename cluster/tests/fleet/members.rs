@@ -4,7 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use mxfleet_cluster::{Cluster, Command, HostCommand, HostState, JoinError, ProposeError};
+use mxfleet_cluster::{
+    Cluster, Command, HostCommand, HostState, JoinError, MemberRole, MemberState, ProposeError,
+};
 
 use crate::support::{Fleet, HOUR_MS, customer, request};
 
@@ -87,7 +89,7 @@ async fn a_new_host_catches_up_and_the_status_shows_all_members() {
     let status = fleet.node(2).status().await.unwrap();
     assert_eq!(status.leader.as_deref(), Some("mx1"));
     assert_eq!(status.members.len(), 2);
-    assert!(status.members.iter().all(|member| member.state == "up"), "{status:?}");
+    assert!(status.members.iter().all(|member| member.state == MemberState::Up), "{status:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -130,7 +132,7 @@ async fn a_drained_leader_transfers_leadership_before_it_is_retired() {
     let follows = async |fleet: &Fleet| {
         let status = fleet.status(other).await;
         let member = status.members.iter().find(|member| member.id == leader).unwrap();
-        member.role == "learner" && member.state == "up"
+        member.role == MemberRole::Learner && member.state == MemberState::Up
     };
     fleet.eventually("it is a learner", follows).await;
     done.store(true, Ordering::Relaxed);

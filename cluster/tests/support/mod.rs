@@ -11,7 +11,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use mxfleet_cluster::{
     CLUSTER_VERSION, Cluster, ClusterConfig, Command, Customer, CustomerCommand, CustomerStatus,
-    Request, State, Status, Token, random_id,
+    MemberRole, Request, State, Status, Token, random_id,
 };
 use tempfile::TempDir;
 
@@ -195,8 +195,10 @@ impl Fleet {
         self.eventually("the number of voters is right", async |fleet| {
             let leader = fleet.leader().await;
             let members = fleet.status(leader).await.members;
-            members.iter().filter(|m| m.role == "voter").count() == count
-                && members.iter().all(|m| m.role != "joining" && m.role != "leaving")
+            members.iter().filter(|m| m.role == MemberRole::Voter).count() == count
+                && members
+                    .iter()
+                    .all(|m| m.role != MemberRole::Joining && m.role != MemberRole::Leaving)
         })
         .await;
     }

@@ -12,7 +12,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
-use mxfleet_cluster::Cluster;
+use mxfleet_cluster::{Cluster, MemberRole, Status};
 use tokio::process::{Child, Command};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
@@ -21,7 +21,7 @@ use crate::fleet;
 use crate::interface::admin::call::Call;
 use crate::interface::admin::client::{AdminClient, ClientError};
 use crate::interface::admin::cluster::{ClusterCall, TokenRow};
-use crate::interface::admin::customers::CustomerCall;
+use crate::interface::admin::customers::{CustomerCall, CustomerRow};
 use crate::interface::admin::domains::{
     DomainCall, DomainOptions, DomainSet, NewDomain, RecipientFile,
 };
@@ -179,7 +179,7 @@ async fn wait_until_it_answers(entry: &NodeEntry, child: &mut Child) -> anyhow::
     let admin = AdminClient::new(Some(entry.admin.clone()), CallOptions::default())?;
     let log = entry.data.with_file_name("node.log");
     loop {
-        match admin.call_async::<serde_json::Value>(&Call::Customer(CustomerCall::List)).await {
+        match admin.call_async::<Vec<CustomerRow>>(&Call::Customer(CustomerCall::List)).await {
             Ok(_) => return Ok(()),
             // The pipe is broken: if the node is exiting, its own error has the reason.
             Err(ClientError::Connect { .. } | ClientError::Response(_)) => {}
@@ -209,10 +209,8 @@ async fn wait_until_all_vote(entry: &NodeEntry, nodes: usize) -> anyhow::Result<
     let deadline = Instant::now() + START_TIMEOUT;
     let admin = AdminClient::new(Some(entry.admin.clone()), CallOptions::default())?;
     loop {
-        let status: serde_json::Value =
-            admin.call_async(&Call::Cluster(ClusterCall::Status)).await?;
-        let members = status["members"].as_array();
-        let votes = members.map_or(0, |m| m.iter().filter(|m| m["role"] == "voter").count());
+        let status: Status = admin.call_async(&Call::Cluster(ClusterCall::Status)).await?;
+        let votes = status.members.iter().filter(|member| member.role == MemberRole::Voter).count();
         let wanted = voters(nodes);
         if votes >= wanted {
             return Ok(());

@@ -5,4 +5,7 @@ mod findings;
 mod view;
 
 pub use findings::{Silence, add_problems};
-pub use view::{DestinationView, EntryView, QueueGauges, QueueSummary, RecipientView};
+pub use view::{
+    DestinationState, DestinationView, EntryView, QueueGauges, QueueSummary, RecipientStatus,
+    RecipientView,
+};

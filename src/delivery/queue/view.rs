@@ -1,6 +1,5 @@
 //! The queue as operators see it.
 
-use std::borrow::Cow;
 use std::time::{Duration, Instant};
 
 use mxfleet_cluster::ServerProblem;
@@ -55,9 +54,7 @@ pub struct QueueGauges {
 pub struct DestinationView {
     /// The domain, or another text form of a [`Destination`].
     pub domain: String,
-    /// `ok`, `stalled` (the server answers, and yet nothing moves), `rejected` (the server rejects
-    /// this relay), `failing` (the last connection failed) or `dead` (several probes failed).
-    pub state: Cow<'static, str>,
+    pub state: DestinationState,
     /// Messages, those held and running included.
     pub messages: usize,
     /// Their recipients at this domain.
@@ -89,6 +86,21 @@ pub struct DestinationView {
     /// The last reply about the oldest message, if the destination itself works.
     #[serde(default)]
     pub last_reply: Option<String>,
+}
+
+/// Whether mail to a destination moves.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum DestinationState {
+    Ok,
+    /// The server answers, and yet nothing moves.
+    Stalled,
+    /// The server rejects this relay.
+    Rejected,
+    /// The last connection failed.
+    Failing,
+    /// Several probes failed.
+    Dead,
 }
 
 /// The connections of this host to a server, for all its destinations.
@@ -140,9 +152,7 @@ pub struct EntryView {
 pub struct RecipientView {
     /// The address.
     pub address: String,
-    /// `due`, `waiting`, `held`, `running`, or the outcome: `delivered`, `failed`, `suppressed`,
-    /// `removed`.
-    pub state: Cow<'static, str>,
+    pub state: RecipientStatus,
     /// Attempts so far.
     pub attempts: u32,
     /// When it is due, if it waits for its time.
@@ -153,10 +163,26 @@ pub struct RecipientView {
     pub last_reply: Option<String>,
 }
 
+/// What a recipient waits for, or its outcome.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum RecipientStatus {
+    Due,
+    /// For the time of its next attempt.
+    Waiting,
+    Held,
+    Running,
+    Delivered,
+    Failed,
+    Suppressed,
+    Removed,
+}
+
 impl RecipientView {
     /// Whether there is no result for it yet.
     pub fn is_waiting(&self) -> bool {
-        matches!(self.state.as_ref(), "due" | "waiting" | "held" | "running")
+        use RecipientStatus::{Due, Held, Running, Waiting};
+        matches!(self.state, Due | Waiting | Held | Running)
     }
 }
 
@@ -211,7 +237,7 @@ impl QueueManager {
         let mut rejecting = self.memory().rejecting();
         for view in found.iter_mut().filter(|view| view.messages > 0) {
             if let Some(ServerProblem { since_ms, reply, .. }) = rejecting.remove(&view.domain) {
-                view.state = "rejected".into();
+                view.state = DestinationState::Rejected;
                 (view.rejected_since_ms, view.error) = (Some(since_ms), Some(reply));
             }
         }
@@ -311,14 +337,14 @@ fn recipient(queue: &QueueManager, message: &Message, index: usize) -> Option<Re
         (schedule.jobs.state(message.id, &destination), error)
     });
     let name = match (state.outcome, job) {
-        (Some(Outcome::Delivered), _) => "delivered",
-        (Some(Outcome::Failed), _) => "failed",
-        (Some(Outcome::Suppressed), _) => "suppressed",
-        (Some(Outcome::Removed), _) => "removed",
-        (None, Some(JobState::Waiting(_))) => "waiting",
-        (None, Some(JobState::Held)) => "held",
-        (None, Some(JobState::Running)) => "running",
-        (None, Some(JobState::Due) | None) => "due",
+        (Some(Outcome::Delivered), _) => RecipientStatus::Delivered,
+        (Some(Outcome::Failed), _) => RecipientStatus::Failed,
+        (Some(Outcome::Suppressed), _) => RecipientStatus::Suppressed,
+        (Some(Outcome::Removed), _) => RecipientStatus::Removed,
+        (None, Some(JobState::Waiting(_))) => RecipientStatus::Waiting,
+        (None, Some(JobState::Held)) => RecipientStatus::Held,
+        (None, Some(JobState::Running)) => RecipientStatus::Running,
+        (None, Some(JobState::Due) | None) => RecipientStatus::Due,
     };
     let due = match job {
         Some(JobState::Waiting(due)) if state.outcome.is_none() => Some(due),
@@ -326,7 +352,7 @@ fn recipient(queue: &QueueManager, message: &Message, index: usize) -> Option<Re
     };
     Some(RecipientView {
         address: recipient.address.to_string(),
-        state: name.into(),
+        state: name,
         attempts: state.attempts,
         due_seconds: due.map(|due| until(due, clock::now())),
         dsn: state.dsn.map(|dsn| dsn.to_string()),
@@ -345,12 +371,11 @@ fn view(
     DestinationView {
         domain: summary.destination.to_string(),
         state: match &failing {
-            None if stuck.is_some_and(|stuck| stuck >= stalled_after) => "stalled",
-            None => "ok",
-            Some(failing) if failing.dead => "dead",
-            Some(_) => "failing",
-        }
-        .into(),
+            None if stuck.is_some_and(|stuck| stuck >= stalled_after) => DestinationState::Stalled,
+            None => DestinationState::Ok,
+            Some(failing) if failing.dead => DestinationState::Dead,
+            Some(_) => DestinationState::Failing,
+        },
         messages: summary.messages,
         recipients: summary.recipients,
         due: summary.due,

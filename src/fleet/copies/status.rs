@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
-use mxfleet_cluster::Member;
+use mxfleet_cluster::{Member, MemberState};
 use tokio::time::timeout;
 
 use super::messages::{Call, CallAnswer, Status};
@@ -40,7 +40,10 @@ impl Copies {
             let reply = timeout(TIMEOUT, inner.ask(host, &Call::Status)).await;
             (host, reply.ok().and_then(Result::ok))
         };
-        let hosts = members.iter().filter(|member| member.state != "down").map(|member| member.id);
+        let hosts = members
+            .iter()
+            .filter(|member| member.state != MemberState::Down)
+            .map(|member| member.id);
         let mut all = CopyStatus::default();
         for (host, reply) in join_all(hosts.map(ask)).await {
             if let Some(CallAnswer::Status(Status { without_copy, takeovers, .. })) = reply {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use mxfleet_cluster::{Fleet, Member, State};
+use mxfleet_cluster::{Fleet, Member, MemberState, State};
 use tokio::time::{Instant, sleep};
 
 use super::Admin;
@@ -13,20 +13,20 @@ use super::protocol::ApiError;
 pub(super) const DETECTION: Duration = Duration::from_secs(3);
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The state of each host by name: `up`, `down` or `unknown`.
-pub(super) struct Availability(pub(super) BTreeMap<String, &'static str>);
+/// The state of each host by name.
+pub(super) struct Availability(pub(super) BTreeMap<String, MemberState>);
 
 impl Availability {
     pub(super) fn of(members: &[Member]) -> Self {
         Self(members.iter().map(|member| (member.name.clone(), member.state)).collect())
     }
 
-    pub(super) fn state(&self, host: &str) -> &'static str {
-        self.0.get(host).copied().unwrap_or("unknown")
+    pub(super) fn state(&self, host: &str) -> MemberState {
+        self.0.get(host).copied().unwrap_or(MemberState::Unknown)
     }
 
     pub(super) fn is_down(&self, host: &str) -> bool {
-        self.state(host) == "down"
+        self.state(host) == MemberState::Down
     }
 
     /// The fleet for the planner, which must not move MX names to a host that is down.
@@ -61,8 +61,8 @@ pub(super) async fn current_availability(
         let availability = availability(admin).await?;
         let any =
             |wanted| availability.0.iter().any(|(host, state)| matters(host) && *state == wanted);
-        let is_unknown = any("unknown");
-        if !is_unknown && !any("down") {
+        let is_unknown = any(MemberState::Unknown);
+        if !is_unknown && !any(MemberState::Down) {
             return Ok(availability);
         }
         if Instant::now() >= deadline {

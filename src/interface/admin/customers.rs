@@ -84,8 +84,7 @@ pub struct CustomerRow {
     pub id: String,
     /// Its display name.
     pub name: String,
-    /// `active` or `suspended`.
-    pub status: String,
+    pub status: CustomerStatus,
     /// Contact addresses.
     pub contacts: Vec<String>,
     /// The MX names for its MX records, in order of preference.
@@ -158,14 +157,10 @@ pub(super) async fn answer(admin: &Admin, call: CustomerCall, options: &CallOpti
 }
 
 fn customer_row(state: &State, customer: &Customer) -> CustomerRow {
-    let status = match customer.status {
-        CustomerStatus::Active => "active",
-        CustomerStatus::Suspended => "suspended",
-    };
     CustomerRow {
         id: customer.id.clone(),
         name: customer.name.clone(),
-        status: status.to_owned(),
+        status: customer.status,
         contacts: customer.contacts.clone(),
         names: state.names().of_customer(&customer.id).to_vec(),
         version: state.customers().version(&customer.id),

@@ -67,8 +67,7 @@ pub enum NoticeCall {
 pub struct NoticeRow {
     /// Its number.
     pub id: u64,
-    /// `planned`, `open` or `resolved`.
-    pub state: String,
+    pub state: NoticeStatus,
     /// Its title, one line.
     pub title: String,
     /// Its description, plain text.
@@ -130,18 +129,13 @@ fn check_component(state: &State, component: &str) -> Result<(), ApiError> {
 
 /// A notice as the API and the status page return it.
 pub(crate) fn notice_row(notice: &Notice) -> NoticeRow {
-    let state = match notice.status(wall_ms()) {
-        NoticeStatus::Planned => "planned",
-        NoticeStatus::Open => "open",
-        NoticeStatus::Resolved => "resolved",
-    };
     let update = |update: &NoticeUpdate| NoticeUpdateRow {
         at: render(update.at_ms),
         text: update.text.clone(),
     };
     NoticeRow {
         id: notice.id,
-        state: state.to_owned(),
+        state: notice.status(wall_ms()),
         title: notice.title.clone(),
         text: notice.text.clone(),
         component: notice.component.clone(),

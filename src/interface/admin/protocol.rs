@@ -1,5 +1,7 @@
 //! The protocol of the admin API: its path and headers, the options of a call, and errors.
 
+use std::fmt::{self, Write as _};
+
 use axum::http::StatusCode;
 use mxfleet_cluster::{CommandError, ManageError, ProposeError};
 use schemars::JsonSchema;
@@ -44,6 +46,16 @@ pub struct OnHost<T> {
     /// The row.
     #[serde(flatten)]
     pub row: T,
+}
+
+/// The word that stands for a state in JSON, so that tables and pages show the same one.
+pub fn word(state: impl Serialize) -> String {
+    // Writing fails only for a value that is neither a word nor a number.
+    let mut word = String::new();
+    match write!(word, "{}", fmt::from_fn(|f| state.serialize(f))) {
+        Ok(()) => word,
+        Err(fmt::Error) => "?".to_owned(),
+    }
 }
 
 /// The answer to a change.

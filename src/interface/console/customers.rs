@@ -8,7 +8,7 @@ use axum::extract::{Path, Query};
 use axum::response::{IntoResponse as _, Redirect};
 use axum::routing::{get, post};
 use maud::{Markup, html};
-use mxfleet_cluster::{State, domain_of};
+use mxfleet_cluster::{CustomerStatus, State, domain_of};
 use serde::Deserialize;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -18,6 +18,7 @@ use super::{Console, Shown, page};
 use crate::interface::admin::call::Call;
 use crate::interface::admin::customers::{CustomerCall, CustomerRow, LinkRow};
 use crate::interface::admin::domains::{DomainRow, rows_of_customer};
+use crate::interface::admin::protocol::word;
 use crate::interface::admin::trace::{FleetTrace, TraceCall};
 use crate::interface::site::layout::{Level, mark, query_value, time};
 use crate::reports::trace::Outcome;
@@ -66,9 +67,10 @@ async fn list(session: Session, Query(Wanted { find }): Query<Wanted>) -> Shown 
         ul .findings {
             @for row in found.iter().take(SHOWN_MAX) {
                 li {
-                    (mark(if row.status == "active" { Level::Good } else { Level::Issue }))
+                    @let is_active = row.status == CustomerStatus::Active;
+                    (mark(if is_active { Level::Good } else { Level::Issue }))
                     strong { a href={ "/customers/" (row.id) } { (row.id) } }
-                    span .detail { (row.name) @if row.status != "active" { ": " (row.status) } }
+                    span .detail { (row.name) @if !is_active { ": " (word(row.status)) } }
                 }
             }
         }
@@ -87,7 +89,7 @@ async fn show(session: Session, Path(id): Path<String>) -> Shown {
     let content = html! {
         h1 { (customer.name) }
         p .facts {
-            span { (customer.status) }
+            span { (word(customer.status)) }
             span { "contacts: " (customer.contacts.join(", ")) }
             @if !customer.names.is_empty() { span { "MX names: " (customer.names.join(", ")) } }
         }
@@ -142,7 +144,7 @@ fn domain_row(domain: &DomainRow, delivered: Option<&FleetTrace>) -> Markup {
         @if let Some(incident) = &domain.incident {
             p {
                 (mark(Level::Issue)) " Its server has had a problem since " (incident.since) " ("
-                (incident.problem) "): " (incident.reply)
+                (word(incident.problem)) "): " (incident.reply)
             }
         }
         @if let Some(window) = &domain.maintenance {

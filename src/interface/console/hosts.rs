@@ -3,12 +3,14 @@
 use axum::Router;
 use axum::routing::get;
 use maud::html;
+use mxfleet_cluster::MemberState;
 
 use super::session::Session;
 use super::{Console, Shown, page};
 use crate::interface::admin::call::Call;
-use crate::interface::admin::hosts::{HostCall, HostRow};
+use crate::interface::admin::hosts::{HostCall, HostRow, ServiceState};
 use crate::interface::admin::names::{NameCall, NameRow};
+use crate::interface::admin::protocol::word;
 use crate::interface::site::layout::{Level, mark};
 
 pub(super) fn router() -> Router<Console> {
@@ -19,10 +21,10 @@ pub(super) fn router() -> Router<Console> {
 async fn show(session: Session) -> Shown {
     let hosts: Vec<HostRow> = session.call(Call::Host(HostCall::List)).await?;
     let names: Vec<NameRow> = session.call(Call::Name(NameCall::List { all: false })).await?;
-    let level = |host: &HostRow| match (host.state.as_str(), host.answers.as_str()) {
-        ("in service", "down") => Level::Issue,
-        ("in service", _) => Level::Good,
-        _ => Level::Planned,
+    let level = |host: &HostRow| match (host.state, host.answers) {
+        (ServiceState::InService, MemberState::Down) => Level::Issue,
+        (ServiceState::InService, _) => Level::Good,
+        (ServiceState::Lost | ServiceState::Draining | ServiceState::Retired, _) => Level::Planned,
     };
     let content = html! {
         h1 { "Hosts" }
@@ -31,7 +33,7 @@ async fn show(session: Session) -> Shown {
                 li {
                     (mark(level(host)))
                     strong { (host.name) }
-                    span { (host.state) ", " (host.answers) }
+                    span { (word(host.state)) ", " (word(host.answers)) }
                     span .detail {
                         "version " (host.version)
                         @if let Some(drain) = &host.drain { "; drain waits for " (drain.waits_for) }
@@ -47,7 +49,7 @@ async fn show(session: Session) -> Shown {
                     (mark(if name.is_down { Level::Issue } else { Level::Good }))
                     code { (name.name) }
                     span {
-                        (name.state) " on " (name.points_at.as_deref().unwrap_or("no host"))
+                        (word(name.state)) " on " (name.points_at.as_deref().unwrap_or("no host"))
                     }
                     span .detail {
                         (name.customers) " customers"

@@ -9,6 +9,7 @@ use serde::Deserialize;
 
 use super::session::Session;
 use super::{Console, Shown, page};
+use crate::delivery::queue::DestinationState;
 use crate::interface::admin::call::Call;
 use crate::interface::admin::queue::{
     FromHosts, QueueCall, QueueChanged, QueuesCall, QueuesSummary, Selection,
@@ -48,7 +49,8 @@ async fn show(session: Session) -> Shown {
             @for found in waiting.take(SHOWN_MAX) {
                 @let row = &found.row;
                 li {
-                    (mark(if row.state == "ok" { Level::Good } else { Level::Issue }))
+                    @let is_ok = row.state == DestinationState::Ok;
+                    (mark(if is_ok { Level::Good } else { Level::Issue }))
                     strong { (row.domain) }
                     span {
                         (row.messages) " on " (found.host)

@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
-use mxfleet_cluster::{HostState, Member, NameStatus, Notice, NoticeStatus, State, settings};
+use mxfleet_cluster::{
+    HostState, Member, MemberState, NameStatus, Notice, NoticeStatus, State, settings,
+};
 use serde::Serialize;
 
 use super::when::ago;
@@ -190,15 +192,15 @@ fn server(snapshot: &Snapshot, member: &Member) -> Option<Server> {
         .collect();
     let (level, condition) = match (&host.state, member.state) {
         (HostState::Retired { .. }, _) => return None,
-        (_, "down") if snapshot.state.losses().epoch(host.id).is_some() => {
+        (_, MemberState::Down) if snapshot.state.losses().epoch(host.id).is_some() => {
             (Level::Reduced, "Not responding; others deliver its mail")
         }
-        (_, "down") => (Level::Reduced, "Not responding"),
-        (_, "unknown") => (Level::Reduced, "Unknown"),
+        (_, MemberState::Down) => (Level::Reduced, "Not responding"),
+        (_, MemberState::Unknown) => (Level::Reduced, "Unknown"),
         (HostState::Draining(_), _) => (Level::Planned, "Being taken out of service"),
         (HostState::InService, _) => (Level::Good, "Accepts mail"),
     };
-    let is_down = member.state == "down";
+    let is_down = member.state == MemberState::Down;
     let messages_without_copy = snapshot.copies.without_copy.get(&host.id).copied().unwrap_or(0);
     let name = host.name.clone();
     let mut server = Server { name, level, condition, is_down, messages_without_copy, names };

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use mxfleet_cluster::{
-    Cluster, ClusterCommand, Command, Member, NoticeCommand, Request, SettingCommand, State,
-    random_id,
+    Cluster, ClusterCommand, Command, Member, MemberRole, MemberState, NoticeCommand, Request,
+    SettingCommand, State, random_id,
 };
 
 use super::board::{Board, Level, Snapshot};
@@ -36,12 +36,12 @@ fn open(title: &str, starts_ms: Option<u64>, ends_ms: Option<u64>) -> Command {
     Command::Notice(NoticeCommand::Open { title, text, component, starts_ms, ends_ms })
 }
 
-fn board(state: Arc<State>, up: &'static str, agreed_ms_ago: Option<u64>) -> Board {
+fn board(state: Arc<State>, up: MemberState, agreed_ms_ago: Option<u64>) -> Board {
     let members = state.hosts().iter().map(|host| Member {
         name: host.name.clone(),
         id: host.id,
         address: host.address.clone(),
-        role: "voter",
+        role: MemberRole::Voter,
         state: up,
         lag_entries: None,
         last_contact_seconds: None,
@@ -61,29 +61,33 @@ fn summary(board: &Board) -> (Level, &str, &str) {
 #[tokio::test]
 async fn the_worst_problem_is_the_summary() {
     let (past, soon) = (NOW_MS - HOUR_MS / 2, NOW_MS + HOUR_MS);
-    let good = board(state(vec![]).await, "up", Some(0));
+    let good = board(state(vec![]).await, MemberState::Up, Some(0));
     assert_eq!(summary(&good), (Level::Good, "All servers accept mail", "Accepts mail"));
     let planned = open("mx1 moves", Some(soon), None);
-    let ahead = board(state(vec![planned.clone()]).await, "up", Some(0));
+    let ahead = board(state(vec![planned.clone()]).await, MemberState::Up, Some(0));
     assert_eq!(summary(&ahead), summary(&good));
     assert_eq!(ahead.planned().len(), 1);
     let running = open("mx1 moves", Some(past), Some(soon));
-    let outage = board(state(vec![running.clone()]).await, "up", Some(0));
+    let outage = board(state(vec![running.clone()]).await, MemberState::Up, Some(0));
     assert_eq!(summary(&outage), (Level::Planned, "mx1 moves", "Planned work"));
-    let down = board(state(vec![]).await, "down", Some(0));
+    let down = board(state(vec![]).await, MemberState::Down, Some(0));
     assert_eq!(summary(&down), (Level::Reduced, "mx1 is not responding", "Not responding"));
-    let during = board(state(vec![running.clone()]).await, "down", Some(0));
+    let during = board(state(vec![running.clone()]).await, MemberState::Down, Some(0));
     assert_eq!(summary(&during), summary(&outage));
-    let unheard = board(state(vec![]).await, "unknown", Some(5_000));
+    let unheard = board(state(vec![]).await, MemberState::Unknown, Some(5_000));
     let words = "The state of some servers is unknown";
     assert_eq!(summary(&unheard), (Level::Reduced, words, "Unknown"));
-    let issue = board(state(vec![running, open("Mail is late", None, None)]).await, "down", None);
+    let issue = board(
+        state(vec![running, open("Mail is late", None, None)]).await,
+        MemberState::Down,
+        None,
+    );
     assert_eq!(summary(&issue), (Level::Issue, "Mail is late", "Has an issue"));
 }
 
 #[tokio::test]
 async fn messages_without_a_copy_are_shown() {
-    let mut snapshot = board(state(vec![]).await, "up", Some(0)).snapshot;
+    let mut snapshot = board(state(vec![]).await, MemberState::Up, Some(0)).snapshot;
     snapshot.copies.without_copy.insert(1, 7);
     let board = Board::new(snapshot);
     assert!(home::render(&board).into_string().contains("without a copy on another server: 7"));
@@ -94,7 +98,7 @@ async fn messages_without_a_copy_are_shown() {
 async fn an_outdated_state_is_marked() {
     let state = state(vec![]).await;
     let page = |agreed_ms_ago| {
-        let board = board(Arc::clone(&state), "unknown", agreed_ms_ago);
+        let board = board(Arc::clone(&state), MemberState::Unknown, agreed_ms_ago);
         home::render(&board).into_string()
     };
     assert!(!page(Some(59_000)).contains("last updated"));
@@ -116,7 +120,8 @@ async fn texts_of_operators_are_escaped_on_every_page() {
         name,
         value: Some("<b>\"Relay\" & co</b>".to_owned()),
     });
-    let board = board(state(vec![open(&title, None, None), update, set]).await, "up", Some(0));
+    let board =
+        board(state(vec![open(&title, None, None), update, set]).await, MemberState::Up, Some(0));
     let row = board.open().next().unwrap();
     let pages = [
         home::render(&board).into_string(),
@@ -141,7 +146,7 @@ async fn texts_of_operators_are_escaped_on_every_page() {
 #[tokio::test]
 async fn history_has_every_notice_on_some_page() {
     let commands = (0..120).map(|n| open(&format!("notice {n}"), None, None)).collect();
-    let board = board(state(commands).await, "up", Some(0));
+    let board = board(state(commands).await, MemberState::Up, Some(0));
     let mut titles = 0;
     let mut before = None;
     loop {

@@ -4,6 +4,7 @@ mod commands;
 
 use std::sync::Arc;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub use commands::CustomerCommand;
@@ -30,7 +31,7 @@ pub struct Customer {
 }
 
 /// Whether mail is accepted for a customer's domains.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum CustomerStatus {
     /// It is.

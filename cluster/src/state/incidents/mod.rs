@@ -16,6 +16,7 @@ mod waiting;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub use commands::IncidentCommand;
@@ -31,7 +32,9 @@ use waiting::Waiting;
 const REPORT_LIFETIME_MS: u64 = 30 * 60_000;
 
 /// What is wrong with a customer's server.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema,
+)]
 #[serde(rename_all = "snake_case")]
 pub enum ProblemKind {
     /// It does not answer, or closes every connection.

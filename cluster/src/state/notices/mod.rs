@@ -5,6 +5,7 @@ mod commands;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub use commands::NoticeCommand;
@@ -54,7 +55,7 @@ pub struct NoticeUpdate {
 }
 
 /// The state of a notice.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum NoticeStatus {
     /// It starts later.

@@ -75,8 +75,8 @@ async fn recipients_of_one_message_get_the_answers_that_are_theirs() {
         1
     );
     let entry = world.deliveries.show(id).await.unwrap();
-    let states: Vec<&str> = entry.recipients.iter().map(|r| &*r.state).collect();
-    assert_eq!((states[0], states[1], states[3]), ("delivered", "suppressed", "delivered"));
+    use RecipientStatus::{Delivered, Suppressed};
+    assert_eq!([0, 1, 3].map(|at| entry.recipients[at].state), [Delivered, Suppressed, Delivered]);
     assert!(entry.recipients[2].attempts >= 1, "{entry:?}");
     server.behave(|manners| _ = manners.rcpt.remove("busy"));
     world.empty().await;
@@ -110,7 +110,10 @@ async fn a_dead_destination_is_probed_by_one_connection_and_drains_when_it_comes
     for n in 0..1000 {
         world.send(&[&format!("u{n:04}@dead.test")], "text\r\n").await;
     }
-    wait_until("it is dead", || world.deliveries.summary().destinations[0].state == "dead").await;
+    wait_until("it is dead", || {
+        world.deliveries.summary().destinations[0].state == DestinationState::Dead
+    })
+    .await;
     let dead = Instant::now();
     let before = {
         let mut seen = server.seen.lock();
@@ -135,7 +138,13 @@ async fn a_dead_destination_is_probed_by_one_connection_and_drains_when_it_comes
     assert_eq!(server.taken(), 1000);
     assert!(server.seen.lock().open_max <= 20);
     assert_eq!(
-        world.deliveries.summary().destinations.iter().filter(|d| d.state != "ok").count(),
+        world
+            .deliveries
+            .summary()
+            .destinations
+            .iter()
+            .filter(|d| d.state != DestinationState::Ok)
+            .count(),
         0
     );
 }

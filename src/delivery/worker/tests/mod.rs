@@ -33,6 +33,7 @@ use crate::base::store::Store;
 use crate::base::system::clock::{wall_ms, wall_us};
 use crate::base::telemetry::delivery_log::{Format, Target};
 use crate::delivery::client::Roots;
+use crate::delivery::queue::{DestinationState, RecipientStatus};
 use crate::delivery::route::HostIdentity;
 use crate::node::delivery::{self, Delivery};
 use crate::reports::blacklist::EventRecorder;

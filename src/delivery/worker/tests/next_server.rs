@@ -116,10 +116,10 @@ async fn untried_recipients_do_not_cause_an_early_duplicate() {
     let id = world.send(&["unknown@acme.test", "a@acme.test", "b@acme.test"], "text\r\n").await;
     wait_until("it is deferred", || world.log_lines("status=deferred") > 0).await;
     let state = async || world.deliveries.show(id).await.unwrap().recipients.remove(1).state;
-    while state().await == "running" {
+    while state().await == RecipientStatus::Running {
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
-    assert_eq!((&*state().await, server.taken()), ("waiting", 1));
+    assert_eq!((state().await, server.taken()), (RecipientStatus::Waiting, 1));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -136,7 +136,7 @@ async fn a_421_for_one_message_delays_no_other() {
         wait_until("it is delivered", || server.taken() == number).await;
     }
     wait_until("all are deferred", || world.log_lines("status=deferred") == 30).await;
-    assert_eq!(world.deliveries.summary().destinations[0].state, "ok");
+    assert_eq!(world.deliveries.summary().destinations[0].state, DestinationState::Ok);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -87,7 +87,7 @@ async fn a_held_message_waits_for_its_release_also_after_a_restart() {
     world.send(&["b@acme.test"], "text\r\n").await;
     wait_until("the other is taken", || server.taken() == 1).await;
     let entry = world.deliveries.show(id).await.unwrap();
-    assert!(entry.held && entry.recipients[0].state == "held");
+    assert!(entry.held && entry.recipients[0].state == RecipientStatus::Held);
     assert!(world.deliveries.release(id, OPERATOR).await.unwrap());
     let line = format!("{id}: released by an operator: jane as root at mx1");
     wait_until(&line, || world.log_lines(&line) == 1).await;
@@ -182,7 +182,7 @@ async fn an_operator_has_waiting_mail_tried_now() {
     let first = world.send(&["busy1@acme.test"], "text\r\n").await;
     world.send(&["busy2@acme.test"], "text\r\n").await;
     wait_until("both are deferred", || world.log_lines("status=deferred") == 2).await;
-    let waiting = |entry: &EntryView| entry.recipients[0].state == "waiting";
+    let waiting = |entry: &EntryView| entry.recipients[0].state == RecipientStatus::Waiting;
     // The log has the result before the schedule.
     let patience = Instant::now() + Duration::from_secs(30);
     loop {

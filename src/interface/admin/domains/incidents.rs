@@ -1,7 +1,8 @@
 //! Incidents of a domain's servers, and how its mail waits meanwhile.
 
 use mxfleet_cluster::{
-    Incident, IncidentCommand, MaintenanceWindow, WaitingChange, parse_duration_ms,
+    Cause, Incident, IncidentCommand, MaintenanceWindow, ProblemKind, WaitingChange,
+    parse_duration_ms,
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -14,10 +15,8 @@ use crate::base::system::clock::wall_ms;
 /// An incident.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct IncidentRow {
-    /// `down`, `rejects_relay`, `rejects_recipients`, `slow` or `loop`.
-    pub problem: String,
-    /// `server`, `path` (only some hosts have the problem) or `host` (our hosts are the cause).
-    pub cause: String,
+    pub problem: ProblemKind,
+    pub cause: Cause,
     /// When it began.
     pub since: String,
     /// The server's last reply, or why it cannot be reached.
@@ -41,8 +40,8 @@ impl IncidentRow {
     pub(super) fn new(incident: &Incident<'_>) -> Self {
         let names = |hosts: &[&str]| hosts.iter().map(ToString::to_string).collect();
         Self {
-            problem: incident.kind.as_str().to_owned(),
-            cause: incident.cause.as_str().to_owned(),
+            problem: incident.kind,
+            cause: incident.cause,
             since: render(incident.since_ms),
             reply: incident.reply.to_owned(),
             failing_hosts: names(&incident.failing),

@@ -19,7 +19,7 @@ pub use self::onboarding::OnboardingRow;
 pub use self::ownership::OwnershipRow;
 pub use self::recipients::RecipientListRow;
 use self::rows::domain_row;
-pub use self::rows::{DomainRow, WorkaroundRow, rows_of_customer};
+pub use self::rows::{Blacklisting, DomainRow, RecipientCheck, WorkaroundRow, rows_of_customer};
 use super::protocol::{ApiError, CallOptions};
 use super::time::parse;
 use super::{Admin, Answer, domain_name, json};

@@ -1,6 +1,6 @@
 //! Domains as rows.
 
-use mxfleet_cluster::{Domain, Incident, SenderRule, State, render_duration};
+use mxfleet_cluster::{Domain, Incident, SenderRule, State, Verify, render_duration};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -36,16 +36,14 @@ pub struct DomainRow {
     pub workarounds: Vec<WorkaroundRow>,
     /// Whether it is verified. Only for a single domain.
     pub ownership: Option<OwnershipRow>,
-    /// `on` or `off`.
-    pub blacklist: String,
+    pub blacklist: Blacklisting,
     /// Overrides the setting `blacklist.threshold`.
     pub blacklist_threshold: Option<u64>,
     /// Overrides the setting `blacklist.window`.
     pub blacklist_window: Option<String>,
     /// Overrides the setting `blacklist.hold`.
     pub blacklist_hold: Option<String>,
-    /// `callout` or `off`.
-    pub verify: String,
+    pub verify: RecipientCheck,
     /// Overrides the setting `filter.mode`.
     pub filter: Option<String>,
     /// Overrides the setting `filter.on_failure`.
@@ -70,6 +68,22 @@ pub struct DomainRow {
     pub maintenance: Option<MaintenanceRow>,
     /// The log index of the last change.
     pub version: u64,
+}
+
+/// Whether recipients are blacklisted when their server keeps rejecting them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum Blacklisting {
+    On,
+    Off,
+}
+
+/// Whether a domain's servers are asked if a recipient exists.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum RecipientCheck {
+    Callout,
+    Off,
 }
 
 /// What a server needs to accept mail, because it does not work as it announces.
@@ -122,11 +136,14 @@ pub(super) fn domain_row(
         client_certificate: domain.smtp.client_certificate,
         workarounds: Vec::new(),
         ownership: None,
-        blacklist: if own.blacklist_off { "off" } else { "on" }.to_owned(),
+        blacklist: if own.blacklist_off { Blacklisting::Off } else { Blacklisting::On },
         blacklist_threshold: own.threshold,
         blacklist_window: own.window_ms.map(render_duration),
         blacklist_hold: own.hold_ms.map(render_duration),
-        verify: own.verify.to_string(),
+        verify: match own.verify {
+            Verify::Off => RecipientCheck::Off,
+            Verify::Callout => RecipientCheck::Callout,
+        },
         filter: domain.filter.mode.map(|mode| mode.as_str().to_owned()),
         filter_failure: domain.filter.on_failure.map(|rule| rule.as_str().to_owned()),
         tag_score: domain.filter.tag_score.map(score),

@@ -9,7 +9,7 @@ use std::net::IpAddr;
 
 use clap::Subcommand;
 use futures_util::future::OptionFuture;
-use mxfleet_cluster::{Fleet, HostCommand, State, parse_duration_ms};
+use mxfleet_cluster::{Fleet, HostCommand, MemberState, State, parse_duration_ms};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -119,10 +119,8 @@ pub struct HostRow {
     pub name: String,
     /// Its ID.
     pub id: u64,
-    /// `in service`, `lost` (others deliver its mail), `draining` or `retired`.
-    pub state: String,
-    /// `up` or `down` as seen by the leader; `unknown` without one.
-    pub answers: String,
+    pub state: ServiceState,
+    pub answers: MemberState,
     /// Its failure zone.
     pub zone: Option<String>,
     /// The addresses that are published in DNS.
@@ -151,6 +149,18 @@ pub struct HostRow {
     pub takeovers: Vec<TakeoverRow>,
 }
 
+/// Whether a host is in service.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum ServiceState {
+    #[serde(rename = "in service")]
+    InService,
+    /// It is in service, but others deliver its mail.
+    Lost,
+    Draining,
+    Retired,
+}
+
 /// A host has begun to deliver another host's messages.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct TakeoverRow {
@@ -176,8 +186,7 @@ impl From<&Takeover> for TakeoverRow {
 /// The progress of a drain.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DrainRow {
-    /// `names`, `mail` or `votes`.
-    pub step: String,
+    pub step: DrainStep,
     /// What the step waits for.
     pub waits_for: String,
     /// When the drain began.
@@ -192,6 +201,15 @@ pub struct DrainRow {
     pub mail_left: Option<u64>,
 }
 
+/// What a drained host gives up, in this order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum DrainStep {
+    Names,
+    Mail,
+    Votes,
+}
+
 pub(super) async fn answer(admin: &Admin, call: HostCall, options: &CallOptions) -> Answer {
     let state = admin.view();
     let command = match call {
@@ -201,8 +219,9 @@ pub(super) async fn answer(admin: &Admin, call: HostCall, options: &CallOptions)
             let mut rows = rows::rows(&state, &members).into_iter();
             let row = rows.find(|row| row.name == name);
             let mut row = row.ok_or_else(|| ApiError::no_such("host", &name, "host list"))?;
-            let queue =
-                OptionFuture::from((row.answers != "down").then(|| queue_of_host(admin, &name)));
+            let queue = OptionFuture::from(
+                (row.answers != MemberState::Down).then(|| queue_of_host(admin, &name)),
+            );
             let (queue, copies) = tokio::join!(queue, admin.copies.status(&members));
             row.queue = queue.flatten();
             let is_involved = |one: &&Takeover| one.from == name || one.by == name;
@@ -306,13 +325,19 @@ mod tests {
         let names = vec![FleetName { name: "mx-a".to_owned(), host: Some(0), load: 5 }];
         let hosts = ["mx1", "mx2", "mx3"].map(host).to_vec();
         let fleet = Fleet { hosts, names, shared: Vec::new() };
-        let moves_to = |states: [&'static str; 3]| {
+        let moves_to = |states: [MemberState; 3]| {
             let states = ["mx1", "mx2", "mx3"].map(str::to_owned).into_iter().zip(states);
             let plan = Availability(states.collect()).without_down(fleet.clone()).drain("mx1");
             plan.map(|plan| plan.moves[0].to.clone())
         };
-        assert_eq!(moves_to(["up", "up", "up"]).as_deref(), Some("mx2"));
-        assert_eq!(moves_to(["up", "down", "up"]).as_deref(), Some("mx3"));
-        assert_eq!(moves_to(["up", "down", "down"]), None);
+        assert_eq!(
+            moves_to([MemberState::Up, MemberState::Up, MemberState::Up]).as_deref(),
+            Some("mx2")
+        );
+        assert_eq!(
+            moves_to([MemberState::Up, MemberState::Down, MemberState::Up]).as_deref(),
+            Some("mx3")
+        );
+        assert_eq!(moves_to([MemberState::Up, MemberState::Down, MemberState::Down]), None);
     }
 }

@@ -1,6 +1,6 @@
 //! Whether a host can be removed for good.
 
-use mxfleet_cluster::{HostState, Member};
+use mxfleet_cluster::{HostState, Member, MemberRole, MemberState};
 use tokio::time::{Instant, sleep};
 
 use super::super::Admin;
@@ -35,9 +35,9 @@ pub(in crate::interface::admin) async fn check_removal(
 fn objection(member: &Member, is_retired: bool) -> Option<ApiError> {
     let name = &member.name;
     let objection = match (member.state, is_retired) {
-        ("down", _) => return None,
-        ("unknown", _) => return Some(no_leader()),
-        (_, true) if member.role != "voter" => return None,
+        (MemberState::Down, _) => return None,
+        (MemberState::Unknown, _) => return Some(no_leader()),
+        (_, true) if member.role != MemberRole::Voter => return None,
         (_, true) => format!(
             "host {name} is still a voter; `mxfleet host show {name}` shows what its vote waits for"
         ),

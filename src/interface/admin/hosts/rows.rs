@@ -1,12 +1,12 @@
 //! Hosts and their drains as rows.
 
-use mxfleet_cluster::{Drain, Fleet, Host, HostState, Member, MxName, State};
+use mxfleet_cluster::{Drain, Fleet, Host, HostState, Member, MemberState, MxName, State};
 
 use super::super::availability::Availability;
 use super::super::names::waits_for;
 use super::super::time::render;
 use super::votes::vote_waits_for;
-use super::{DrainRow, HostRow};
+use super::{DrainRow, DrainStep, HostRow, ServiceState};
 use crate::base::system::clock::wall_ms;
 
 pub(super) fn rows(state: &State, members: &[Member]) -> Vec<HostRow> {
@@ -28,21 +28,23 @@ fn host_row(state: &State, members: &[Member], host: &Host, load: u64) -> HostRo
     let (names, former): (Vec<_>, Vec<_>) =
         state.names().leading_to(host.id, now_ms).partition(points_here);
     let listed = |rows: Vec<&MxName>| rows.iter().map(|row| row.name.clone()).collect();
-    let (state_name, drain) = match &host.state {
-        HostState::InService if state.losses().epoch(host.id).is_some() => ("lost", None),
-        HostState::InService => ("in service", None),
-        HostState::Draining(drain) => {
-            let is_down = answers == "down";
-            let drain = drain_row(state, host, drain, is_down, vote_waits_for.as_deref());
-            ("draining", Some(drain))
+    let (service, drain) = match &host.state {
+        HostState::InService if state.losses().epoch(host.id).is_some() => {
+            (ServiceState::Lost, None)
         }
-        HostState::Retired { .. } => ("retired", None),
+        HostState::InService => (ServiceState::InService, None),
+        HostState::Draining(drain) => {
+            let is_down = answers == MemberState::Down;
+            let drain = drain_row(state, host, drain, is_down, vote_waits_for.as_deref());
+            (ServiceState::Draining, Some(drain))
+        }
+        HostState::Retired { .. } => (ServiceState::Retired, None),
     };
     HostRow {
         name: host.name.clone(),
         id: host.id,
-        state: state_name.to_owned(),
-        answers: answers.to_owned(),
+        state: service,
+        answers,
         zone: host.zone.clone(),
         addresses: host.addresses.clone(),
         delivery_addresses: host.delivery_addresses(),
@@ -78,15 +80,18 @@ fn drain_row(
         (Some((name, Some(until_ms))), _) => {
             let late = if drain.is_late(until_ms) { ", after the deadline" } else { "" };
             let (name, host, until) = (&name.name, &host.name, render(until_ms));
-            ("names", format!("{name} waits for DNS caches of {host} to expire at {until}{late}"))
+            (
+                DrainStep::Names,
+                format!("{name} waits for DNS caches of {host} to expire at {until}{late}"),
+            )
         }
         (Some((name, None)), _) => {
             let what = waits_for(state, name, now_ms).unwrap_or_else(|| "its turn".to_owned());
-            ("names", format!("{} waits for {what}", name.name))
+            (DrainStep::Names, format!("{} waits for {what}", name.name))
         }
         (None, Some(0)) if !is_down => {
             let what = vote_waits_for.unwrap_or("the fleet to record that its queue is empty");
-            ("votes", what.to_owned())
+            (DrainStep::Votes, what.to_owned())
         }
         (None, _) if is_down => {
             let name = &host.name;
@@ -94,16 +99,16 @@ fn drain_row(
                 "{name} to answer; if it is lost, `mxfleet host retire {name} --force` lets other \
                  hosts deliver their copies of its mail"
             );
-            ("mail", what)
+            (DrainStep::Mail, what)
         }
-        (None, None) => ("mail", format!("{} to report the size of its queue", host.name)),
+        (None, None) => (DrainStep::Mail, format!("{} to report the size of its queue", host.name)),
         (None, Some(left)) => {
             let plural = if left == 1 { "" } else { "s" };
-            ("mail", format!("{left} message{plural} to be transferred"))
+            (DrainStep::Mail, format!("{left} message{plural} to be transferred"))
         }
     };
     DrainRow {
-        step: step.to_owned(),
+        step,
         waits_for,
         since: render(drain.since_ms),
         deadline: drain.deadline_ms.map(render),

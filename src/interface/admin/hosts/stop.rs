@@ -1,6 +1,6 @@
 //! Whether a host can be stopped without endangering the quorum or a message.
 
-use mxfleet_cluster::Member;
+use mxfleet_cluster::{Member, MemberRole, MemberState};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -38,12 +38,15 @@ pub(super) async fn check(admin: &Admin, name: String) -> Result<StopRow, ApiErr
 /// Why the present voters have no quorum without a host. Unlike a drain, a stop gives no other host
 /// the time to become a voter.
 fn quorum_objection(members: &[Member], host: u64) -> Option<String> {
-    if members.iter().any(|member| member.state == "unknown") {
+    if members.iter().any(|member| member.state == MemberState::Unknown) {
         return Some("the fleet has no leader".to_owned());
     }
-    let voters: Vec<&Member> = members.iter().filter(|member| member.role == "voter").collect();
-    let (up, down): (Vec<&Member>, Vec<&Member>) =
-        voters.iter().filter(|voter| voter.id != host).partition(|voter| voter.state == "up");
+    let voters: Vec<&Member> =
+        members.iter().filter(|member| member.role == MemberRole::Voter).collect();
+    let (up, down): (Vec<&Member>, Vec<&Member>) = voters
+        .iter()
+        .filter(|voter| voter.id != host)
+        .partition(|voter| voter.state == MemberState::Up);
     let down: Vec<&str> = down.iter().map(|voter| voter.name.as_str()).collect();
     (2 * up.len() <= voters.len()).then(|| match down.as_slice() {
         [] => {

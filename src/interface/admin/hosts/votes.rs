@@ -1,12 +1,14 @@
 //! Whether the fleet keeps its quorum without the vote of a host.
 
-use mxfleet_cluster::{Host, HostState, Member, State, settings, votes_missing};
+use mxfleet_cluster::{
+    Host, HostState, Member, MemberRole, MemberState, State, settings, votes_missing,
+};
 
 /// Why a host cannot leave now: too few of the hosts in service would answer. Hosts that are being
 /// drained do not count, because they leave as well.
 pub(super) fn quorum_objection(state: &State, members: &[Member], host: &str) -> Option<String> {
     let leaving = members.iter().find(|member| member.name == host)?;
-    if leaving.state == "down" {
+    if leaving.state == MemberState::Down {
         return None; // its vote is already missing
     }
     let stays = |host: &Host| host.state == HostState::InService;
@@ -22,11 +24,11 @@ pub(super) fn quorum_objection(state: &State, members: &[Member], host: &str) ->
 
 /// Why a drained or retired host is still a voter; `None` once it is not.
 pub(super) fn vote_waits_for(state: &State, members: &[Member], host: &Host) -> Option<String> {
-    let is_voter = |member: &Member| member.id == host.id && member.role == "voter";
+    let is_voter = |member: &Member| member.id == host.id && member.role == MemberRole::Voter;
     if !host.state.gives_up_vote() || !members.iter().any(is_voter) {
         return None;
     }
-    if members.iter().any(|member| member.state == "unknown") {
+    if members.iter().any(|member| member.state == MemberState::Unknown) {
         return Some("a leader".to_owned());
     }
     let down = missing(state, members, host.id, &|host| !host.state.gives_up_vote());
@@ -91,8 +93,8 @@ mod tests {
     }
 
     /// Role and state of mx1, mx2 and so on.
-    fn members(hosts: &[(&'static str, &'static str)]) -> Vec<Member> {
-        let member = |(id, (role, state)): (u64, &(&'static str, &'static str))| Member {
+    fn members(hosts: &[(MemberRole, MemberState)]) -> Vec<Member> {
+        let member = |(id, (role, state)): (u64, &(MemberRole, MemberState))| Member {
             name: format!("mx{id}"),
             id,
             address: String::new(),
@@ -106,9 +108,9 @@ mod tests {
         (1..).zip(hosts).map(member).collect()
     }
 
-    const UP: (&str, &str) = ("voter", "up");
-    const DOWN: (&str, &str) = ("voter", "down");
-    const SPARE: (&str, &str) = ("learner", "up");
+    const UP: (MemberRole, MemberState) = (MemberRole::Voter, MemberState::Up);
+    const DOWN: (MemberRole, MemberState) = (MemberRole::Voter, MemberState::Down);
+    const SPARE: (MemberRole, MemberState) = (MemberRole::Learner, MemberState::Up);
 
     #[test]
     fn a_host_may_leave_only_if_a_quorum_remains() {
@@ -151,7 +153,11 @@ mod tests {
         assert!(why.starts_with("mx2 to answer") && why.contains("retire mx2 --force"), "{why}");
         let all_up = members(&[UP, UP, UP]);
         assert!(waits(&state, &all_up).unwrap().contains("another host"));
-        let no_leader = members(&[UP, ("voter", "unknown"), ("voter", "unknown")]);
+        let no_leader = members(&[
+            UP,
+            (MemberRole::Voter, MemberState::Unknown),
+            (MemberRole::Voter, MemberState::Unknown),
+        ]);
         assert!(waits(&state, &no_leader).unwrap().contains("a leader"));
         assert_eq!(waits(&state, &members(&[SPARE, DOWN, UP])), None, "it is not a voter");
     }

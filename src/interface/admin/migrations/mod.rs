@@ -69,8 +69,7 @@ pub enum MigrationCall {
 pub struct MigrationRow {
     /// Its number.
     pub id: u64,
-    /// `planned`, `announced`, `finished` or `canceled`.
-    pub state: String,
+    pub state: MigrationState,
     /// MX names to retire.
     pub retire: Vec<String>,
     /// New MX names.
@@ -93,6 +92,16 @@ pub struct MigrationRow {
     pub customers: Vec<MigrationCustomerRow>,
 }
 
+/// How far a migration has come.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum MigrationState {
+    Planned,
+    Announced,
+    Finished,
+    Canceled,
+}
+
 /// The progress of a customer in a migration.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct MigrationCustomerRow {
@@ -102,11 +111,8 @@ pub struct MigrationCustomerRow {
     pub before: Vec<String>,
     /// Its MX names after the migration.
     pub after: Vec<String>,
-    /// `not yet`, `sent` or `no contact`; `-` if it need not be notified.
-    pub notified: String,
-    /// What its MX records were last seen to contain: `old` names, `moved` to the new ones,
-    /// `elsewhere` (none of our names), or `unknown`.
-    pub records: String,
+    pub notified: LetterState,
+    pub records: MxRecords,
     /// Domains whose MTA-STS policy does not allow all of its names, or cannot be read.
     pub disallowed_by: Vec<String>,
     /// Whether it would lose mail if the old names were retired now, which delays the end.
@@ -115,6 +121,32 @@ pub struct MigrationCustomerRow {
     pub why: Option<String>,
     /// Whether it is suspended: it gets no letter and does not delay the end.
     pub suspended: bool,
+}
+
+/// Whether a customer was notified of a migration.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum LetterState {
+    #[serde(rename = "-")]
+    NotNeeded,
+    #[serde(rename = "not yet")]
+    NotYet,
+    #[serde(rename = "no contact")]
+    NoContact,
+    Sent,
+}
+
+/// What a customer's MX records were last seen to contain.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum MxRecords {
+    /// The old names.
+    Old,
+    /// The new names.
+    Moved,
+    /// None of our names.
+    Elsewhere,
+    Unknown,
 }
 
 /// A migration has finished.

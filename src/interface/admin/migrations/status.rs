@@ -9,7 +9,7 @@ use mxfleet_cluster::{
 
 use super::super::names::{LoadRow, move_rows, waits_for};
 use super::super::time::render;
-use super::{MigrationCustomerRow, MigrationRow};
+use super::{LetterState, MigrationCustomerRow, MigrationRow, MigrationState, MxRecords};
 use crate::base::system::clock::wall_ms;
 
 pub(super) fn row(state: &State, migration: &Migration) -> MigrationRow {
@@ -29,7 +29,7 @@ pub(super) fn row(state: &State, migration: &Migration) -> MigrationRow {
         let once_resumed = left_out.get(customer).map(|why| format!("when it is resumed: {why}"));
         let is_active = |row: &Customer| row.status == CustomerStatus::Active;
         MigrationCustomerRow {
-            notified: if gets_none { "-".to_owned() } else { row.notified },
+            notified: if gets_none { LetterState::NotNeeded } else { row.notified },
             would_break: why.is_some(),
             why: why.or(once_resumed),
             suspended: state.customers().get(customer).is_some_and(|row| !is_active(row)),
@@ -41,13 +41,13 @@ pub(super) fn row(state: &State, migration: &Migration) -> MigrationRow {
     let later = later.map(|customer| {
         let names = state.names().of_customer(customer).to_vec();
         let row = MigrationStep { before: names.clone(), after: names, ..MigrationStep::default() };
-        MigrationCustomerRow { notified: "-".to_owned(), ..step((customer, &row)) }
+        MigrationCustomerRow { notified: LetterState::NotNeeded, ..step((customer, &row)) }
     });
     let stage = match migration.stage {
-        MigrationStage::Planned => "planned",
-        MigrationStage::Announced { .. } => "announced",
-        MigrationStage::Finished { .. } => "finished",
-        MigrationStage::Cancelled { .. } => "canceled",
+        MigrationStage::Planned => MigrationState::Planned,
+        MigrationStage::Announced { .. } => MigrationState::Announced,
+        MigrationStage::Finished { .. } => MigrationState::Finished,
+        MigrationStage::Cancelled { .. } => MigrationState::Canceled,
     };
     let after = Fleet::after_migration(state, now_ms);
     // Moving names between hosts balances the load without any action of customers.
@@ -55,7 +55,7 @@ pub(super) fn row(state: &State, migration: &Migration) -> MigrationRow {
     let plan = is_plan.then(|| after.rebalance()).flatten();
     MigrationRow {
         id: migration.id,
-        state: stage.to_owned(),
+        state: stage,
         retire: migration.retire.clone(),
         introduce: migration.introduce.clone(),
         ends: render(migration.ends_ms),
@@ -82,22 +82,22 @@ fn letters_wait_for(state: &State, migration: &Migration, now_ms: u64) -> Option
 
 fn customer_row(customer: &str, step: &MigrationStep) -> MigrationCustomerRow {
     let notified = match step.notified {
-        Notified::No => "not yet",
-        Notified::NoContact => "no contact",
-        Notified::Yes { .. } => "sent",
+        Notified::No => LetterState::NotYet,
+        Notified::NoContact => LetterState::NoContact,
+        Notified::Yes { .. } => LetterState::Sent,
     };
     let records = match step.survey {
-        Survey::Unknown => "unknown",
-        Survey::Old { .. } => "old",
-        Survey::Moved { .. } => "moved",
-        Survey::Elsewhere { .. } => "elsewhere",
+        Survey::Unknown => MxRecords::Unknown,
+        Survey::Old { .. } => MxRecords::Old,
+        Survey::Moved { .. } => MxRecords::Moved,
+        Survey::Elsewhere { .. } => MxRecords::Elsewhere,
     };
     MigrationCustomerRow {
         customer: customer.to_owned(),
         before: step.before.clone(),
         after: step.after.clone(),
-        notified: notified.to_owned(),
-        records: records.to_owned(),
+        notified,
+        records,
         disallowed_by: step.disallowed_by.clone(),
         would_break: false,
         why: None,

@@ -7,7 +7,7 @@ mod rows;
 mod waits;
 
 use clap::Subcommand;
-use mxfleet_cluster::{NameCommand, settings};
+use mxfleet_cluster::{NameCommand, NameStatus, settings};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -136,8 +136,7 @@ pub enum NameCall {
 pub struct NameRow {
     /// The name.
     pub name: String,
-    /// `planned`, `active`, `redirected`, `retiring` or `removed`.
-    pub state: String,
+    pub state: NameStatus,
     /// Its permanent host.
     pub home: String,
     /// The host in DNS.
@@ -175,7 +174,9 @@ pub(super) async fn answer(admin: &Admin, call: NameCall, options: &CallOptions)
             let holders = holders(&state);
             let names =
                 state.names().iter().map(|name| rows::row(&state, name, &availability, &holders));
-            return json(&names.filter(|row| all || row.state != "removed").collect::<Vec<_>>());
+            return json(
+                &names.filter(|row| all || row.state != NameStatus::Removed).collect::<Vec<_>>(),
+            );
         }
         NameCall::Show { name } => {
             let (state, name) = (admin.view(), canonical(&name)?);

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use mxfleet_cluster::{Fault, MxName, NameStage, NameStatus, State, settings};
+use mxfleet_cluster::{Fault, MxName, NameStage, State, settings};
 
 use super::super::availability::{Availability, host_name};
 use super::super::time::render;
@@ -25,13 +25,6 @@ pub(super) fn row(
         NameStage::Retiring { at_ms } | NameStage::Removed { at_ms } => Some(render(at_ms)),
         NameStage::Planned | NameStage::Active => None,
     };
-    let state_name = match row.status() {
-        NameStatus::Planned => "planned",
-        NameStatus::Active => "active",
-        NameStatus::Redirected => "redirected",
-        NameStatus::Retiring => "retiring",
-        NameStatus::Removed => "removed",
-    };
     let from_ms = pending.map(|pointing| pointing.from_ms).filter(|from_ms| *from_ms > now_ms);
     let is_removed = matches!(row.stage, NameStage::Removed { .. });
     let moves_to =
@@ -47,7 +40,7 @@ pub(super) fn row(
         state.certificates().fault(&row.name).filter(|_| has_acme && !is_removed);
     NameRow {
         name: row.name.clone(),
-        state: state_name.to_owned(),
+        state: row.status(),
         home: host_name(state, row.home),
         is_down: points_at.as_ref().is_some_and(|host| availability.is_down(host)),
         points_at,

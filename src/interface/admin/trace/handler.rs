@@ -8,6 +8,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 
+use crate::delivery::queue::RecipientStatus;
 use crate::delivery::worker::{OperateError, QueueManager};
 use crate::fleet::copies::Copies;
 use crate::fleet::peers::QueryHandler;
@@ -257,7 +258,7 @@ impl TraceHandler {
         };
         let waiting = entry.recipients.into_iter().filter(|one| one.is_waiting());
         let next = waiting.map(|recipient| NextAttempt {
-            is_held: recipient.state == "held",
+            is_held: recipient.state == RecipientStatus::Held,
             lacks_copy: self.copies.lacks_copy(id),
             seconds: recipient.due_seconds,
             address: stored_address(&recipient.address).into_owned(),

@@ -177,7 +177,7 @@ mod tests {
     fn view(domain: &str, messages: usize, oldest_seconds: Option<u64>) -> DestinationView {
         DestinationView {
             domain: domain.to_owned(),
-            state: "ok".into(),
+            state: crate::delivery::queue::DestinationState::Ok,
             messages,
             recipients: messages as u64,
             due: 0,

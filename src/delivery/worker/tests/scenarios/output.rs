@@ -58,9 +58,12 @@ impl Output {
 
     fn changes(&mut self, world: &World) -> Vec<String> {
         let queues = world.deliveries.destinations(|_| true).into_iter();
-        let troubled = queues.filter(|queue| queue.state != "ok");
-        let mut states: BTreeMap<String, String> =
-            troubled.map(|queue| (format!("queue {}", queue.domain), queue.state.into())).collect();
+        let troubled = queues.filter(|queue| queue.state != DestinationState::Ok);
+        let mut states: BTreeMap<String, String> = troubled
+            .map(|queue| {
+                (format!("queue {}", queue.domain), format!("{:?}", queue.state).to_lowercase())
+            })
+            .collect();
         let view = world.cluster.view();
         let after = view.settings().get(settings::incident::AFTER);
         for (domain, finding) in world.deliveries.findings(&view, after) {

@@ -18,7 +18,7 @@ use crate::raft::log::Space;
 use crate::raft::time::Clock;
 use crate::raft::view::View;
 use crate::raft::{Batch, NodeId, QUORUM_SILENCE_MS_MAX, Raft};
-use crate::state::{Outcome, Request, removed_host};
+use crate::state::{CommandError, Outcome, Request};
 use crate::transport::wire::{Answer, Ask};
 use crate::transport::{CallError, Tail};
 
@@ -218,7 +218,7 @@ impl Forwarder {
         size(&request)?;
         let request = Arc::new(request);
         if self.view.state().hosts().was_removed(self.node) {
-            return Err(ProposeError::Refused(removed_host().to_string()));
+            return Err(ProposeError::Refused(CommandError::HostRemoved.to_string()));
         }
         // Checked here, because a leader of an older version could not even decode it.
         if let Err(refusal) = self.view.state().hosts().check_version(request.command.since()) {
@@ -234,7 +234,7 @@ impl Forwarder {
                     self.wait_for_view(index, deadline).await;
                     return match outcome {
                         // This is about the host; another host can still send the request.
-                        Err(refusal) if refusal == removed_host() => {
+                        Err(refusal @ CommandError::HostRemoved) => {
                             Err(ProposeError::Refused(refusal.to_string()))
                         }
                         decided => Ok(decided),

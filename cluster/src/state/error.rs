@@ -21,6 +21,9 @@ pub enum CommandError {
     /// A value is not valid.
     #[error("{0}")]
     Invalid(String),
+    /// The host that sent it was removed, even if only after it proposed the command.
+    #[error("this host was removed from the fleet")]
+    HostRemoved,
 }
 
 impl CommandError {
@@ -31,6 +34,7 @@ impl CommandError {
             Self::NotFound(text) => Self::NotFound(clipped(text)),
             Self::Conflict(text) => Self::Conflict(clipped(text)),
             Self::Invalid(text) => Self::Invalid(clipped(text)),
+            Self::HostRemoved => self,
         }
     }
 

@@ -153,7 +153,7 @@ impl State {
         let is_removed = request.host.is_some_and(|id| self.hosts.was_removed(id));
         let outcome = if is_removed {
             // Not recorded: another host may repeat the request, and then it is decided.
-            Err(removed_host())
+            Err(CommandError::HostRemoved)
         } else {
             let outcome = self
                 .hosts
@@ -379,9 +379,4 @@ fn check_row(state: &State, expected: Option<u64>, command: &Command) -> Result<
         )));
     }
     Ok(())
-}
-
-/// The answer to a request of a removed host, even if it was proposed before the removal.
-pub(crate) fn removed_host() -> CommandError {
-    CommandError::conflict("this host was removed from the fleet")
 }

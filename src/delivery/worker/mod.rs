@@ -65,7 +65,7 @@ pub use operate::OperateError;
 pub use results::excerpt;
 use state::{Job, QueueState};
 use suspended::{SuspendedSearch, log_suspended};
-pub use transfer::{POSSIBLE_DUPLICATE, TAKEN_OVER, TakeError};
+pub use transfer::TakeError;
 
 /// How often messages that could not be read at startup are read again.
 const REREAD_PAUSE: Duration = Duration::from_mins(1);

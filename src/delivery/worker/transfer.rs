@@ -11,10 +11,6 @@ use crate::base::telemetry::metrics::METRICS;
 use crate::delivery::schedule::{JobState, Removal};
 use crate::spool::{EntryId, Message, Outcome, ReadError, RecipientState, SpoolError};
 
-/// The start of the log's text about a message of a lost host, before the name of that host.
-pub const TAKEN_OVER: &str = "taken over from ";
-/// The start of the log's text about other messages that may arrive twice, before the reason.
-pub const POSSIBLE_DUPLICATE: &str = "possible duplicate: ";
 /// RFC 3463 section 3.4: other mail system status.
 const MAIL_SYSTEM: Enhanced = Enhanced(4, 3, 0);
 /// RFC 3463 section 3.5: no answer from host.
@@ -93,7 +89,7 @@ impl QueueManager {
         let also = if is_possible { ", which may have delivered it already" } else { "" };
         for recipient in message.pending().destinations.iter().flat_map(|to| &to.recipients) {
             let (status, text) =
-                ((Status::Deferred, NO_ANSWER), format!("{TAKEN_OVER}{host}{also}"));
+                ((Status::Deferred, NO_ANSWER), format!("taken over from {host}{also}"));
             self.engine.log_status(&message, *recipient, status, &text);
         }
         if !is_possible {
@@ -123,7 +119,7 @@ pub(super) fn mark(
         Doubt::DiskWentBack => "the disk of this host went back in time, and it",
         Doubt::Unanswered => "a host that cannot be asked",
     };
-    let reply = &format!("{POSSIBLE_DUPLICATE}{who} may have delivered it already");
+    let reply = &format!("possible duplicate: {who} may have delivered it already");
     let due_us = micros(engine.parts.clock.age(id.micros()));
     let (id, delays) = (&id.to_string(), Delays { due_us, ..Delays::default() });
     for recipient in recipients.iter().copied() {

@@ -69,11 +69,13 @@ impl Filters {
         if !envelope.recipients.iter().any(|to| has_domain(&view, to)) {
             return Ok(None);
         }
+        let mut is_marked = false;
         if rules.marks_listed()
             && let Some(client) = envelope.origin.ip
             && let Some(why) = self.listing(&mut screening, &view, client).await
         {
-            rules::mark(&mut envelope.filter_fields, why);
+            rules::mark(&mut envelope.filter_fields, is_marked, why);
+            is_marked = true;
         }
         let rspamd = view.settings().get(settings::filter::RSPAMD).filter(|_| !rules.is_allowed);
         let has_readers = rspamd.is_some() || screening.milters.is_some();
@@ -91,7 +93,7 @@ impl Filters {
             chain.ask_milters(*milters).await?;
         }
         if let Some(url) = rspamd {
-            chain.ask_rspamd(url).await?;
+            chain.ask_rspamd(url, is_marked).await?;
         }
         let (insertions, text) = chain.text.finish().await.map_err(unreadable)?;
         chain.envelope.insertions = insertions;
@@ -135,7 +137,7 @@ impl Chain<'_> {
         self.change_envelope(MILTER, edits)
     }
 
-    async fn ask_rspamd(&mut self, url: &str) -> Result<(), Refusal> {
+    async fn ask_rspamd(&mut self, url: &str, is_marked: bool) -> Result<(), Refusal> {
         let Self { filters, view, rules, wait, id, .. } = *self;
         let client_name = match self.envelope.origin.ip {
             Some(client) => filters.client_name(client).await,
@@ -169,7 +171,8 @@ impl Chain<'_> {
             Err(_) => "reject",
         });
         if outcome.map_err(|reply| Refusal { reply, check: RSPAMD })? == Accepted::Spam {
-            rules::mark(&mut self.envelope.filter_fields, &format!("score={score:.1}, Rspamd"));
+            let why = format!("score={score:.1}, Rspamd");
+            rules::mark(&mut self.envelope.filter_fields, is_marked, &why);
         }
         self.text.header.apply(Reader::Rspamd, changes.header);
         self.change_envelope(RSPAMD, changes.envelope)

@@ -97,9 +97,9 @@ impl Rules {
     }
 }
 
-/// Add the fields that mark a message as spam.
-pub(super) fn mark(fields: &mut String, why: &str) {
-    if !fields.contains(SPAM_FLAG) {
+/// Add the fields that mark a message as spam. One that `is_marked` only gets another reason.
+pub(super) fn mark(fields: &mut String, is_marked: bool, why: &str) {
+    if !is_marked {
         fields.push_str(SPAM_FLAG);
     }
     let why = why.replace(char::is_control, " ");

@@ -155,7 +155,7 @@ impl From<CommandError> for ApiError {
     fn from(refusal: CommandError) -> Self {
         let kind = match refusal {
             CommandError::NotFound(_) => ErrorKind::NotFound,
-            CommandError::Conflict(_) => ErrorKind::Conflict,
+            CommandError::Conflict(_) | CommandError::HostRemoved => ErrorKind::Conflict,
             CommandError::Invalid(_) => ErrorKind::Invalid,
         };
         Self::new(refusal.to_string(), kind)

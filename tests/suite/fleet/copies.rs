@@ -207,7 +207,7 @@ fn a_message_that_a_lost_host_may_have_delivered_is_named() {
     for (to, is_possible) in [("late@acme.test", false), ("early@acme.test", true)] {
         let found = holder.admin(&["trace", "--to", to]);
         let history = holder.admin(&["trace", queue_id(&found).unwrap()]);
-        assert!(history.contains("took it over from mx1"), "{history}");
+        assert!(history.contains("taken over from mx1"), "{history}");
         assert_eq!(history.contains("may have delivered it already"), is_possible, "{history}");
     }
 }

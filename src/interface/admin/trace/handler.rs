@@ -155,8 +155,8 @@ impl KnownMessage {
 
 /// Customers do not see which operator removed a message.
 fn redact(status: Outcome, reply: &mut String) {
-    if let (Outcome::Removed, Some(end)) = (status, reply.find(':')) {
-        reply.truncate(end);
+    if status == Outcome::Removed {
+        "removed by an operator".clone_into(reply);
     }
 }
 

@@ -8,7 +8,6 @@ use super::super::protocol::OnHost;
 use super::{FleetTrace, KnownMessage, NextAttempt};
 use crate::base::smtp::DsnKind;
 use crate::base::system::clock::timestamp;
-use crate::delivery::worker::{POSSIBLE_DUPLICATE, TAKEN_OVER};
 use crate::reports::trace::{MessageHistory, Notification, Outcome, PastAttempt};
 
 /// The sentences about a message.
@@ -116,12 +115,6 @@ fn accepted(host: &str, message: &MessageHistory) -> Vec<String> {
     text
 }
 
-/// The former host of a message, and what else the log reports.
-fn taken_over(reply: &str) -> Option<(&str, &str)> {
-    let host = reply.strip_prefix(TAKEN_OVER)?;
-    Some(host.split_at(host.find(',').unwrap_or(host.len())))
-}
-
 fn attempted(host: &str, attempt: &PastAttempt) -> String {
     let PastAttempt { first_us, last_us, count, status, server, reply } = attempt;
     let when = match count {
@@ -137,26 +130,20 @@ fn attempted(host: &str, attempt: &PastAttempt) -> String {
             let server = server.unwrap_or(own);
             format!("{when}, {host} delivered it to {server}, which replied: {reply}")
         }
-        Outcome::Deferred if reply.starts_with(POSSIBLE_DUPLICATE) => {
-            format!("{when}, {host} marked it as a {reply}")
+        // No server was involved in a takeover, a mark as a possible duplicate, or a failed lookup.
+        Outcome::Deferred | Outcome::Queued if server.is_none() => {
+            format!("{when}, {host} kept it in the queue: {reply}")
         }
-        Outcome::Deferred | Outcome::Queued => match taken_over(reply) {
-            Some((former, also)) => format!("{when}, {host} took it over from {former}{also}"),
-            None => format!("{when}, {host} could not deliver it{at} yet: {reply}"),
-        },
+        Outcome::Deferred | Outcome::Queued => {
+            format!("{when}, {host} could not deliver it{at} yet: {reply}")
+        }
         Outcome::Bounced => {
             format!("{when}, delivery failed{at}, and the sender gets a bounce: {reply}")
         }
-        Outcome::Failed => match reply.rsplit_once(", no bounce: ") {
-            Some((reply, why)) => {
-                format!("{when}, delivery failed{at}: {reply}. The sender was not notified: {why}")
-            }
-            None => format!("{when}, delivery failed{at}: {reply}. The sender was not notified"),
-        },
-        Outcome::Removed => match reply.split_once(": ") {
-            Some((_, who)) => format!("{when}, an operator removed it ({who})."),
-            None => format!("{when}, an operator removed it."),
-        },
+        Outcome::Failed => {
+            format!("{when}, delivery failed{at}, and the sender was not notified: {reply}")
+        }
+        Outcome::Removed => format!("{when}, it was {reply}."),
         Outcome::Rejected | Outcome::Unknown => format!("{when}, it was rejected: {reply}"),
     }
 }

@@ -5,7 +5,8 @@
 //!
 //! The modules form layers. Each uses only the ones before it:
 //!
-//! - `hex`, `blob`, `codec`, `duration`, `file`, `random`, `events`: formats and small tools.
+//! - `hex`, `blob`, `clocks`, `codec`, `duration`, `file`, `random`, `events`: formats and small
+//!   tools.
 //! - `state`: the tables, and the commands that change them. Pure.
 //! - `raft`: what openraft needs on this host: log, state machine, snapshots.
 //! - `identity`: the keys and certificates of this host and of the fleet.
@@ -16,6 +17,7 @@
 //! - `start`: puts a node together.
 
 mod blob;
+mod clocks;
 mod codec;
 mod duration;
 mod events;
@@ -43,6 +45,7 @@ mod tasks;
 mod transport;
 mod upkeep;
 
+pub use clocks::{AgreedTime, FleetClock};
 pub use duration::{
     abbreviate_seconds, parse_duration_ms, render_duration, round_duration, spell_duration,
 };

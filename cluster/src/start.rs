@@ -122,7 +122,7 @@ impl Cluster {
         let network = Network::new(fleet, identity.node, transport, Arc::clone(&view), admission);
         let raft = start_raft(&config, &identity, network.clone(), log, machine).await?;
         tokio::spawn(follow_leader(raft.metrics(), Arc::clone(&config.observer)));
-        view.time.start(home.saved_time().unwrap_or_else(|| view.state().clock_ms()));
+        view.time.start(home.saved_time().unwrap_or_else(|| view.state().time().0));
         let clock = Arc::clone(&config.clock);
         let proposer =
             Proposer::start(raft.clone(), identity.node, Arc::clone(&view), clock, space);

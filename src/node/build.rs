@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use anyhow::Context as _;
-use mxfleet_cluster::{Clock, Cluster};
+use mxfleet_cluster::{AgreedTime, Clock, Cluster};
 
 use super::delivery::{self, Delivery};
 use super::reload::load_certificates;
@@ -88,9 +88,9 @@ impl Stores {
         let spool_config =
             SpoolConfig { dir: data_dir.join("spool"), node_id, limits: Arc::clone(limits) };
         let (spool, recovered) = Spool::open(spool_config, Arc::new(OsFs))?;
-        let queue_clock = QueueClock::open(&data_dir.join("queue-time"), spool.newest_id_us());
-        queue_clock.skip_to(clock().saturating_mul(1000));
-        spool.skip_ids_to(queue_clock.now_us());
+        let queue_clock = QueueClock::open(&data_dir.join("queue-time"), spool.newest_id_time());
+        queue_clock.catch_up(AgreedTime::from_ms(clock()));
+        spool.skip_ids_to(queue_clock.now());
         let outbox = data_dir.join("outbox");
         let blacklist = EventRecorder::open(&outbox, u64::from(node_id), &spool.ids(), limits)?;
         let trace = trace(data_dir, limits).context("cannot write the trace")?;
@@ -112,7 +112,7 @@ impl Node {
         let limits = Arc::new(config.limits.clone());
         let hostname = &config.node.hostname;
         let fleet = cluster.clone();
-        let clock: Clock = Arc::new(move || fleet.agreed_ms().unwrap_or_else(wall_ms));
+        let clock: Clock = Arc::new(move || fleet.clock(wall_ms()).agreed().ms());
         let Stores { spool, recovered, queue_clock, blacklist, trace, verp_records, store } =
             Stores::open(config, node_id, &limits, Arc::clone(&clock))?;
         let retention = Retention {

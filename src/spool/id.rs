@@ -3,6 +3,8 @@
 //! They look like long queue IDs of Postfix, with 52 digits that are not vowels, so that no ID is a
 //! word. The length is fixed, so alphabetical order is time order.
 
+use crate::base::system::queue_clock::QueueTime;
+
 use std::fmt;
 use std::str::FromStr;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -39,6 +41,11 @@ impl EntryId {
     /// Microseconds since 1970, UTC. IDs strictly increase, so this can be ahead of the clock.
     pub fn micros(self) -> u64 {
         self.micros
+    }
+
+    /// When the message was accepted, to measure its age.
+    pub fn time(self) -> QueueTime {
+        QueueTime { us: self.micros }
     }
 
     /// The number of the host that accepted the message.

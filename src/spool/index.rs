@@ -345,7 +345,7 @@ impl Index {
             recipients: self.totals.recipients,
             held: self.totals.held,
             bytes: self.totals.bytes,
-            oldest_us: self.oldest.map(|id| id.micros()),
+            oldest: self.oldest.map(EntryId::time),
             segments: self.segments.len() as u64,
             segment_bytes: self.segments.iter().map(|(_, s)| u64::from(s.end)).sum(),
             quarantined: 0,

@@ -82,6 +82,7 @@ use self::shared::Shared;
 use self::writer::Writer;
 use crate::base::config::Limits;
 use crate::base::system::clock::wall_us;
+use crate::base::system::queue_clock::QueueTime;
 
 /// Directory and limits of a spool.
 #[derive(Debug, Clone)]
@@ -164,14 +165,14 @@ impl Spool {
         Ok(Draft::new(shared, shared.ids.next(wall_us()), self.replica()))
     }
 
-    /// Give new messages IDs later than this time, in microseconds since 1970, UTC.
-    pub fn skip_ids_to(&self, micros: u64) {
-        self.handle.shared.ids.skip_to(micros);
+    /// Give new messages IDs later than this time.
+    pub fn skip_ids_to(&self, time: QueueTime) {
+        self.handle.shared.ids.skip_to(time.us);
     }
 
     /// The time in the newest ID.
-    pub fn newest_id_us(&self) -> u64 {
-        self.handle.shared.ids.floor()
+    pub fn newest_id_time(&self) -> QueueTime {
+        QueueTime { us: self.handle.shared.ids.floor() }
     }
 
     /// Read an entry; `None` if there is none with this ID. Blocks for one or two disk reads.

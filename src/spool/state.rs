@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{EntryId, Hold};
 use crate::base::smtp::{Destination, Enhanced, Envelope, FailureKind, Generated};
+use crate::base::system::queue_clock::QueueTime;
 
 /// The final outcome of a recipient. Each accepted recipient gets exactly one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -188,7 +189,7 @@ pub(super) fn updates_for(states: &[RecipientState]) -> Vec<StatusUpdate> {
 }
 
 /// Statistics of the spool.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Stats {
     /// Number of messages. Copies of other hosts' messages are not included here and below.
     pub messages: u64,
@@ -201,7 +202,7 @@ pub struct Stats {
     /// Size of all texts.
     pub bytes: u64,
     /// Arrival of the oldest message: microseconds since 1970, UTC.
-    pub oldest_us: Option<u64>,
+    pub oldest: Option<QueueTime>,
     /// Number of segment files.
     pub segments: u64,
     /// Size of all segment files.

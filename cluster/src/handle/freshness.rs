@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout_at};
 
+use crate::clocks::{AgreedTime, FleetClock};
 use crate::handle::{Cluster, Mode};
 use crate::node::Node;
 use crate::node::position::leader_position;
@@ -52,10 +53,11 @@ impl Cluster {
         }
     }
 
-    /// The time that the fleet agrees on: milliseconds since 1970, UTC. Use it for expiry, because
-    /// the clock of this host may be wrong. `None` for a detached state.
-    pub fn agreed_ms(&self) -> Option<u64> {
-        self.node().ok().map(|_| self.shared.view.time.now_ms())
+    /// Compare this host's clock, which shows `wall_ms`, with the fleet's. A detached state agrees
+    /// with any clock.
+    pub fn clock(&self, wall_ms: u64) -> FleetClock {
+        let agreed = self.node().map(|_| self.shared.view.time.now());
+        FleetClock { wall_ms, agreed: agreed.unwrap_or(AgreedTime::from_ms(wall_ms)) }
     }
 }
 

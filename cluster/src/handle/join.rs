@@ -90,10 +90,7 @@ impl Cluster {
         let node = self.node()?;
         let fingerprint = authority::hash(&node.keyring.current(&self.view()));
         let token = Token { fingerprint, secret: random_secret() };
-        // This host's clock may be wrong. The clock in the state never goes back, so it may be
-        // ahead of the agreed time.
-        let agreed_ms = self.agreed_ms().unwrap_or_else(|| (node.config.clock)());
-        let now_ms = agreed_ms.max(self.view().clock_ms());
+        let now_ms = self.view().time().next_ms(self.shared.view.time.now());
         let expires_ms = now_ms + life_ms.min(TOKEN_LIFE_MS_MAX);
         let hash = authority::hash(&token.secret);
         let command = Command::Cluster(ClusterCommand::IssueToken {

@@ -28,6 +28,7 @@ use tokio_util::sync::CancellationToken;
 
 use self::peers::Peers;
 use self::propose::Forwarder;
+use crate::clocks::FleetClock;
 use crate::events::Observer;
 use crate::identity::keyring::Keyring;
 use crate::identity::{Home, Identity};
@@ -104,7 +105,7 @@ impl Node {
 
     /// A time that has certainly passed, even if the local clock is ahead.
     pub(crate) fn passed_ms(&self) -> u64 {
-        self.forwarder.view.time.now_ms().min(self.now_ms())
+        FleetClock { wall_ms: self.now_ms(), agreed: self.forwarder.view.time.now() }.earliest_ms()
     }
 
     /// Whether other hosts agree that the local clock is minutes off.

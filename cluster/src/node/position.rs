@@ -37,6 +37,6 @@ pub(crate) fn leader_position(proposer: &Proposer, time: &FleetTime, local_ms: u
         // Includes entries that are not committed yet; they will be as fast as any change.
         last_index: metrics.last_log_index.unwrap_or(0),
         acknowledged_ms,
-        time_ms: time.now_ms(),
+        time_ms: time.now().ms(),
     }
 }

@@ -99,7 +99,7 @@ impl Handler for Service {
 
     fn token_is_good(&self, hash: &Hash) -> bool {
         let state = self.view.state();
-        state.hosts().is_valid_token(hash, self.view.time.now_ms().max(state.clock_ms()))
+        state.hosts().is_valid_token(hash, state.time().next_ms(self.view.time.now()))
     }
 
     fn join(&self, joining: JoinRequest) -> BoxFuture<'_, Answer> {
@@ -168,7 +168,7 @@ impl Service {
         }
         let command =
             Command::Cluster(ClusterCommand::Join { token: joining.token, host: joining.host });
-        let request = Request::new(random_id(), ACTOR, self.view.time.now_ms(), command);
+        let request = Request::new(random_id(), ACTOR, self.view.time.now().ms(), command);
         match self.proposer.submit(Arc::new(request), through).await {
             Answer::Proposed { outcome: Ok(node), .. } => Answer::Joined(JoinResponse {
                 fleet: self.network.fleet,

@@ -13,6 +13,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use crate::clocks::AgreedTime;
 use crate::raft::NodeId;
 
 /// A wall clock: milliseconds since 1970, UTC.
@@ -69,8 +70,12 @@ impl FleetTime {
     }
 
     /// Milliseconds since 1970, UTC. Until clocks are compared, this may be late but not early.
-    pub(crate) fn now_ms(&self) -> u64 {
+    fn now_ms(&self) -> u64 {
         self.started_ms.load(Ordering::Relaxed).saturating_add(ms_since(self.started))
+    }
+
+    pub(crate) fn now(&self) -> AgreedTime {
+        AgreedTime::from_ms(self.now_ms())
     }
 
     /// The local clock, unless other hosts agree that it is wrong.

@@ -101,7 +101,7 @@ impl Cluster {
         let age_ms = match is_current {
             true => 0,
             // The clock in the state advances at least once a minute.
-            false => self.shared.view.time.now_ms().saturating_sub(state.clock_ms()).max(1),
+            false => state.time().age_ms(self.shared.view.time.now()).max(1),
         };
         if age_ms > 0 && !allow_stale {
             return Err(ManageError::Stale(render_duration(age_ms.next_multiple_of(1000))));

@@ -337,7 +337,7 @@ fn a_node_with_an_old_hosts_table_accepts_new_hosts() {
             protocol_version: crate::CLUSTER_VERSION,
         };
         let join = async |n: u8| {
-            let (token, expires_ms) = ([n; 32], forwarder.view.state().clock_ms() + 1_000_000);
+            let (token, expires_ms) = ([n; 32], forwarder.view.state().time().0 + 1_000_000);
             change(Command::Cluster(ClusterCommand::IssueToken {
                 hash: token,
                 name: host(n).name,

@@ -36,7 +36,9 @@ pub mod settings;
 mod tests;
 mod text;
 
+use crate::clocks::StateTime;
 pub use audit::AuditRecord;
+
 use blacklist::{Blacklist, DefaultPolicy, Policies};
 pub use blacklist::{
     BlacklistCommand, BlacklistCounts, BlacklistEntry, BlacklistView, Exemption, FrozenDomain,
@@ -346,9 +348,8 @@ impl State {
         self.audit.iter()
     }
 
-    /// The newest time of any request: milliseconds since 1970, UTC. It never goes back.
-    pub fn clock_ms(&self) -> u64 {
-        self.clock_ms
+    pub(crate) fn time(&self) -> StateTime {
+        StateTime(self.clock_ms)
     }
 
     /// The log index of the last applied entry.

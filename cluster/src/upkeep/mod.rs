@@ -69,7 +69,7 @@ async fn save_time(cluster: &Cluster) {
     if !cluster.is_current() {
         return;
     }
-    let (home, ms) = (node.home.clone(), cluster.shared.view.time.now_ms());
+    let (home, ms) = (node.home.clone(), cluster.shared.view.time.now().ms());
     let saved = tokio::task::spawn_blocking(move || home.save_time(ms)).await;
     if let Ok(Err(error)) = saved {
         tracing::debug!(%error, "the time was not saved; an older one serves as well");

@@ -105,7 +105,7 @@ async fn a_wrong_clock_after_a_restart_does_not_change_the_agreed_time() {
             let config = mxfleet_cluster::ClusterConfig { clock, ..fleet.config(id) };
             fleet.start_with(id, config).await;
             assert!(fleet.node(id).catch_up(PATIENCE).await, "{what}");
-            let agreed_ms = fleet.node(id).agreed_ms().unwrap();
+            let agreed_ms = fleet.node(id).clock(0).agreed().ms();
             let off = agreed_ms.abs_diff(support::now_ms());
             // A host without others has to follow a clock that is behind.
             assert!(off < HOUR_MS || (size == 1 && what == "behind"), "{size} {what}: {off} ms");

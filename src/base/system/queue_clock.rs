@@ -10,6 +10,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use mxfleet_cluster::AgreedTime;
 use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 
@@ -20,6 +21,14 @@ use super::private;
 const DIFFERENCE_MAX: Duration = Duration::from_mins(1);
 /// Number of jumps that are remembered. Beyond that, the time between the oldest two is skipped.
 const JUMPS_MAX: usize = 100;
+
+/// A time on the [`QueueClock`], such as that in a queue ID. Only a [`Timeline`] can tell how long
+/// ago it was.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct QueueTime {
+    /// Microseconds since 1970, UTC.
+    pub us: u64,
+}
 
 /// The time that passed while this host was running, and the jumps in between.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -54,14 +63,14 @@ impl Timeline {
     }
 
     /// The age of a message that was accepted at this time of the timeline.
-    pub fn age(&self, accepted_us: u64) -> Duration {
+    pub fn age(&self, QueueTime { us: accepted_us }: QueueTime) -> Duration {
         let later = self.jumps.iter().filter(|(_, end)| *end > accepted_us);
         let skipped: u64 = later.map(|(begin, end)| end - begin.max(&accepted_us)).sum();
         Duration::from_micros(self.now_us.saturating_sub(accepted_us).saturating_sub(skipped))
     }
 
     /// Messages that were accepted until this time have at least this age.
-    pub fn before(&self, age: Duration) -> u64 {
+    pub fn before(&self, age: Duration) -> QueueTime {
         let (mut end_us, mut left_us) = (self.now_us, micros(age));
         for (begin, end) in self.jumps.iter().rev() {
             let ran_us = end_us.saturating_sub(*end);
@@ -70,7 +79,7 @@ impl Timeline {
             }
             (end_us, left_us) = (*begin, left_us - ran_us);
         }
-        end_us.saturating_sub(left_us)
+        QueueTime { us: end_us.saturating_sub(left_us) }
     }
 }
 
@@ -82,31 +91,36 @@ pub struct QueueClock {
 }
 
 impl QueueClock {
-    /// Continue from the file at `path`. `newest_us` is the time in the newest queue ID.
-    pub fn open(path: &Path, newest_us: u64) -> Self {
+    /// Continue from the file at `path`. `newest` is the time in the newest queue ID.
+    pub fn open(path: &Path, newest: QueueTime) -> Self {
         let saved = std::fs::read(path).ok();
         let saved = saved.and_then(|json| serde_json::from_slice::<Timeline>(&json).ok());
         let mut timeline = saved.unwrap_or_default();
-        timeline.now_us = timeline.now_us.max(newest_us);
+        timeline.now_us = timeline.now_us.max(newest.us);
         timeline.advance(Duration::ZERO, wall_us());
         Self { path: path.to_owned(), state: Mutex::new((timeline, clock::now())) }
     }
 
     /// The current time. Call this at least every few seconds, so that a change of the wall clock
     /// is noticed.
-    pub fn now_us(&self) -> u64 {
-        self.advanced().0.now_us
+    pub fn now(&self) -> QueueTime {
+        QueueTime { us: self.advanced().0.now_us }
     }
 
     /// The age of a message, by the time in its ID.
-    pub fn age(&self, accepted_us: u64) -> Duration {
-        self.advanced().0.age(accepted_us)
+    pub fn age(&self, accepted: QueueTime) -> Duration {
+        self.advanced().0.age(accepted)
     }
 
     /// Continue at this time, unless it is past. Other hosts' messages must not be in the future,
     /// where they would not get older.
-    pub fn skip_to(&self, later_us: u64) {
-        self.advanced().0.skip_to(later_us);
+    pub fn skip_to(&self, later: QueueTime) {
+        self.advanced().0.skip_to(later.us);
+    }
+
+    /// Continue at the fleet's time, unless it is past: the wall clock may be years behind.
+    pub fn catch_up(&self, agreed: AgreedTime) {
+        self.skip_to(QueueTime { us: agreed.ms().saturating_mul(1000) });
     }
 
     /// A copy to calculate with.
@@ -138,6 +152,10 @@ mod tests {
     /// The correct time at the start.
     const START_US: u64 = 20_000 * 24 * 3_600_000_000;
 
+    fn at(us: u64) -> QueueTime {
+        QueueTime { us }
+    }
+
     /// A host whose clock is wrong by `wrong` for a minute, and correct for another one. A message
     /// is accepted at the beginning of each.
     fn ages(first_us: u64, wrong: impl Fn(u64) -> u64) -> [Duration; 2] {
@@ -147,12 +165,12 @@ mod tests {
             let right_us = START_US + second * 1_000_000;
             timeline.advance(SECOND, if second < 60 { wrong(right_us) } else { right_us });
             if second % 60 == 0 {
-                accepted.push(timeline.now_us);
+                accepted.push(at(timeline.now_us));
             }
         }
-        for (accepted_us, age) in accepted.iter().zip([119, 59]) {
-            assert!(timeline.before(SECOND * (age - 2)) >= *accepted_us);
-            assert!(timeline.before(SECOND * (age + 2)) < *accepted_us);
+        for (accepted, age) in accepted.iter().zip([119, 59]) {
+            assert!(timeline.before(SECOND * (age - 2)) >= *accepted);
+            assert!(timeline.before(SECOND * (age + 2)) < *accepted);
         }
         [timeline.age(accepted[0]), timeline.age(accepted[1])]
     }
@@ -180,9 +198,9 @@ mod tests {
     fn time_when_the_host_was_down_does_not_count() {
         let mut timeline = Timeline { now_us: START_US, jumps: Vec::new() };
         timeline.advance(60 * SECOND, START_US + micros(10 * DAY));
-        assert_eq!(timeline.age(START_US), 60 * SECOND);
+        assert_eq!(timeline.age(at(START_US)), 60 * SECOND);
         // A message that another host accepted meanwhile.
-        assert_eq!(timeline.age(START_US + micros(DAY)), Duration::ZERO);
+        assert_eq!(timeline.age(at(START_US + micros(DAY))), Duration::ZERO);
     }
 
     #[test]
@@ -192,18 +210,18 @@ mod tests {
             timeline.advance(SECOND, START_US + day * micros(DAY));
         }
         assert_eq!(timeline.jumps.len(), JUMPS_MAX);
-        assert!(timeline.age(START_US) <= 100 * SECOND);
+        assert!(timeline.age(at(START_US)) <= 100 * SECOND);
     }
 
     #[test]
     fn the_clock_continues_after_a_restart() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("queue-clock");
-        let ahead_us = wall_us() + micros(365 * DAY);
-        let clock = QueueClock::open(&path, ahead_us);
+        let ahead = at(wall_us() + micros(365 * DAY));
+        let clock = QueueClock::open(&path, ahead);
         clock.save().unwrap();
-        let clock = QueueClock::open(&path, 0);
-        assert!(clock.now_us() >= ahead_us);
-        assert!(clock.timeline().age(ahead_us) < 10 * SECOND);
+        let clock = QueueClock::open(&path, at(0));
+        assert!(clock.now() >= ahead);
+        assert!(clock.timeline().age(ahead) < 10 * SECOND);
     }
 }

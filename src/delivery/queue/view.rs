@@ -202,7 +202,7 @@ impl QueueManager {
             held: stats.held,
             without_copy: u64::try_from(METRICS.messages_without_copy.get()).unwrap_or(0),
             bytes: stats.bytes,
-            oldest_seconds: stats.oldest_us.map(|oldest_us| timeline.age(oldest_us).as_secs()),
+            oldest_seconds: stats.oldest.map(|oldest| timeline.age(oldest).as_secs()),
             connections,
             destinations: self.destinations(|_| true),
         }
@@ -253,9 +253,7 @@ impl QueueManager {
             self.schedule(|schedule| schedule::census(schedule, clock::now(), after));
         QueueGauges {
             recipients: stats.recipients,
-            oldest_seconds: stats
-                .oldest_us
-                .map_or(0, |oldest_us| timeline.age(oldest_us).as_secs()),
+            oldest_seconds: stats.oldest.map_or(0, |oldest| timeline.age(oldest).as_secs()),
             destinations,
         }
     }
@@ -319,7 +317,7 @@ fn entry(queue: &QueueManager, message: &Message) -> EntryView {
     EntryView {
         id: message.id,
         received_at: timestamp(message.received_at_us / 1000).to_string(),
-        age_seconds: queue.timeline().age(message.id.micros()).as_secs(),
+        age_seconds: queue.timeline().age(message.id.time()).as_secs(),
         bytes: message.bytes,
         mail_from: envelope.mail_from.as_ref().map(ToString::to_string).unwrap_or_default(),
         client: envelope.origin.ip.map(|ip| format!("{}[{ip}]", envelope.origin.helo)),
@@ -381,7 +379,7 @@ fn view(
         due: summary.due,
         running: summary.running,
         held: summary.held,
-        oldest_seconds: summary.oldest.map(|id| timeline.age(id.micros()).as_secs()),
+        oldest_seconds: summary.oldest.map(|id| timeline.age(id.time()).as_secs()),
         next_due_seconds: summary.next_due.map(|due| until(due, now)),
         connections: summary.connections,
         server: summary.server.map(ServerView::from),

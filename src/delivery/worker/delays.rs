@@ -70,7 +70,7 @@ impl DelaySearch {
     async fn search(&self, pass: &mut Pass, stop: &CancellationToken) {
         let engine = &self.0;
         let warn_after = engine.parts.cluster.view().settings().get(settings::queue::WARN_AFTER);
-        let newest_us = engine.parts.clock.timeline().before(warn_after);
+        let newest_us = engine.parts.clock.timeline().before(warn_after).us;
         let mut left = MESSAGES_MAX;
         for _ in 0..LOCKS_MAX {
             if left == 0 || stop.is_cancelled() {
@@ -115,7 +115,7 @@ impl DelaySearch {
             }
         };
         let id = job.ticket.id;
-        let attempt = Attempt::without_server(id, message, engine.parts.clock.age(id.micros()));
+        let attempt = Attempt::without_server(id, message, engine.parts.clock.age(id.time()));
         let wait = job.ticket.due.saturating_duration_since(clock::now());
         let due_us = wall_us().saturating_add(u64::try_from(wait.as_micros()).unwrap_or(u64::MAX));
         let late = Delayed { recipients: job.ticket.recipients.as_slice(), due_us, error };

@@ -336,7 +336,7 @@ impl Engine {
             connect_us: between(job.started, began),
             transmit_us: between(began, clock::now()),
         };
-        let total_us = micros(self.parts.clock.age(id.micros()));
+        let total_us = micros(self.parts.clock.age(id.time()));
         delays.due_us = total_us.saturating_sub(delays.total_us());
         Attempt { id, message, relay, domain: None, offers_dsn: false, delays }
     }

@@ -11,6 +11,7 @@ use super::Engine;
 use super::delivery::LoadError;
 use super::state::Job;
 use crate::base::smtp::Destination;
+use crate::base::system::clock::wall_ms;
 use crate::delivery::attempt::Attempt;
 use crate::delivery::schedule::{DeferredBy, Rest};
 use crate::spool::EntryId;
@@ -48,18 +49,17 @@ impl Expiry {
         let lifetime = view.settings().get(settings::queue::LIFETIME);
         engine.update(|state, now| state.drop_stale(now));
         // The age of a message is in its ID, and the local clock may be years behind.
-        let agreed_ms = engine.parts.cluster.agreed_ms().unwrap_or_default();
-        engine.parts.clock.skip_to(agreed_ms.saturating_mul(1000));
-        engine.parts.spool.skip_ids_to(engine.parts.clock.now_us());
+        engine.parts.clock.catch_up(engine.parts.cluster.clock(wall_ms()).agreed());
+        engine.parts.spool.skip_ids_to(engine.parts.clock.now());
         if !engine.parts.cluster.is_current() {
             return; // the fleet may have extended the lifetime meanwhile
         }
         let timeline = engine.parts.clock.timeline();
-        let newest_us = timeline.before(lifetime);
+        let newest = timeline.before(lifetime);
         let is_expired = |destination: &Destination, id: EntryId| {
             // A domain's own lifetime is never shorter.
             let lifetime = || view.incidents().lifetime(destination.relayed_domain());
-            id.micros() <= newest_us && id.micros() <= timeline.before(lifetime())
+            id.time() <= newest && id.time() <= timeline.before(lifetime())
         };
         let mut locks =
             engine.lock().schedule.counts().destinations.div_ceil(CHECKED_MAX).min(LOCKS_MAX);
@@ -114,7 +114,7 @@ async fn expire(engine: Arc<Engine>, mut job: Job, destination_error: Option<Str
         }
     };
     let id = job.ticket.id;
-    let age = engine.parts.clock.age(id.micros());
+    let age = engine.parts.clock.age(id.time());
     let attempt = Attempt::without_server(id, Arc::clone(&message), age);
     // The last reply about the recipient explains more than an error of the destination.
     let error = |recipient: u32| {

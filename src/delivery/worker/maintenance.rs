@@ -21,11 +21,10 @@ const NOT_ACCEPTING: Enhanced = Enhanced(4, 3, 2);
 /// How long the maintenance of a destination's servers will take, and its end: milliseconds since
 /// 1970, UTC.
 pub(super) fn maintenance(cluster: &Cluster, destination: &Destination) -> Option<(Duration, u64)> {
-    let now_ms = cluster.agreed_ms().unwrap_or_else(wall_ms);
+    let now = cluster.clock(wall_ms()).agreed();
     let view = cluster.view();
-    let ends_ms =
-        view.incidents().waiting(destination.relayed_domain()?).maintenance_until(now_ms)?;
-    Some((Duration::from_millis(ends_ms.saturating_sub(now_ms)), ends_ms))
+    let ends_ms = view.incidents().waiting(destination.relayed_domain()?).maintenance_until(now)?;
+    Some((Duration::from_millis(ends_ms.saturating_sub(now.ms())), ends_ms))
 }
 
 impl Engine {

@@ -380,7 +380,7 @@ impl Engine {
         (status, dsn): (Status, Enhanced),
         text: &str,
     ) {
-        let due_us = micros(self.parts.clock.age(message.id.micros()));
+        let due_us = micros(self.parts.clock.age(message.id.time()));
         self.parts.log.attempt(&delivery_log::Attempt {
             id: &message.id.to_string(),
             envelope: &message.envelope,

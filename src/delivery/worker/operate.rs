@@ -123,7 +123,7 @@ impl QueueManager {
         let result = |recipient: &u32| RecipientResult::new(*recipient, verdict.clone());
         let mut results: Vec<_> = recipients.iter().map(result).collect();
         let loaded = Arc::new(LoadedMessage::from_spool(message.clone()));
-        let age = self.engine.parts.clock.age(id.micros());
+        let age = self.engine.parts.clock.age(id.time());
         let attempt = Attempt::without_server(id, loaded, age);
         let generated = self.engine.report(&attempt, &mut results).await;
         let failed = results.iter().find(|result| result.outcome().is_none());

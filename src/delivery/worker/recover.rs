@@ -110,7 +110,7 @@ impl Engine {
             return; // another host delivers it
         }
         self.parts.recovery.found(entry);
-        self.parts.clock.skip_to(entry.id.micros());
+        self.parts.clock.skip_to(entry.id.time());
         let view = self.parts.cluster.view();
         let now_us = wall_us();
         let retry_max = view.settings().get(settings::queue::RETRY_MAX);

@@ -289,7 +289,7 @@ impl Engine {
         };
         let view = self.parts.cluster.view();
         let lifetime = view.incidents().lifetime(destination.relayed_domain());
-        self.parts.cluster.is_current() && self.parts.clock.age(attempt.id.micros()) >= lifetime
+        self.parts.cluster.is_current() && self.parts.clock.age(attempt.id.time()) >= lifetime
     }
 
     fn retry(&self, attempt: &Attempt, results: &[RecipientResult]) -> Retry {

@@ -120,7 +120,7 @@ pub(super) fn mark(
         Doubt::Unanswered => "a host that cannot be asked",
     };
     let reply = &format!("possible duplicate: {who} may have delivered it already");
-    let due_us = micros(engine.parts.clock.age(id.micros()));
+    let due_us = micros(engine.parts.clock.age(id.time()));
     let (id, delays) = (&id.to_string(), Delays { due_us, ..Delays::default() });
     for recipient in recipients.iter().copied() {
         let (relay, dsn, status) = (None, MAIL_SYSTEM, Status::Deferred);

@@ -177,7 +177,7 @@ impl Copies {
             Vec::new()
         });
         let (sending, interrupted) = Sending::open(&dir, number);
-        let gap_us = newest_us..spool.newest_id_us() + 1;
+        let gap_us = newest_us..spool.newest_id_time().us + 1;
         let restart = Restart::new(records.clone(), interrupted, gap_us);
         let (ended, last_ends) =
             (Ended::new(dir.join("ended"), number, ended_bytes_max), spool.take_ended());

@@ -3,7 +3,7 @@
 use std::cell::OnceCell;
 
 use mxfleet_cluster::{
-    Cluster, CustomerStatus, Domain, State, Verification, Verify, domain_of, settings,
+    Cluster, CustomerStatus, Domain, FleetClock, State, Verification, Verify, domain_of, settings,
 };
 
 use super::list;
@@ -31,10 +31,9 @@ pub(super) struct Facts<'a> {
     pub(super) row: Option<&'a Domain>,
     /// The canonical address, computed when a check needs it.
     pub(super) canonical: OnceCell<String>,
-    /// Milliseconds since 1970, UTC.
-    pub(super) now_ms: u64,
-    /// The same, but never later than the fleet's clocks, for checks of expiry.
-    pub(super) agreed_ms: u64,
+    /// Entries expire by its latest time, even if this host's clock is years behind; return
+    /// paths by its earliest, even if it is ahead.
+    pub(super) clock: FleetClock,
 }
 
 impl Facts<'_> {
@@ -82,7 +81,7 @@ fn valid_return_path(facts: &Facts<'_>) -> Option<Reply> {
         let why = "the return path cannot be verified yet, try again later";
         return Some(rejection(450, Enhanced(4, 3, 0), facts, why));
     };
-    let forged = VerpToken::open_at(&keys, local_part, facts.agreed_ms / 1000).err()?;
+    let forged = VerpToken::open_at(&keys, local_part, facts.clock.earliest_ms() / 1000).err()?;
     Some(rejection(550, Enhanced(5, 7, 1), facts, &format!("invalid return path: {forged}")))
 }
 
@@ -173,7 +172,7 @@ fn not_blacklisted(facts: &Facts<'_>) -> Option<Reply> {
     if recipient.is_postmaster() {
         return None;
     }
-    let listed = facts.state.blacklist().is_listed(facts.canonical(), facts.now_ms);
+    let listed = facts.state.blacklist().is_listed(facts.canonical(), facts.clock.latest_ms());
     let text = || format!("<{recipient}>... too many failures for this recipient");
     listed.then(|| Reply::new(550, Enhanced(5, 7, 1), text()))
 }
@@ -196,7 +195,7 @@ pub(super) fn verification(facts: &Facts<'_>) -> Verification {
     if !asks || facts.recipient.is_postmaster() {
         return Verification::Passes;
     }
-    facts.state.recipients().verification(facts.canonical(), facts.now_ms)
+    facts.state.recipients().verification(facts.canonical(), facts.clock.latest_ms())
 }
 
 /// A temporary rejection in place of one that may be out of date.

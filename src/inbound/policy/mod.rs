@@ -162,7 +162,6 @@ impl Policy {
 
     fn check(&self, sender: &ReversePath, recipient: &Address, now_ms: u64) -> Checked {
         let state = self.cluster.view();
-        let agreed_ms = self.cluster.agreed_ms().unwrap_or(now_ms);
         let facts = Facts {
             cluster: &self.cluster,
             state: &state,
@@ -171,9 +170,7 @@ impl Policy {
             recipient,
             row: state.domains().get(recipient.domain()),
             canonical: OnceCell::new(),
-            // The later time, so that entries expire even if this host's clock is years behind.
-            now_ms: now_ms.max(agreed_ms),
-            agreed_ms: now_ms.min(agreed_ms),
+            clock: self.cluster.clock(now_ms),
         };
         let mut checks = CHECKS.iter().enumerate();
         match checks.find_map(|(index, check)| Some((index, (check.run)(&facts)?))) {

@@ -218,7 +218,7 @@ async fn answer_to_customer(
             return json(&trace::search(&admin.trace, call, Some(customer)).await?);
         }
         Call::Domain(DomainCall::List) => {
-            return json(&rows_of_customer(&state, customer, usize::MAX));
+            return json(&rows_of_customer(admin, customer, usize::MAX));
         }
         Call::Customer(CustomerCall::Show { id }) => id == customer,
         Call::Domain(

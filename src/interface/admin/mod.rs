@@ -31,7 +31,7 @@ pub mod trace;
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use mxfleet_cluster::{Cluster, Command, Request, State, random_id};
+use mxfleet_cluster::{AgreedTime, Cluster, Command, Request, State, random_id};
 use serde::Serialize;
 
 use self::call::Call;
@@ -127,6 +127,10 @@ impl Admin {
     /// The last applied state.
     fn view(&self) -> Arc<State> {
         self.cluster.view()
+    }
+
+    fn now(&self) -> AgreedTime {
+        self.cluster.clock(wall_ms()).agreed()
     }
 
     /// Change the replicated state; returns the number of changed rows.

@@ -84,7 +84,7 @@ async fn show(session: Session, Path(id): Path<String>) -> Shown {
     let show = CustomerCall::Show { id: id.clone() };
     let customer: CustomerRow = session.call(Call::Customer(show)).await?;
     let view = session.admin.cluster.view();
-    let domains = rows_of_customer(&view, &id, SHOWN_MAX);
+    let domains = rows_of_customer(&session.admin, &id, SHOWN_MAX);
     let delivered = last_deliveries(&session, &domains).await;
     let content = html! {
         h1 { (customer.name) }

@@ -110,14 +110,14 @@ impl Sources {
     }
 
     fn look_at_customers_servers(&self) {
-        let (state, now_ms) = (self.cluster.view(), wall_ms());
-        let mut incidents = state.incidents().open(now_ms);
+        let (state, now) = (self.cluster.view(), self.cluster.clock(wall_ms()).agreed());
+        let mut incidents = state.incidents().open(now);
         incidents.sort_by_key(|incident| incident.since_ms);
         METRICS.customer_server_problem_seconds.reset();
         for incident in incidents.iter().take(PROBLEMS_MAX) {
             let (kind, cause) = (incident.kind.as_str(), incident.cause.as_str());
             let labels = &[incident.customer, incident.domain, kind, cause];
-            let seconds = now_ms.saturating_sub(incident.since_ms) / 1000;
+            let seconds = now.ms().saturating_sub(incident.since_ms) / 1000;
             let gauge = METRICS.customer_server_problem_seconds.with_label_values(labels);
             gauge.set(whole(seconds));
         }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use mxfleet_cluster::{Cause, Incident, ProblemKind, State};
+use mxfleet_cluster::{AgreedTime, Cause, Incident, ProblemKind, State};
 
 use crate::base::system::clock::millis;
 
@@ -18,10 +18,10 @@ const OTHERS_FOLLOW: u32 = 15;
 pub(super) fn started<'a>(
     state: &'a State,
     after: Duration,
-    now_ms: u64,
+    agreed: AgreedTime,
 ) -> BTreeMap<&'a str, Vec<Incident<'a>>> {
     let mut new: BTreeMap<&str, Vec<Incident<'_>>> = BTreeMap::new();
-    for incident in state.incidents().open(now_ms) {
+    for incident in state.incidents().open(agreed) {
         let is_known =
             || state.incidents().letters(incident.customer).domains.contains(incident.domain);
         // The operators must repair their own hosts.
@@ -35,10 +35,10 @@ pub(super) fn started<'a>(
             // Some of our addresses are not allowed.
             (Cause::Path, _) | (Cause::Server | Cause::Host, _) => NOTIFY_AFTER,
         };
-        incident.since_ms.saturating_add(millis(after).saturating_mul(times)) <= now_ms
+        incident.since_ms.saturating_add(millis(after).saturating_mul(times)) <= agreed.ms()
     };
     new.retain(|customer, incidents| {
-        incidents.iter().any(is_due) && state.incidents().letters(customer).may_notify(now_ms)
+        incidents.iter().any(is_due) && state.incidents().letters(customer).may_notify(agreed.ms())
     });
     new
 }
@@ -54,14 +54,14 @@ impl Ended {
         state: &State,
         after: Duration,
         now: Instant,
-        now_ms: u64,
+        agreed: AgreedTime,
     ) -> BTreeMap<String, Vec<String>> {
         let incidents = state.incidents();
-        let open = incidents.open(now_ms);
+        let open = incidents.open(agreed);
         let is_open = |domain: &str| {
             // During maintenance nothing is known.
             open.iter().any(|incident| incident.domain == domain)
-                || incidents.waiting(domain).maintenance_until(now_ms).is_some()
+                || incidents.waiting(domain).maintenance_until(agreed).is_some()
         };
         let mut due = BTreeMap::new();
         let mut before = std::mem::take(&mut self.0);

@@ -33,13 +33,13 @@ impl IncidentNotifier {
             let state = self.cluster.view();
             let (after, interval) = pace(&state);
             if self.cluster.is_leader() {
-                let now_ms = wall_ms();
-                let new = started(&state, after, now_ms);
+                let agreed = self.cluster.clock(wall_ms()).agreed();
+                let new = started(&state, after, agreed);
                 unreachable.retain(|customer: &String| new.contains_key(customer.as_str()));
                 for (customer, incidents) in new {
                     self.start(&state, customer, &incidents, &mut unreachable).await;
                 }
-                for (customer, domains) in ended.due(&state, after, Instant::now(), now_ms) {
+                for (customer, domains) in ended.due(&state, after, Instant::now(), agreed) {
                     self.end(&state, &customer, domains).await;
                 }
             }

@@ -7,7 +7,8 @@ use std::collections::{BTreeMap, HashMap};
 use std::time::{Duration, Instant};
 
 use mxfleet_cluster::{
-    Cluster, Finding, Incident, IncidentCommand, OwnReport, ProblemKind, ServerReport, State,
+    AgreedTime, Cluster, Finding, Incident, IncidentCommand, OwnReport, ProblemKind, ServerReport,
+    State,
 };
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -61,13 +62,13 @@ impl IncidentReporter {
     }
 
     async fn report(&self, host: u64, state: &State, after: Duration, checks: &mut Checks) {
-        let now_ms = wall_ms();
+        let now = self.cluster.clock(wall_ms()).agreed();
         let mut findings = self.queue.findings(state, after);
         let incidents = state.incidents();
         let servers = incidents.servers(findings.keys().map(String::as_str)) as u64;
         checks.collect();
         // A connection shows nothing about later steps of the dialog.
-        let down = incidents.open(now_ms).into_iter().filter(|i| i.kind == ProblemKind::Down);
+        let down = incidents.open(now).into_iter().filter(|i| i.kind == ProblemKind::Down);
         let is_unknown = |incident: &Incident<'_>| match findings.get(incident.domain) {
             None => true,
             Some(Finding::Works { at_ms }) => *at_ms <= incident.since_ms,
@@ -80,12 +81,12 @@ impl IncidentReporter {
                 findings.insert(domain, found);
             }
         }
-        let reports = changes(state, host, findings, now_ms);
+        let reports = changes(state, host, findings, now);
         if reports.is_empty() {
             return;
         }
         let command = IncidentCommand::Report { host, servers, reports };
-        match self.cluster.change(ACTOR, now_ms, command).await {
+        match self.cluster.change(ACTOR, now.ms(), command).await {
             Ok(Ok(_)) => {}
             Ok(Err(refusal)) => tracing::error!(%refusal, "the fleet refused a report"),
             Err(error) => tracing::debug!(%error, "cannot report problems of servers yet"),
@@ -126,13 +127,13 @@ pub(super) fn changes(
     state: &State,
     host: u64,
     findings: BTreeMap<String, Finding>,
-    now_ms: u64,
+    now: AgreedTime,
 ) -> Vec<ServerReport> {
     let reported = state.incidents().reported(host);
     let is_change = |(domain, finding): &(String, Finding)| {
         let is_served = state.domains().get(domain).is_some();
-        let is_maintained = state.incidents().waiting(domain).maintenance_until(now_ms).is_some();
-        is_served && !is_maintained && is_new(finding, reported.get(domain.as_str()), now_ms)
+        let is_maintained = state.incidents().waiting(domain).maintenance_until(now).is_some();
+        is_served && !is_maintained && is_new(finding, reported.get(domain.as_str()), now.ms())
     };
     let changed = findings.into_iter().filter(is_change).take(REPORTS_MAX);
     changed.map(|(domain, finding)| ServerReport { domain, finding }).collect()

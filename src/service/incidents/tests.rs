@@ -5,9 +5,9 @@ use std::collections::{BTreeSet, HashMap};
 use std::time::{Duration, Instant};
 
 use mxfleet_cluster::{
-    ClusterCommand, Command, Customer, CustomerCommand, CustomerStatus, Domain, DomainCommand,
-    HostCommand, IncidentCommand, ProblemKind, RecipientPolicy, Request, ServerProblem, State,
-    TlsPolicy,
+    AgreedTime, ClusterCommand, Command, Customer, CustomerCommand, CustomerStatus, Domain,
+    DomainCommand, HostCommand, IncidentCommand, ProblemKind, RecipientPolicy, Request,
+    ServerProblem, State, TlsPolicy,
 };
 
 use super::due::{Ended, started};
@@ -155,14 +155,14 @@ impl World {
         add_problems(&mut found, problems.collect(), AFTER, self.now_ms);
         let servers = self.state.incidents().servers(found.keys().map(String::as_str)) as u64;
         let id = host as u64 + 1;
-        let reports = changes(&self.state, id, found, self.now_ms);
+        let reports = changes(&self.state, id, found, AgreedTime::from_ms(self.now_ms));
         if !reports.is_empty() {
             self.apply(IncidentCommand::Report { host: id, servers, reports });
         }
     }
 
     fn open(&self) -> Vec<String> {
-        let open = self.state.incidents().open(self.now_ms).into_iter();
+        let open = self.state.incidents().open(AgreedTime::from_ms(self.now_ms)).into_iter();
         open.map(|i| format!("{} {} {}", i.domain, i.kind.as_str(), i.cause.as_str())).collect()
     }
 }
@@ -174,7 +174,7 @@ fn an_uneventful_hour_names_nobody() {
     for _ in 0..360 {
         world.step(&[]);
         assert_eq!(world.open(), Vec::<String>::new());
-        assert!(started(&world.state, AFTER, world.now_ms).is_empty());
+        assert!(started(&world.state, AFTER, AgreedTime::from_ms(world.now_ms)).is_empty());
     }
     assert_eq!(world.index, before, "no command is sent");
 }
@@ -192,7 +192,7 @@ fn two_failing_servers_of_500_are_named_within_five_minutes() {
     let mut letters = Vec::new();
     while world.now_ms < began + 5 * MINUTE {
         world.step(&failing);
-        let due = started(&world.state, AFTER, world.now_ms);
+        let due = started(&world.state, AFTER, AgreedTime::from_ms(world.now_ms));
         let due: Vec<_> = due
             .into_iter()
             .map(|(customer, incidents)| {
@@ -238,7 +238,9 @@ fn recover(world: &mut World) {
     while notified.len() < 2 && world.now_ms < began + 60 * MINUTE {
         world.step(&[]);
         let now = started + Duration::from_millis(world.now_ms - began);
-        for (customer, ended) in ended.due(&world.state, AFTER, now, world.now_ms) {
+        for (customer, ended) in
+            ended.due(&world.state, AFTER, now, AgreedTime::from_ms(world.now_ms))
+        {
             let row = world.state.customers().get(&customer).unwrap();
             assert!(letter::end(&world.state, row, &ended).body.contains(&ended[0]));
             notified.push(customer.clone());

@@ -87,7 +87,7 @@ async fn a_spool_that_was_emptied_before_a_restart_is_not_new() {
         fs = fs.kill();
         let (next, recovered) = open(&fs);
         assert!(recovered.report().newest_us >= message.id.micros());
-        assert!(next.newest_id_us() >= message.id.micros());
+        assert!(next.newest_id_time() >= message.id.time());
         upkeep(&next);
         assert_eq!(next.stats().segments, 1, "obsolete segments are removed");
         spool = next;

@@ -257,7 +257,7 @@ mod tests {
     #[test]
     fn mx_names_point_to_a_new_host_only_after_its_addresses_were_published_for_a_week() {
         let mut state = fleet_with_domain();
-        let now_ms = state.clock_ms();
+        let now_ms = state.clock_ms;
         apply(&mut state, now_ms, report(1, "198.51.100.1")).unwrap();
         assert_eq!(state.allowed_from_ms(state.hosts().get(1).unwrap()), 0, "it was there first");
         apply(&mut state, now_ms, report(2, "198.51.100.2")).unwrap();
@@ -280,7 +280,7 @@ mod tests {
     #[test]
     fn a_host_with_the_address_of_a_former_one_needs_no_notice() {
         let mut state = fleet_with_domain();
-        let now_ms = state.clock_ms();
+        let now_ms = state.clock_ms;
         apply(&mut state, now_ms, report(1, "198.51.100.1")).unwrap();
         let other = report(1, "198.51.100.9");
         apply(&mut state, now_ms, other).unwrap();

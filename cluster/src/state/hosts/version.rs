@@ -125,7 +125,7 @@ mod tests {
 
         fn join(&mut self, name: &str, protocol_version: u16) -> Outcome {
             let (hash, token) = ([9; 32], [9; 32]);
-            let expires_ms = self.0.clock_ms() + 1000;
+            let expires_ms = self.0.clock_ms + 1000;
             self.apply(Command::Cluster(ClusterCommand::IssueToken {
                 hash,
                 name: name.to_owned(),

@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 use super::{
     DomainReports, Finding, IncidentLetters, ProblemKind, Reported, ServerProblem, WaitingRules,
 };
+use crate::clocks::AgreedTime;
 use crate::state::settings::queue;
 use crate::state::{HostState, Route, State};
 
@@ -83,15 +84,15 @@ pub struct IncidentsView<'a> {
 
 impl<'a> IncidentsView<'a> {
     /// All incidents, in order of domain. Domains with announced maintenance have none.
-    pub fn open(self, now_ms: u64) -> Vec<Incident<'a>> {
-        let faulty = self.faulty_hosts(now_ms);
+    pub fn open(self, now: AgreedTime) -> Vec<Incident<'a>> {
+        let faulty = self.faulty_hosts(now);
         let rows = self.state.incidents.domains.iter();
-        rows.filter_map(|(domain, row)| self.incident(domain, row, &faulty, now_ms)).collect()
+        rows.filter_map(|(domain, row)| self.incident(domain, row, &faulty, now)).collect()
     }
 
-    pub fn of_domain(self, domain: &str, now_ms: u64) -> Option<Incident<'a>> {
+    pub fn of_domain(self, domain: &str, now: AgreedTime) -> Option<Incident<'a>> {
         let (domain, row) = self.state.incidents.domains.get_key_value(domain)?;
-        self.incident(domain, row, &self.faulty_hosts(now_ms), now_ms)
+        self.incident(domain, row, &self.faulty_hosts(now), now)
     }
 
     /// The domains about which any host reports a problem, with this host's own reports.
@@ -138,13 +139,13 @@ impl<'a> IncidentsView<'a> {
         domain: &'a str,
         row: &'a DomainReports,
         faulty: &BTreeSet<u64>,
-        now_ms: u64,
+        now: AgreedTime,
     ) -> Option<Incident<'a>> {
         let customer = &self.state.domains.get(domain)?.customer;
-        if self.waiting(domain).maintenance_until(now_ms).is_some() {
+        if self.waiting(domain).maintenance_until(now).is_some() {
             return None;
         }
-        let reports = || self.current(row, now_ms);
+        let reports = || self.current(row, now);
         let problems = || reports().filter_map(|(host, one)| Some((host, one.problem()?)));
         let is_sound = |host: &u64| !faulty.contains(host);
         let first = |only_sound: bool| {
@@ -178,19 +179,19 @@ impl<'a> IncidentsView<'a> {
     fn current(
         self,
         row: &'a DomainReports,
-        now_ms: u64,
+        now: AgreedTime,
     ) -> impl Iterator<Item = (u64, &'a Reported)> {
         let is_current = move |(host, reported): &(&u64, &Reported)| {
             let host = self.state.hosts.get(**host);
             let is_in_fleet = host.is_some_and(|h| !matches!(h.state, HostState::Retired { .. }));
-            is_in_fleet && reported.is_current(now_ms)
+            is_in_fleet && reported.is_current(now.ms())
         };
         row.hosts.iter().filter(is_current).map(|(host, reported)| (*host, reported))
     }
 
     /// Hosts that have problems with many servers. A slow server or a broken directory is never a
     /// host's fault.
-    fn faulty_hosts(self, now_ms: u64) -> BTreeSet<u64> {
+    fn faulty_hosts(self, now: AgreedTime) -> BTreeSet<u64> {
         /// Servers, by whether another host reaches them.
         #[derive(Default)]
         struct Problems {
@@ -203,9 +204,8 @@ impl<'a> IncidentsView<'a> {
             let is_relevant = |problem: &ServerProblem| {
                 matches!(problem.kind, ProblemKind::Down | ProblemKind::RejectsRelay)
             };
-            let works_elsewhere =
-                self.current(row, now_ms).any(|(_, r)| r.works_since(row.since_ms));
-            for (host, reported) in self.current(row, now_ms) {
+            let works_elsewhere = self.current(row, now).any(|(_, r)| r.works_since(row.since_ms));
+            for (host, reported) in self.current(row, now) {
                 if reported.problem().is_some_and(is_relevant) {
                     let problems = hosts.entry(host).or_default();
                     problems.all.insert(server.clone());

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::*;
+use crate::clocks::AgreedTime;
 use crate::state::{
     ClusterCommand, Command, Customer, CustomerCommand, CustomerStatus, Domain, DomainCommand,
     NewHost, RecipientPolicy, Request, State, TlsPolicy,
@@ -70,7 +71,7 @@ impl Fleet {
 
     /// The open incidents as `domain kind cause`.
     fn open(&self) -> Vec<String> {
-        let open = self.state.incidents().open(self.now_ms).into_iter();
+        let open = self.state.incidents().open(AgreedTime::from_ms(self.now_ms)).into_iter();
         let words =
             |i: Incident<'_>| format!("{} {} {}", i.domain, i.kind.as_str(), i.cause.as_str());
         open.map(words).collect()
@@ -96,7 +97,7 @@ fn the_hosts_that_have_the_problem_show_its_cause() {
     assert_eq!(fleet.open(), ["c1.test down server"], "it worked before the problem began");
     fleet.state = index;
     let view = fleet.state.incidents();
-    let incident = view.of_domain("c1.test", fleet.now_ms).unwrap();
+    let incident = view.of_domain("c1.test", AgreedTime::from_ms(fleet.now_ms)).unwrap();
     assert_eq!((incident.failing, incident.working), (vec!["mx1", "mx2"], vec!["mx3"]));
     fleet.report(1, 1..2, &WORKS);
     fleet.report(2, 1..2, &WORKS);
@@ -188,6 +189,9 @@ fn a_queue_lifetime_can_only_be_extended() {
     fleet.report(1, 0..1, &fails(ProblemKind::Down));
     let mut copy = State::default();
     fleet.state.parts().for_each(|part| copy.absorb(part));
-    assert_eq!(copy.incidents().open(fleet.now_ms), fleet.state.incidents().open(fleet.now_ms));
+    assert_eq!(
+        copy.incidents().open(AgreedTime::from_ms(fleet.now_ms)),
+        fleet.state.incidents().open(AgreedTime::from_ms(fleet.now_ms))
+    );
     assert_eq!(copy.incidents().lifetime(Some("c0.test")), Duration::from_hours(14 * 24));
 }

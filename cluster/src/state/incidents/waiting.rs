@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use crate::clocks::AgreedTime;
 use crate::duration::render_duration;
 use crate::state::{CommandError, Outcome, some_of};
 
@@ -44,8 +45,8 @@ pub enum WaitingChange {
 
 impl WaitingRules {
     /// When the maintenance ends, if it has begun.
-    pub fn maintenance_until(&self, now_ms: u64) -> Option<u64> {
-        let window = self.maintenance?;
+    pub fn maintenance_until(&self, now: AgreedTime) -> Option<u64> {
+        let (window, now_ms) = (self.maintenance?, now.ms());
         (window.starts_ms <= now_ms && now_ms < window.ends_ms).then_some(window.ends_ms)
     }
 }

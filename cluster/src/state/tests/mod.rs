@@ -333,7 +333,7 @@ fn the_fleets_clock_never_goes_back() {
     let mut state = State::default();
     state.apply(1, &Request::new(1, "ops", 5000, Command::Tick)).unwrap();
     state.apply(2, &Request::new(2, "ops", 4000, Command::Tick)).unwrap();
-    assert_eq!(state.clock_ms(), 5000);
+    assert_eq!(state.clock_ms, 5000);
 }
 
 #[test]
@@ -345,7 +345,7 @@ fn an_upload_continues_after_the_clock_was_set_forward() {
         let stage = RecipientsCommand::Stage { upload, part, entries };
         Request::new(id, "ops", at_ms, Command::Recipients(stage))
     };
-    let (now_ms, later_ms) = (state.clock_ms(), state.clock_ms() + 20 * 3_600_000);
+    let (now_ms, later_ms) = (state.clock_ms, state.clock_ms + 20 * 3_600_000);
     state.apply(1000, &stage(1000, UPLOAD, 0, now_ms)).unwrap();
     state.apply(1001, &Request::new(1001, "ops", later_ms, Command::Tick)).unwrap();
     state.apply(1002, &stage(1002, UPLOAD + 1, 0, later_ms)).unwrap();
@@ -446,8 +446,8 @@ fn every_part_of_a_full_state_is_far_below_the_size_limit() {
     assert!(parts > 150, "{parts}");
     let copy = rebuilt(&state);
     assert!(state.parts().eq(copy.parts()));
-    assert_eq!(copy.blacklist().allowed(copy.clock_ms()).count(), 20_000);
-    assert_eq!(copy.blacklist().frozen(copy.clock_ms()).count(), 20_000);
+    assert_eq!(copy.blacklist().allowed(copy.clock_ms).count(), 20_000);
+    assert_eq!(copy.blacklist().frozen(copy.clock_ms).count(), 20_000);
 }
 
 #[test]

@@ -190,7 +190,7 @@ impl World {
             store: Store::temporary(Arc::new(wall_ms), &limits),
             verp_records: verp_records.clone(),
             holders: Arc::new(NoHolders),
-            clock: Arc::new(QueueClock::open(&dir.path().join("time"), spool.newest_id_us())),
+            clock: Arc::new(QueueClock::open(&dir.path().join("time"), spool.newest_id_time())),
             log: log.clone(),
             limits,
         });

@@ -10,7 +10,6 @@ use serde::{Deserialize, Serialize};
 use super::super::protocol::{ApiError, CallOptions};
 use super::super::time::render;
 use super::super::{Admin, Answer};
-use crate::base::system::clock::wall_ms;
 
 /// An incident.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -64,7 +63,7 @@ pub(super) async fn set_maintenance(
     ends_ms: Option<u64>,
     options: &CallOptions,
 ) -> Answer {
-    let starts_ms = starts_ms.unwrap_or_else(wall_ms);
+    let starts_ms = starts_ms.unwrap_or_else(|| admin.now().ms());
     let window = ends_ms.map(|ends_ms| MaintenanceWindow { starts_ms, ends_ms });
     let change = WaitingChange::Maintenance(window);
     let command = IncidentCommand::SetWaiting { domains: vec![domain.to_owned()], change };

@@ -24,7 +24,6 @@ use super::protocol::{ApiError, CallOptions};
 use super::time::parse;
 use super::{Admin, Answer, domain_name, json};
 use crate::base::smtp::Destination;
-use crate::base::system::clock::wall_ms;
 use crate::delivery::client::Hop;
 
 /// Calls about domains.
@@ -313,7 +312,7 @@ pub(super) async fn answer(admin: &Admin, call: DomainCall, options: &CallOption
     let state = admin.view();
     match call {
         DomainCall::List => {
-            let open = state.incidents().open(wall_ms());
+            let open = state.incidents().open(admin.now());
             let incident = |name: &str| {
                 let found = open.binary_search_by(|incident| incident.domain.cmp(name));
                 found.ok().map(|at| &open[at])
@@ -325,7 +324,7 @@ pub(super) async fn answer(admin: &Admin, call: DomainCall, options: &CallOption
         DomainCall::Show { name } => {
             let name = domain_name(&name)?;
             let domain = state.domains().get(&name).ok_or_else(|| no_such_domain(&name))?;
-            let incident = state.incidents().of_domain(&name, wall_ms());
+            let incident = state.incidents().of_domain(&name, admin.now());
             let mut row = domain_row(&state, domain, incident.as_ref());
             let ownership = OwnershipRow::look_up(&admin.router, domain);
             let (workarounds, ownership) = tokio::join!(workarounds(admin, &name), ownership);

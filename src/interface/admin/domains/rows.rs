@@ -4,9 +4,9 @@ use mxfleet_cluster::{Domain, Incident, SenderRule, State, Verify, render_durati
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::super::Admin;
 use super::recipients::{self, RecipientListRow};
 use super::{IncidentRow, MaintenanceRow, OwnershipRow, ReturnPath};
-use crate::base::system::clock::wall_ms;
 
 /// A domain.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -98,10 +98,11 @@ pub struct WorkaroundRow {
 }
 
 /// The first `max` domains of a customer.
-pub fn rows_of_customer(state: &State, customer: &str, max: usize) -> Vec<DomainRow> {
+pub fn rows_of_customer(admin: &Admin, customer: &str, max: usize) -> Vec<DomainRow> {
+    let (state, now) = (&admin.view(), admin.now());
     let domains = state.domains().of_customer(customer).take(max);
     let rows = domains.map(|domain| {
-        let incident = state.incidents().of_domain(&domain.name, wall_ms());
+        let incident = state.incidents().of_domain(&domain.name, now);
         domain_row(state, domain, incident.as_ref())
     });
     rows.collect()

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use mxfleet_cluster::{Route, State as Tables};
+use mxfleet_cluster::{AgreedTime, Route, State as Tables};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
@@ -32,6 +32,8 @@ const TIMEOUT: Duration = Duration::from_secs(4);
 #[derive(Default)]
 pub(super) struct Gathered {
     pub(super) now_ms: u64,
+    /// The time by which incidents and maintenance are judged.
+    pub(super) agreed: AgreedTime,
     pub(super) domains: Vec<Domain>,
     /// Domains that are not shown.
     pub(super) more_domains: usize,
@@ -107,6 +109,7 @@ pub(super) async fn gather(shared: &Shared, login: &Login) -> Option<Gathered> {
     let mut gathered = read.ok()?;
     add_up(&mut gathered.domains, &replies);
     gathered.replies = replies;
+    gathered.agreed = shared.cluster.clock(now_ms).agreed();
     gathered.more_domains = gathered.domains.len().saturating_sub(DOMAINS_MAX);
     gathered.domains.truncate(DOMAINS_MAX);
     look_up(shared, &login.tables, &mut gathered.domains).await;

@@ -13,7 +13,7 @@ use crate::service::incidents::words;
 /// The most urgent problem: mail cannot be delivered to the customer's server.
 pub(super) fn banner(login: &Login, gathered: &Gathered) -> Markup {
     let tables = &login.tables;
-    let mut open = tables.incidents().open(gathered.now_ms);
+    let mut open = tables.incidents().open(gathered.agreed);
     open.retain(|incident| incident.customer == login.customer.id);
     if open.is_empty() {
         return html! {};

@@ -123,6 +123,7 @@ fn gathered() -> Gathered {
         until_ms,
     };
     Gathered {
+        agreed: mxfleet_cluster::AgreedTime::from_ms(NOW_MS),
         now_ms: NOW_MS,
         domains: vec![domain],
         more_domains: 3,

@@ -53,7 +53,7 @@ impl VerpSender {
         };
         let Some(key) = key else { return plain };
         // A local clock that is years behind would create an expired return path.
-        let now_ms = wall_ms().max(cluster.agreed_ms().unwrap_or_default());
+        let now_ms = cluster.clock(wall_ms()).latest_ms();
         let lifetime = cluster.view().settings().get(settings::return_path::LIFETIME);
         let expires_s = expiry(id.micros() / 1_000_000, now_ms / 1000, lifetime.as_secs());
         let address = recipient.address.canonical();

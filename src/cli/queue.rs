@@ -76,7 +76,7 @@ struct WithProblems<'a, T> {
 }
 
 /// Send a call that changes nothing. What is missing from the answer is printed.
-fn read<T: DeserializeOwned>(
+fn read<T: DeserializeOwned + 'static>(
     client: &AdminClient,
     call: QueuesCall,
 ) -> anyhow::Result<FromHosts<T>> {

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use mxfleet_cluster::Extension::{Ehlo, StartTls};
 use mxfleet_cluster::TlsPolicy;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 
@@ -25,7 +26,7 @@ pub(super) const BOUNCES_REJECTED: &str =
     "the server rejects bounces, which RFC 5321 section 4.5.5 does not allow";
 
 /// A step of the dialog.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum DialogStep {
     /// The DNS lookup.
@@ -45,7 +46,9 @@ pub enum DialogStep {
 }
 
 /// The result of a step.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
+)]
 #[serde(rename_all = "lowercase")]
 pub enum Grade {
     Good,

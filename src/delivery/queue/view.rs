@@ -18,7 +18,7 @@ use crate::spool::{EntryId, Message, Outcome};
 const PAGE: usize = 1000;
 
 /// The queue at a glance.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct QueueSummary {
     pub messages: u64,
     /// Recipients that are still to be delivered.

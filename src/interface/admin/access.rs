@@ -4,7 +4,9 @@
 
 use mxfleet_cluster::settings::{self, SettingKind};
 use mxfleet_cluster::{CustomerStatus, Operator, OperatorRole, domain_of};
+use serde_json::Value;
 
+use super::answer::to_json;
 use super::blacklist::BlacklistCall;
 use super::call::Call;
 use super::cluster::ClusterCall;
@@ -19,7 +21,7 @@ use super::protocol::{ApiError, CallOptions};
 use super::queue::{QueueCall, QueuesCall};
 use super::settings::SettingsCall;
 use super::trace;
-use super::{Admin, Answer, domain_name, json};
+use super::{Admin, Answer, domain_name};
 
 /// What a call needs. Each level includes those before it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -177,7 +179,7 @@ impl Admin {
         operator: &Operator,
         call: Call,
         options: &CallOptions,
-    ) -> Answer {
+    ) -> Answer<Value> {
         let allowed = match &operator.role {
             OperatorRole::Admin => Permission::Admin,
             OperatorRole::Support => Permission::Support,
@@ -207,7 +209,7 @@ async fn answer_to_customer(
     customer: &str,
     call: Call,
     options: &CallOptions,
-) -> Answer {
+) -> Answer<Value> {
     let state = admin.view();
     let owns = |domain: &str| {
         let row = domain_name(domain).ok().and_then(|name| state.domains().get(&name));
@@ -215,10 +217,10 @@ async fn answer_to_customer(
     };
     let is_own = match &call {
         Call::Trace(call) => {
-            return json(&trace::search(&admin.trace, call, Some(customer)).await?);
+            return to_json(&trace::search(&admin.trace, call, Some(customer)).await?);
         }
         Call::Domain(DomainCall::List) => {
-            return json(&rows_of_customer(admin, customer, usize::MAX));
+            return to_json(&rows_of_customer(admin, customer, usize::MAX));
         }
         Call::Customer(CustomerCall::Show { id }) => id == customer,
         Call::Domain(

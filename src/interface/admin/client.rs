@@ -9,6 +9,7 @@ use hyper::{Request, StatusCode};
 use serde::de::DeserializeOwned;
 use tokio::net::UnixStream;
 
+use super::answer::check_answer_type;
 use super::call::Call;
 use super::protocol::{
     ACTOR_HEADER, ApiError, BODY_BYTES_MAX, CALL_PATH, CallOptions, EXPECTED_VERSION_HEADER,
@@ -61,13 +62,17 @@ impl AdminClient {
     }
 
     /// Send a call and wait for the answer.
-    pub fn call<T: DeserializeOwned>(&self, call: &Call) -> anyhow::Result<T> {
+    pub fn call<T: DeserializeOwned + 'static>(&self, call: &Call) -> anyhow::Result<T> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         Ok(runtime.block_on(self.call_async(call))?)
     }
 
     /// The same inside of a runtime.
-    pub async fn call_async<T: DeserializeOwned>(&self, call: &Call) -> Result<T, ClientError> {
+    pub async fn call_async<T: DeserializeOwned + 'static>(
+        &self,
+        call: &Call,
+    ) -> Result<T, ClientError> {
+        check_answer_type::<T>(call);
         let stream = UnixStream::connect(&self.socket)
             .await
             .map_err(|source| ClientError::Connect { socket: self.socket.clone(), source })?;

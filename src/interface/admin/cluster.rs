@@ -3,13 +3,14 @@
 use std::path::PathBuf;
 
 use clap::Subcommand;
-use mxfleet_cluster::{AuditRecord, parse_duration_ms};
+use mxfleet_cluster::{AuditRecord, Member, Status, parse_duration_ms};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::answer::answers;
 use super::availability::members;
-use super::protocol::{ApiError, CallOptions};
-use super::{Admin, Answer, changed, hosts, json};
+use super::protocol::{ApiError, CallOptions, Changed};
+use super::{Admin, changed, hosts};
 use crate::base::system::clock::timestamp;
 
 /// The longest validity of a join token.
@@ -86,7 +87,7 @@ pub enum ClusterCall {
 }
 
 /// A join token. It is a secret.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct TokenRow {
     /// The host that it is for.
     pub name: String,
@@ -113,44 +114,31 @@ pub struct AuditRow {
 }
 
 /// A backup was written.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct BackupRow {
     /// The maximum age of the state in it; 0 if it was current.
     pub stale_ms: u64,
 }
 
-pub(super) async fn answer(admin: &Admin, call: ClusterCall, options: &CallOptions) -> Answer {
-    let (cluster, actor) = (&admin.cluster, &options.actor);
-    match call {
-        ClusterCall::Status => {
-            let status = cluster.status().await;
-            json(&status.map_err(|error| ApiError::unavailable(error.to_string()))?)
-        }
-        ClusterCall::Members => json(&members(admin).await?),
-        ClusterCall::Token { name, life_ms } => {
-            let token = cluster.token(&name, life_ms, actor).await?.to_string();
-            json(&TokenRow { name, token, life_seconds: life_ms / 1000 })
-        }
-        ClusterCall::Remove { name, force } => {
-            hosts::check_removal(admin, &name, force).await?;
-            cluster.remove(&name, force, actor).await?;
-            changed(1)
-        }
-        ClusterCall::Prefer { name } => {
-            cluster.prefer_voter(&name, actor).await?;
-            changed(1)
-        }
-        ClusterCall::Audit { limit } => {
-            json(&cluster.view().audit().take(limit).map(audit_row).collect::<Vec<_>>())
-        }
-        ClusterCall::RotateCa => {
-            cluster.rotate_ca(actor).await?;
-            changed(1)
-        }
-        ClusterCall::Backup { path, allow_stale } => {
-            json(&BackupRow { stale_ms: cluster.backup(&path, allow_stale).await? })
-        }
-    }
+answers! {
+    ClusterCall(admin: &Admin, options: &CallOptions);
+    Status => Status =
+        admin.cluster.status().await.map_err(|error| ApiError::unavailable(error.to_string()))?;
+    Members => Vec<Member> = members(admin).await?;
+    Token { name, life_ms } => TokenRow = {
+        let token = admin.cluster.token(&name, life_ms, &options.actor).await?.to_string();
+        TokenRow { name, token, life_seconds: life_ms / 1000 }
+    };
+    Remove { name, force } => Changed = {
+        hosts::check_removal(admin, &name, force).await?;
+        admin.cluster.remove(&name, force, &options.actor).await.map(|_| changed(1))?
+    };
+    Prefer { name } => Changed =
+        admin.cluster.prefer_voter(&name, &options.actor).await.map(|_| changed(1))?;
+    Audit { limit } => Vec<AuditRow> = admin.view().audit().take(limit).map(audit_row).collect();
+    RotateCa => Changed = admin.cluster.rotate_ca(&options.actor).await.map(|_| changed(1))?;
+    Backup { path, allow_stale } => BackupRow =
+        BackupRow { stale_ms: admin.cluster.backup(&path, allow_stale).await? };
 }
 
 fn audit_row(record: &AuditRecord) -> AuditRow {

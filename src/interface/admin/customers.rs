@@ -5,10 +5,11 @@ use mxfleet_cluster::{Customer, CustomerCommand, CustomerStatus, State};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::answer::answers;
 use super::names::canonical;
-use super::protocol::{ApiError, CallOptions};
+use super::protocol::{ApiError, CallOptions, Changed};
 use super::time::render;
-use super::{Admin, Answer, json, with_contact_warning};
+use super::{Admin, Answer, with_contact_warning};
 use crate::base::system::clock::wall_ms;
 use crate::service::customers::portal::{PortalError, path, url};
 
@@ -104,56 +105,45 @@ pub struct LinkRow {
     pub ends: String,
 }
 
-pub(super) async fn answer(admin: &Admin, call: CustomerCall, options: &CallOptions) -> Answer {
-    let command = match call {
-        CustomerCall::List => {
-            let state = admin.view();
-            return json(
-                &state.customers().iter().map(|row| customer_row(&state, row)).collect::<Vec<_>>(),
-            );
-        }
-        CustomerCall::Show { id } => {
-            let state = admin.view();
-            let customer = state.customers().get(&id);
-            let customer =
-                customer.ok_or_else(|| ApiError::no_such("customer", &id, "customer list"))?;
-            return json(&customer_row(&state, customer));
-        }
-        CustomerCall::Set { id, name, contacts, names } => {
-            let has_contacts = contacts.is_some();
-            let names = names.map(|names| names.iter().map(|name| canonical(name)).collect());
-            let is_more = name.is_some() || contacts.is_some();
-            let set = CustomerCommand::Set { id: id.clone(), name, contacts };
-            let Some(names) = names.transpose()? else {
-                let answer = admin.change(set, options).await?;
-                return match has_contacts {
-                    true => with_contact_warning(admin, &id, answer),
-                    false => Ok(answer),
-                };
-            };
-            let assigned =
-                admin.change(CustomerCommand::AssignNames { id, names }, options).await?;
-            return match is_more {
-                true => admin.change(set, &options.next()).await,
-                false => Ok(assigned),
-            };
-        }
-        CustomerCall::Link { id } => return link(admin, id, options).await,
-        CustomerCall::Add { id, name, contacts } => {
-            let (name, status) = (name.unwrap_or_else(|| id.clone()), CustomerStatus::Active);
-            let customer = Customer { id: id.clone(), name, contacts, status };
-            let answer = admin.change(CustomerCommand::Add(customer), options).await?;
-            return with_contact_warning(admin, &id, answer);
-        }
-        CustomerCall::Suspend { id } => {
-            CustomerCommand::SetStatus { id, status: CustomerStatus::Suspended }
-        }
-        CustomerCall::Resume { id } => {
-            CustomerCommand::SetStatus { id, status: CustomerStatus::Active }
-        }
-        CustomerCall::Remove { id } => CustomerCommand::Remove { id },
+answers! {
+    CustomerCall(admin: &Admin, options: &CallOptions);
+    List => Vec<CustomerRow> = {
+        let state = admin.view();
+        state.customers().iter().map(|row| customer_row(&state, row)).collect()
     };
-    admin.change(command, options).await
+    Show { id } => CustomerRow = {
+        let state = admin.view();
+        let row = state.customers().get(&id).map(|row| customer_row(&state, row));
+        row.ok_or_else(|| ApiError::no_such("customer", &id, "customer list"))?
+    };
+    Link { id } => LinkRow = link(admin, id, options).await?;
+    Add { id, name, contacts } => Changed = {
+        let (name, status) = (name.unwrap_or_else(|| id.clone()), CustomerStatus::Active);
+        let add = CustomerCommand::Add(Customer { id: id.clone(), name, contacts, status });
+        with_contact_warning(admin, &id, admin.change(add, options).await?)
+    };
+    Set { id, name, contacts, names: None } => Changed = {
+        let has_contacts = contacts.is_some();
+        let set = CustomerCommand::Set { id: id.clone(), name, contacts };
+        let changed = admin.change(set, options).await?;
+        if has_contacts { with_contact_warning(admin, &id, changed) } else { changed }
+    };
+    Set { id, name, contacts, names: Some(names) } => Changed = {
+        let names = names.iter().map(|name| canonical(name)).collect::<Result<_, _>>()?;
+        let is_more = name.is_some() || contacts.is_some();
+        let set = CustomerCommand::Set { id: id.clone(), name, contacts };
+        let assigned = admin.change(CustomerCommand::AssignNames { id, names }, options).await?;
+        if is_more { admin.change(set, &options.next()).await? } else { assigned }
+    };
+    Suspend { id } => Changed = {
+        let status = CustomerStatus::Suspended;
+        admin.change(CustomerCommand::SetStatus { id, status }, options).await?
+    };
+    Resume { id } => Changed = {
+        let status = CustomerStatus::Active;
+        admin.change(CustomerCommand::SetStatus { id, status }, options).await?
+    };
+    Remove { id } => Changed = admin.change(CustomerCommand::Remove { id }, options).await?;
 }
 
 fn customer_row(state: &State, customer: &Customer) -> CustomerRow {
@@ -167,7 +157,7 @@ fn customer_row(state: &State, customer: &Customer) -> CustomerRow {
     }
 }
 
-async fn link(admin: &Admin, customer: String, options: &CallOptions) -> Answer {
+async fn link(admin: &Admin, customer: String, options: &CallOptions) -> Answer<LinkRow> {
     let secret = admin.portal.links.issue(&customer, &options.actor).await?;
     let state = admin.view();
     let (_, ends_ms) = state
@@ -175,7 +165,7 @@ async fn link(admin: &Admin, customer: String, options: &CallOptions) -> Answer 
         .customer(&secret.hash(), wall_ms())
         .ok_or_else(|| ApiError::unavailable("the link expired immediately; try again"))?;
     let link = url(&state, &secret).unwrap_or_else(|| path(&secret));
-    json(&LinkRow { customer, link, ends: render(ends_ms) })
+    Ok(LinkRow { customer, link, ends: render(ends_ms) })
 }
 
 impl From<PortalError> for ApiError {

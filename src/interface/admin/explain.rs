@@ -6,9 +6,10 @@ use clap::Subcommand;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::answer::answers;
 use super::blacklist::{CalloutRow, last_callout};
 use super::protocol::ApiError;
-use super::{Admin, Answer, json};
+use super::{Admin, Answer};
 use crate::base::authentication::Client;
 use crate::base::smtp::canned::{self, Canned};
 use crate::base::smtp::{Address, AddressError, ReversePath, command};
@@ -49,10 +50,20 @@ pub struct Explanation {
     pub last_check: Option<CalloutRow>,
 }
 
+answers! {
+    ExplainCall(admin: &Admin);
+    Rcpt { address, from, client } => Explanation =
+        rcpt(admin, &address, from.as_deref(), client).await?;
+}
+
 /// The addresses are parsed first, as in an SMTP session; then the policy decides.
-pub(super) async fn answer(admin: &Admin, call: &ExplainCall) -> Answer {
-    let ExplainCall::Rcpt { address, from, client } = call;
-    let from = from.as_deref().filter(|text| *text != "<>").unwrap_or_default();
+async fn rcpt(
+    admin: &Admin,
+    address: &str,
+    from: Option<&str>,
+    client: Option<IpAddr>,
+) -> Answer<Explanation> {
+    let from = from.filter(|text| *text != "<>").unwrap_or_default();
     let sender = parse(from, command::sender(from))?;
     let recipient = parse(address, command::recipient(address, true))?;
     let ok = canned::RCPT_OK.to_string();
@@ -62,7 +73,7 @@ pub(super) async fn answer(admin: &Admin, call: &ExplainCall) -> Answer {
         (Ok(sender), Ok(recipient)) => match admin.policy.target(recipient) {
             Err(reply) => (false, "postmaster", reply.to_string()),
             Ok(target) => match admin.policy.explain(&sender, &target, wall_ms()) {
-                Decision::Accept => match filtered(admin, *client, &sender, &target).await {
+                Decision::Accept => match filtered(admin, client, &sender, &target).await {
                     None => (true, "all", ok),
                     Some(refusal) => (false, refusal.check, refusal.reply.to_string()),
                 },
@@ -77,7 +88,7 @@ pub(super) async fn answer(admin: &Admin, call: &ExplainCall) -> Answer {
     };
     let key = Address::parse(address, true).map(|address| address.canonical());
     let last_check = key.ok().and_then(|key| last_callout(&admin.view(), &key));
-    json(&Explanation { accepted, check: check.to_owned(), reply, last_check })
+    Ok(Explanation { accepted, check: check.to_owned(), reply, last_check })
 }
 
 /// Whether filters reject this client or sender. Milters are not asked: they may record it.

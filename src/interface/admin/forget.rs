@@ -6,7 +6,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::protocol::{ApiError, CallOptions};
-use super::{Admin, Answer, json};
+use super::{Admin, Answer};
 use crate::base::smtp::Address;
 use crate::fleet::peers::QUERY_TIMEOUT;
 use crate::service::retention::{Erased, Forget};
@@ -49,7 +49,11 @@ pub struct ForgetNodeRow {
     pub error: Option<String>,
 }
 
-pub(super) async fn answer(admin: &Admin, call: &ForgetCall, options: &CallOptions) -> Answer {
+pub(super) async fn forget(
+    admin: &Admin,
+    call: &ForgetCall,
+    options: &CallOptions,
+) -> Answer<ForgetRow> {
     let address = Address::parse(&call.address, true)
         .map_err(|error| ApiError::invalid(format!("{}: {error}", call.address.escape_debug())))?;
     let command = BlacklistCommand::Erase { address: address.canonical() };
@@ -65,5 +69,5 @@ pub(super) async fn answer(admin: &Admin, call: &ForgetCall, options: &CallOptio
         nodes.push(ForgetNodeRow { node: reply.node, erased, error });
     }
     nodes.sort_by(|one, other| one.node.cmp(&other.node));
-    json(&ForgetRow { shared, nodes })
+    Ok(ForgetRow { shared, nodes })
 }

@@ -1,10 +1,11 @@
 //! The admin API: the calls that the `mxfleet` command sends to a node over its Unix socket.
 //!
-//! Each subject has a file with its calls, the rows that they return, and the function that answers
-//! them. The command line prints the rows.
+//! Each subject has a file with its calls, the rows that they return, and the table of their
+//! answers. The command line prints the rows.
 
 pub mod access;
 mod actor;
+pub(super) mod answer;
 mod availability;
 pub mod blacklist;
 pub mod call;
@@ -32,8 +33,9 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use mxfleet_cluster::{AgreedTime, Cluster, Command, Request, State, random_id};
-use serde::Serialize;
+use serde_json::Value;
 
+pub(crate) use self::answer::Answer;
 use self::call::Call;
 use self::protocol::{ApiError, CallOptions, Changed};
 use self::queue::QueueHandler;
@@ -93,35 +95,10 @@ pub struct Admin {
     pub retention: QueryAll<Retention>,
 }
 
-/// The JSON that a call returns.
-pub(crate) type Answer = Result<serde_json::Value, ApiError>;
-
 impl Admin {
     /// Boxed, because the compiler would otherwise examine every operation again for each caller.
-    fn answer<'a>(&'a self, call: Call, options: &'a CallOptions) -> BoxFuture<'a, Answer> {
-        Box::pin(async move {
-            match call {
-                Call::Blacklist(call) => blacklist::answer(self, call, options).await,
-                Call::Cluster(call) => cluster::answer(self, call, options).await,
-                Call::Customer(call) => customers::answer(self, call, options).await,
-                Call::Domain(call) => domains::answer(self, call, options).await,
-                Call::Explain(call) => explain::answer(self, &call).await,
-                Call::Forget(call) => forget::answer(self, &call, options).await,
-                Call::Host(call) => hosts::answer(self, call, options).await,
-                Call::Migration(call) => migrations::answer(self, call, options).await,
-                Call::Name(call) => names::answer(self, call, options).await,
-                Call::Notice(call) => notices::answer(self, call, options).await,
-                Call::Operator(call) => operators::answer(self, call, options).await,
-                Call::Probe(call) => probe::answer(self, &call).await,
-                Call::Queue(call) => {
-                    queue::answer(&self.deliveries, &self.copies, call, &options.actor).await
-                }
-                Call::Queues(call) => queue::answer_of_fleet(self, call, &options.actor).await,
-                Call::Settings(call) => settings::answer(self, call, options).await,
-                Call::Top => top::answer(self).await,
-                Call::Trace(call) => trace::answer(self, call).await,
-            }
-        })
+    fn answer<'a>(&'a self, call: Call, options: &'a CallOptions) -> BoxFuture<'a, Answer<Value>> {
+        Box::pin(answer::answer(call, self, options))
     }
 
     /// The last applied state.
@@ -143,8 +120,8 @@ impl Admin {
     }
 
     /// Change the replicated state as the only effect of a call.
-    async fn change(&self, command: impl Into<Command>, options: &CallOptions) -> Answer {
-        changed(self.propose(command, options).await?)
+    async fn change(&self, command: impl Into<Command>, options: &CallOptions) -> Answer<Changed> {
+        Ok(changed(self.propose(command, options).await?))
     }
 }
 
@@ -154,29 +131,21 @@ fn request(command: Command, options: &CallOptions) -> Request {
     Request { expected_version: options.expected_version, ..request }
 }
 
-fn changed(changed: u64) -> Answer {
-    json(&Changed { changed, warning: None })
+fn changed(changed: u64) -> Changed {
+    Changed { changed, warning: None }
 }
 
 /// Add a warning to the answer to a change, if no contact of the customer can be reached while its
 /// server fails.
-fn with_contact_warning(admin: &Admin, customer: &str, mut answer: serde_json::Value) -> Answer {
-    if let (Some(warning), Some(fields)) =
-        (incidents::warning(&admin.view(), customer), answer.as_object_mut())
-    {
-        fields.insert("warning".to_owned(), warning.into());
-    }
-    Ok(answer)
-}
-
-fn json(row: &(impl Serialize + ?Sized)) -> Answer {
-    serde_json::to_value(row).map_err(|error| ApiError::unavailable(error.to_string()))
+fn with_contact_warning(admin: &Admin, customer: &str, mut changed: Changed) -> Changed {
+    changed.warning = incidents::warning(&admin.view(), customer);
+    changed
 }
 
 /// Run a function that takes long on a thread of its own.
-async fn run_blocking(work: impl FnOnce() -> Answer + Send + 'static) -> Answer {
+async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Answer<T> {
     let done = tokio::task::spawn_blocking(work).await;
-    done.map_err(|error| ApiError::unavailable(error.to_string()))?
+    done.map_err(|error| ApiError::unavailable(error.to_string()))
 }
 
 /// A domain in the form that tables use as their key, without a trailing dot.

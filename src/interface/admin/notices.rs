@@ -5,9 +5,10 @@ use mxfleet_cluster::{Notice, NoticeCommand, NoticeStatus, NoticeUpdate, State};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::protocol::{ApiError, CallOptions};
+use super::Admin;
+use super::answer::answers;
+use super::protocol::{ApiError, CallOptions, Changed};
 use super::time::{parse, render};
-use super::{Admin, Answer, json};
 use crate::base::system::clock::wall_ms;
 
 /// Calls about notices.
@@ -93,23 +94,20 @@ pub struct NoticeUpdateRow {
     pub text: String,
 }
 
-pub(super) async fn answer(admin: &Admin, call: NoticeCall, options: &CallOptions) -> Answer {
-    let command = match call {
-        NoticeCall::List => {
-            return json(&admin.view().notices().iter().map(notice_row).collect::<Vec<_>>());
+answers! {
+    NoticeCall(admin: &Admin, options: &CallOptions);
+    List => Vec<NoticeRow> = admin.view().notices().iter().map(notice_row).collect();
+    Open { title, text, component, starts_ms, ends_ms } => Changed = {
+        if let Some(component) = &component {
+            check_component(&admin.view(), component)?;
         }
-        NoticeCall::Open { title, text, component, starts_ms, ends_ms } => {
-            if let Some(component) = &component {
-                check_component(&admin.view(), component)?;
-            }
-            NoticeCommand::Open { title, text, component, starts_ms, ends_ms }
-        }
-        NoticeCall::Update { id, text, starts_ms, ends_ms } => {
-            NoticeCommand::Update { id, text, starts_ms, ends_ms }
-        }
-        NoticeCall::Resolve { id, text } => NoticeCommand::Resolve { id, text },
+        let open = NoticeCommand::Open { title, text, component, starts_ms, ends_ms };
+        admin.change(open, options).await?
     };
-    admin.change(command, options).await
+    Update { id, text, starts_ms, ends_ms } => Changed =
+        admin.change(NoticeCommand::Update { id, text, starts_ms, ends_ms }, options).await?;
+    Resolve { id, text } => Changed =
+        admin.change(NoticeCommand::Resolve { id, text }, options).await?;
 }
 
 /// Customers read the component, so it must be something that they know.

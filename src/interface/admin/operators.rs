@@ -5,9 +5,10 @@ use mxfleet_cluster::{Operator, OperatorCommand, OperatorRole, settings};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::protocol::{ApiError, CallOptions};
+use super::Admin;
+use super::answer::answers;
+use super::protocol::{ApiError, CallOptions, Changed};
 use super::time::{parse, render};
-use super::{Admin, Answer, json};
 use crate::base::system::clock::wall_ms;
 use crate::base::system::secret::Secret;
 
@@ -68,33 +69,26 @@ pub struct NewOperatorRow {
     pub link: Option<String>,
 }
 
-pub(super) async fn answer(admin: &Admin, call: OperatorCall, options: &CallOptions) -> Answer {
-    match call {
-        OperatorCall::List => {
-            let state = admin.view();
-            json(&state.operators().iter().map(row).collect::<Vec<_>>())
+answers! {
+    OperatorCall(admin: &Admin, options: &CallOptions);
+    List => Vec<OperatorRow> = admin.view().operators().iter().map(row).collect();
+    Remove { name } => Changed = admin.change(OperatorCommand::Remove { name }, options).await?;
+    Add { name, role, expires_ms } => NewOperatorRow = {
+        let role = parse_role(&role)?;
+        if expires_ms.is_some_and(|expires_ms| expires_ms <= wall_ms()) {
+            return Err(ApiError::invalid("the token would have expired already"));
         }
-        OperatorCall::Remove { name } => {
-            admin.change(OperatorCommand::Remove { name }, options).await
-        }
-        OperatorCall::Add { name, role, expires_ms } => {
-            let role = parse_role(&role)?;
-            if expires_ms.is_some_and(|expires_ms| expires_ms <= wall_ms()) {
-                return Err(ApiError::invalid("the token would have expired already"));
-            }
-            let secret = Secret::new()
-                .ok_or_else(|| ApiError::unavailable("the system provides no random bytes"))?;
-            let has_console = !matches!(role, OperatorRole::Customer(_));
-            let (token, new) = (secret.hash(), name.clone());
-            let command = OperatorCommand::Add { name: new, role, token, expires_ms };
-            admin.propose(command, options).await?;
-            let token = secret.reveal();
-            let state = admin.view();
-            let url = state.settings().get(settings::console::URL).unwrap_or_default();
-            let link = has_console.then(|| format!("{url}/login/{token}"));
-            json(&NewOperatorRow { name, token, link })
-        }
-    }
+        let secret = Secret::new()
+            .ok_or_else(|| ApiError::unavailable("the system provides no random bytes"))?;
+        let has_console = !matches!(role, OperatorRole::Customer(_));
+        let token = secret.hash();
+        let add = OperatorCommand::Add { name: name.clone(), role, token, expires_ms };
+        admin.propose(add, options).await?;
+        let (token, state) = (secret.reveal(), admin.view());
+        let url = state.settings().get(settings::console::URL).unwrap_or_default();
+        let link = has_console.then(|| format!("{url}/login/{token}"));
+        NewOperatorRow { name, token, link }
+    };
 }
 
 fn parse_role(text: &str) -> Result<OperatorRole, ApiError> {

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::domains::no_such_domain;
 use super::protocol::ApiError;
-use super::{Admin, Answer, domain_name, json};
+use super::{Admin, Answer, domain_name};
 use crate::base::smtp::Address;
 use crate::fleet::peers::QUERY_TIMEOUT;
 use crate::service::probe::{Finding, Requester, TestRequest, Tool};
@@ -30,7 +30,7 @@ pub struct ProbeCall {
 }
 
 /// One finding of one node at one address, or the reason why the node has none.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ProbeRow {
     /// The node's name.
     pub node: String,
@@ -47,7 +47,7 @@ pub struct ProbeRow {
     pub finding: Option<Finding>,
 }
 
-pub(super) async fn answer(admin: &Admin, call: &ProbeCall) -> Answer {
+pub(super) async fn probe(admin: &Admin, call: &ProbeCall) -> Answer<Vec<ProbeRow>> {
     let (local_part, domain) = match call.domain.rsplit_once('@') {
         Some((local_part, domain)) => (Some(local_part.to_owned()), domain),
         None => (None, call.domain.as_str()),
@@ -87,5 +87,5 @@ pub(super) async fn answer(admin: &Admin, call: &ProbeCall) -> Answer {
             })),
         }
     }
-    json(&rows)
+    Ok(rows)
 }

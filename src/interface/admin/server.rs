@@ -11,6 +11,7 @@ use axum::response::{IntoResponse as _, Response};
 use axum::routing::post;
 use axum::{Json, Router};
 use mxfleet_cluster::random_id;
+use serde_json::Value;
 use tokio::net::UnixListener;
 use tokio_util::sync::CancellationToken;
 
@@ -68,14 +69,14 @@ async fn answer(
     respond(run(&admin, caller, &headers, call).await)
 }
 
-async fn run(admin: &Admin, caller: Caller, headers: &HeaderMap, call: Call) -> Answer {
+async fn run(admin: &Admin, caller: Caller, headers: &HeaderMap, call: Call) -> Answer<Value> {
     let options = options(headers)?;
     let actor = caller.at(&admin.node, &options.actor);
     options.numbered(actor, |options| async move { admin.answer(call, &options).await }).await
 }
 
 /// The response to a call.
-pub(crate) fn respond(answer: Answer) -> Response {
+pub(crate) fn respond(answer: Answer<Value>) -> Response {
     let error = match answer {
         Ok(value) => return Json(value).into_response(),
         Err(error) => error,
@@ -92,9 +93,13 @@ impl CallOptions {
     /// Make a call in the name of `actor`. Every call has a request ID. One that makes several
     /// changes derives their IDs from it, so it is also the ID to retry with when the outcome of
     /// any of them is unknown.
-    pub(crate) async fn numbered<F>(self, actor: String, call: impl FnOnce(Self) -> F) -> Answer
+    pub(crate) async fn numbered<F>(
+        self,
+        actor: String,
+        call: impl FnOnce(Self) -> F,
+    ) -> Answer<Value>
     where
-        F: Future<Output = Answer>,
+        F: Future<Output = Answer<Value>>,
     {
         let id = self.request_id.unwrap_or_else(random_id);
         let answer = call(Self { actor, request_id: Some(id), ..self }).await;

@@ -6,8 +6,9 @@ use mxfleet_cluster::{SettingCommand, State};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::Admin;
+use super::answer::answers;
 use super::protocol::{ApiError, CallOptions, Changed};
-use super::{Admin, Answer, json};
 
 /// Calls about settings.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema, Subcommand)]
@@ -47,26 +48,21 @@ pub struct SettingRow {
     pub version: u64,
 }
 
-pub(super) async fn answer(admin: &Admin, call: SettingsCall, options: &CallOptions) -> Answer {
-    let state = admin.view();
-    match call {
-        SettingsCall::List => {
-            let rows = SETTINGS.iter().map(|setting| row(&state, setting));
-            json(&rows.collect::<Vec<_>>())
-        }
-        SettingsCall::Get { name } => {
-            let setting = find(&name);
-            let setting =
-                setting.ok_or_else(|| ApiError::no_such("setting", &name, "settings list"))?;
-            json(&row(&state, setting))
-        }
-        SettingsCall::Set { name, value } => {
-            let command = SettingCommand::Set { name: name.clone(), value: value.clone() };
-            let changed = admin.propose(command, options).await?;
-            let warning = admin.filters.problem(&name, &value.unwrap_or_default()).await;
-            json(&Changed { changed, warning })
-        }
-    }
+answers! {
+    SettingsCall(admin: &Admin, options: &CallOptions);
+    List => Vec<SettingRow> = {
+        let state = admin.view();
+        SETTINGS.iter().map(|setting| row(&state, setting)).collect()
+    };
+    Get { name } => SettingRow = {
+        let row = find(&name).map(|setting| row(&admin.view(), setting));
+        row.ok_or_else(|| ApiError::no_such("setting", &name, "settings list"))?
+    };
+    Set { name, value } => Changed = {
+        let command = SettingCommand::Set { name: name.clone(), value: value.clone() };
+        let changed = admin.propose(command, options).await?;
+        Changed { changed, warning: admin.filters.problem(&name, &value.unwrap_or_default()).await }
+    };
 }
 
 fn row(state: &State, setting: &Setting) -> SettingRow {

@@ -7,8 +7,8 @@ use mxfleet_cluster::Topic;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::Admin;
 use super::protocol::OnHost;
-use super::{Admin, Answer, json};
 use crate::base::telemetry::metrics::{METRICS, counts};
 use crate::delivery::queue::DestinationView;
 use crate::delivery::worker::QueueManager;
@@ -89,7 +89,7 @@ impl QueryHandler for LoadHandler {
     }
 }
 
-pub(super) async fn answer(admin: &Admin) -> Answer {
+pub(super) async fn load(admin: &Admin) -> FleetLoad {
     let mut replies = admin.loads.ask(&(), TIMEOUT).receiver;
     let (mut load, mut customers) = (FleetLoad::default(), BTreeMap::<String, u64>::new());
     let state = admin.view();
@@ -114,5 +114,5 @@ pub(super) async fn answer(admin: &Admin) -> Answer {
     let customers = customers.map(|(customer, messages)| CustomerLoad { customer, messages });
     load.customers = customers.collect();
     load.customers.sort_by_key(|row| std::cmp::Reverse(row.messages));
-    json(&load)
+    load
 }

@@ -66,7 +66,7 @@ async fn answer(
     subject: &str,
     verb: Option<String>,
     request: Request,
-) -> Answer {
+) -> Answer<Value> {
     let (parts, body) = request.into_parts();
     let authorization = parts.headers.get(header::AUTHORIZATION);
     let token = authorization.and_then(|value| value.to_str().ok()?.strip_prefix("Bearer "));
@@ -89,7 +89,7 @@ async fn answer(
     options.numbered(actor, answer).await
 }
 
-/// Put the path into the body. Mail is queued on all hosts, so `queue` stands for all of them.
+/// Put the path into the body.
 fn call(subject: &str, verb: Option<String>, body: &[u8]) -> Result<Call, ApiError> {
     let mut fields: Map<String, Value> = match body.trim_ascii() {
         [] => Map::new(),
@@ -100,8 +100,7 @@ fn call(subject: &str, verb: Option<String>, body: &[u8]) -> Result<Call, ApiErr
     let path = verb.as_ref().map_or(subject.to_owned(), |verb| format!("{subject}/{verb}"));
     openapi::check(&path, fields.keys())?;
     let wrong = openapi::field_of_wrong_type(&path, &fields).map(str::to_owned);
-    let subject = if subject == "queue" { "queues" } else { subject };
-    fields.insert("call".to_owned(), subject.into());
+    fields.insert("call".to_owned(), openapi::of_all_hosts(subject).into());
     if let Some(verb) = verb {
         fields.insert("verb".to_owned(), verb.replace('-', "_").into());
     }

@@ -17,6 +17,7 @@ use super::{Console, Failure};
 use crate::base::system::clock::wall_ms;
 use crate::base::system::secret::Secret;
 use crate::interface::admin::Admin;
+use crate::interface::admin::answer::check_answer_type;
 use crate::interface::admin::call::Call;
 use crate::interface::admin::protocol::{ApiError, CallOptions};
 use crate::interface::site::fields;
@@ -66,7 +67,11 @@ fn token(headers: &HeaderMap) -> Option<&str> {
 
 impl Session {
     /// Make a call in the name of the operator.
-    pub(super) async fn call<T: DeserializeOwned>(&self, call: Call) -> Result<T, Failure> {
+    pub(super) async fn call<T: DeserializeOwned + 'static>(
+        &self,
+        call: Call,
+    ) -> Result<T, Failure> {
+        check_answer_type::<T>(&call);
         let actor = format!("{} at {} (console)", self.operator.name, self.admin.node);
         let options = CallOptions { actor, ..CallOptions::default() };
         let answer = self.admin.answer_to(&self.operator, call, &options).await;

@@ -7,6 +7,7 @@
 use std::time::Duration;
 
 use mxfleet_cluster::{SmtpOptions, State, TlsPolicy, settings};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
@@ -25,7 +26,7 @@ const TEST: Duration = Duration::from_secs(90);
 const SPF: &str = "v=spf1 -all";
 
 /// Why a server does not accept a message.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Obstacle {
     /// SPF or DMARC fails, because we are not a server of the sender's domain.
@@ -42,7 +43,7 @@ pub enum Obstacle {
     Connection,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct TestResult {
     /// The envelope sender.
     pub sender: String,

@@ -1,12 +1,11 @@
 //! Answers to calls about the blacklist.
 
-use std::sync::Arc;
-
 use mxfleet_cluster::{BlacklistCommand, Exemption, FrozenDomain, RejectionNote, State, domain_of};
 
-use super::super::protocol::{ApiError, CallOptions};
+use super::super::answer::answers;
+use super::super::protocol::{ApiError, CallOptions, Changed};
 use super::super::time::render;
-use super::super::{Admin, Answer, domain_name, json, run_blocking};
+use super::super::{Admin, domain_name, run_blocking};
 use super::{
     AllowedRecipientRow, AllowedRow, BlacklistCall, BlacklistEntryRow, BlacklistRow,
     BlacklistStats, CalloutRow, FrozenRow, RejectionRow,
@@ -14,48 +13,43 @@ use super::{
 use crate::base::smtp::Address;
 use crate::base::system::clock::wall_ms;
 
-pub(in crate::interface::admin) async fn answer(
-    admin: &Admin,
-    call: BlacklistCall,
-    options: &CallOptions,
-) -> Answer {
-    let state = admin.view();
-    let command = match call {
-        BlacklistCall::Show { address } => return json(&entry_row(&state, key(&address)?)),
-        BlacklistCall::List { domain, limit, allowed } => {
-            let domain = domain.as_deref().map(domain_name).transpose()?;
-            return match allowed {
-                true => allowed_recipients(&state, domain.as_deref(), limit),
-                false => list(state, domain, limit).await,
-            };
-        }
-        BlacklistCall::Stats => return stats(state, admin.blacklist.pending()).await,
-        BlacklistCall::Remove { address } => {
-            let address = key(&address)?;
-            check_served(&state, domain_of(&address))?;
-            BlacklistCommand::Remove { address }
-        }
-        BlacklistCall::Allow { address, reason, until_ms } => {
-            let address = key(&address)?;
-            check_served(&state, domain_of(&address))?;
-            if until_ms.is_some_and(|until_ms| until_ms <= wall_ms()) {
-                return Err(ApiError::invalid("--until must be a time in the future"));
-            }
-            BlacklistCommand::Allow { address, reason, until_ms }
-        }
-        BlacklistCall::Disallow { address } => {
-            BlacklistCommand::Disallow { address: key(&address)? }
-        }
-        BlacklistCall::Freeze { domain } => {
-            let domain = domain_name(&domain)?;
-            check_served(&state, &domain)?;
-            BlacklistCommand::Freeze { domain }
-        }
-        BlacklistCall::Unfreeze { domain } => {
-            BlacklistCommand::Unfreeze { domain: domain_name(&domain)? }
-        }
+answers! {
+    BlacklistCall(admin: &Admin, options: &CallOptions);
+    List { domain, limit, allowed: false } => Vec<BlacklistRow> = {
+        let (state, domain) = (admin.view(), domain.as_deref().map(domain_name).transpose()?);
+        run_blocking(move || list(&state, domain.as_deref(), limit)).await?
     };
-    admin.change(command, options).await
+    List { domain, limit, allowed: true } => Vec<AllowedRecipientRow> = {
+        let domain = domain.as_deref().map(domain_name).transpose()?;
+        allowed_recipients(&admin.view(), domain.as_deref(), limit)
+    };
+    Show { address } => BlacklistEntryRow = entry_row(&admin.view(), key(&address)?);
+    Stats => BlacklistStats = {
+        let (state, unreported) = (admin.view(), admin.blacklist.pending());
+        run_blocking(move || stats(&state, unreported)).await?
+    };
+    Remove { address } => Changed = {
+        let address = key(&address)?;
+        check_served(&admin.view(), domain_of(&address))?;
+        admin.change(BlacklistCommand::Remove { address }, options).await?
+    };
+    Allow { address, reason, until_ms } => Changed = {
+        let address = key(&address)?;
+        check_served(&admin.view(), domain_of(&address))?;
+        if until_ms.is_some_and(|until_ms| until_ms <= wall_ms()) {
+            return Err(ApiError::invalid("--until must be a time in the future"));
+        }
+        admin.change(BlacklistCommand::Allow { address, reason, until_ms }, options).await?
+    };
+    Disallow { address } => Changed =
+        admin.change(BlacklistCommand::Disallow { address: key(&address)? }, options).await?;
+    Freeze { domain } => Changed = {
+        let domain = domain_name(&domain)?;
+        check_served(&admin.view(), &domain)?;
+        admin.change(BlacklistCommand::Freeze { domain }, options).await?
+    };
+    Unfreeze { domain } => Changed =
+        admin.change(BlacklistCommand::Unfreeze { domain: domain_name(&domain)? }, options).await?;
 }
 
 /// In any other domain the change would have no effect.
@@ -127,47 +121,43 @@ fn allowed_row(exemption: &Exemption) -> AllowedRow {
     AllowedRow { reason: exemption.reason.clone(), until: exemption.until_ms.map(render) }
 }
 
-fn allowed_recipients(state: &State, domain: Option<&str>, limit: usize) -> Answer {
+fn allowed_recipients(
+    state: &State,
+    domain: Option<&str>,
+    limit: usize,
+) -> Vec<AllowedRecipientRow> {
     let is_in_domain = |address: &str| domain.is_none_or(|domain| domain_of(address) == domain);
     let allowed = state.blacklist().allowed(wall_ms()).filter(|(address, _)| is_in_domain(address));
     let row = |(address, exemption): (&str, &Exemption)| AllowedRecipientRow {
         address: address.to_owned(),
         allowed: allowed_row(exemption),
     };
-    json(&allowed.take(limit).map(row).collect::<Vec<_>>())
+    allowed.take(limit).map(row).collect()
 }
 
-async fn list(state: Arc<State>, domain: Option<String>, limit: usize) -> Answer {
-    run_blocking(move || {
-        let is_in_domain =
-            |address: &str| domain.as_deref().is_none_or(|domain| domain_of(address) == domain);
-        let listed =
-            state.blacklist().listed(wall_ms()).filter(|(address, _)| is_in_domain(address));
-        let mut rows: Vec<_> = listed.collect();
-        rows.sort_unstable();
-        rows.truncate(limit);
-        let row = |(address, until): (&str, u64)| BlacklistRow {
-            address: address.to_owned(),
-            until: render(until),
-        };
-        json(&rows.into_iter().map(row).collect::<Vec<_>>())
-    })
-    .await
+fn list(state: &State, domain: Option<&str>, limit: usize) -> Vec<BlacklistRow> {
+    let is_in_domain = |address: &str| domain.is_none_or(|domain| domain_of(address) == domain);
+    let listed = state.blacklist().listed(wall_ms()).filter(|(address, _)| is_in_domain(address));
+    let mut rows: Vec<_> = listed.collect();
+    rows.sort_unstable();
+    rows.truncate(limit);
+    let row = |(address, until): (&str, u64)| BlacklistRow {
+        address: address.to_owned(),
+        until: render(until),
+    };
+    rows.into_iter().map(row).collect()
 }
 
-async fn stats(state: Arc<State>, unreported: usize) -> Answer {
-    run_blocking(move || {
-        let (now_ms, counts) = (wall_ms(), state.blacklist().counts());
-        json(&BlacklistStats {
-            tracked: counts.tracked,
-            listed: state.blacklist().listed(now_ms).count(),
-            trusted: counts.trusted,
-            allowed: state.blacklist().allowed(now_ms).count(),
-            frozen_domains: state.blacklist().frozen(now_ms).map(frozen_row).collect(),
-            unreported,
-        })
-    })
-    .await
+fn stats(state: &State, unreported: usize) -> BlacklistStats {
+    let (now_ms, counts) = (wall_ms(), state.blacklist().counts());
+    BlacklistStats {
+        tracked: counts.tracked,
+        listed: state.blacklist().listed(now_ms).count(),
+        trusted: counts.trusted,
+        allowed: state.blacklist().allowed(now_ms).count(),
+        frozen_domains: state.blacklist().frozen(now_ms).map(frozen_row).collect(),
+        unreported,
+    }
 }
 
 fn frozen_row(frozen: FrozenDomain<'_>) -> FrozenRow {

@@ -1,12 +1,12 @@
 //! Calls about recipients that are rejected because their server keeps rejecting them.
 
-mod answers;
+pub(super) mod answers;
 
 use clap::Subcommand;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-pub(super) use self::answers::{answer, last_callout};
+pub(super) use self::answers::last_callout;
 use super::time::parse;
 
 /// Recipients in a list, if the call has no limit.

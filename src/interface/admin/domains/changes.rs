@@ -11,7 +11,7 @@ use mxfleet_cluster::{
     SmtpChange, SmtpOptions, parse_duration_ms, random_id,
 };
 
-use super::super::protocol::{ApiError, CallOptions};
+use super::super::protocol::{ApiError, CallOptions, Changed};
 use super::super::{Admin, Answer, changed, domain_name, request, with_contact_warning};
 use super::{DomainOptions, DomainSet, NewDomain, RecipientFile, ReturnPath, incidents};
 use crate::base::smtp::address::domain_to_ascii;
@@ -27,19 +27,19 @@ pub(super) async fn add(
     domain: &NewDomain,
     recipients: &RecipientFile,
     options: &CallOptions,
-) -> Answer {
+) -> Answer<Changed> {
     let domain = new_domain(admin, domain)?;
     let (name, entries) = (domain.name.clone(), recipients.parse(&domain.name)?);
     let customer = domain.customer.clone();
     let added = admin.change(DomainCommand::Add(domain), options).await?;
-    let added = with_contact_warning(admin, &customer, added)?;
+    let added = with_contact_warning(admin, &customer, added);
     let Some(entries) = entries else { return Ok(added) };
     let uploaded = upload(admin, &name, &entries, &options.next()).await;
     uploaded.map_err(|error| after("the domain was added, but not its recipient list", error))
 }
 
 /// Several changes are made one after the other; each is complete or not made at all.
-pub(super) async fn set(admin: &Admin, set: &DomainSet, options: &CallOptions) -> Answer {
+pub(super) async fn set(admin: &Admin, set: &DomainSet, options: &CallOptions) -> Answer<Changed> {
     let name = domain_name(&set.name)?;
     let change = change(admin, &set.options)?;
     let entries = set.recipients.parse(&name)?;
@@ -64,7 +64,7 @@ pub(super) async fn set(admin: &Admin, set: &DomainSet, options: &CallOptions) -
         None if set.no_recipients => {
             admin.change(RecipientsCommand::Remove { domain: name }, &options).await
         }
-        None => return done.map_or_else(|| changed(0), Ok),
+        None => return Ok(done.unwrap_or_default()),
     };
     match done {
         Some(_) => listed
@@ -79,7 +79,7 @@ async fn set_return_path(
     domain: &str,
     return_path: ReturnPath,
     options: &CallOptions,
-) -> Answer {
+) -> Answer<Changed> {
     let uses_verp = return_path == ReturnPath::Verp;
     if uses_verp {
         let key = verp::ensure(&admin.cluster).await;
@@ -96,11 +96,11 @@ pub(super) async fn upload(
     domain: &str,
     entries: &[String],
     options: &CallOptions,
-) -> Answer {
+) -> Answer<Changed> {
     let clock: Clock = Arc::new(clock::wall_ms);
     let id = options.request_id.unwrap_or_else(random_id);
     let request = |command| Request { id, ..request(command, options) };
-    changed(admin.cluster.set_recipients(domain, entries, id, &clock, request).await??)
+    Ok(changed(admin.cluster.set_recipients(domain, entries, id, &clock, request).await??))
 }
 
 /// Imports are sent in parts, so that no log entry is large.
@@ -110,11 +110,11 @@ pub(super) async fn stage(
     part: u32,
     domains: &[NewDomain],
     options: &CallOptions,
-) -> Answer {
+) -> Answer<Changed> {
     let (import, domains) = (import_id(import)?, new_domains(admin, domains)?);
     let clock: Clock = Arc::new(clock::wall_ms);
     let staged = admin.cluster.stage_domains(import, part, domains, &options.actor, &clock).await;
-    changed(staged??)
+    Ok(changed(staged??))
 }
 
 pub(super) fn import_id(text: &str) -> Result<u128, ApiError> {

@@ -7,7 +7,7 @@ use mxfleet_cluster::{
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::super::protocol::{ApiError, CallOptions};
+use super::super::protocol::{ApiError, CallOptions, Changed};
 use super::super::time::render;
 use super::super::{Admin, Answer};
 
@@ -62,7 +62,7 @@ pub(super) async fn set_maintenance(
     starts_ms: Option<u64>,
     ends_ms: Option<u64>,
     options: &CallOptions,
-) -> Answer {
+) -> Answer<Changed> {
     let starts_ms = starts_ms.unwrap_or_else(|| admin.now().ms());
     let window = ends_ms.map(|ends_ms| MaintenanceWindow { starts_ms, ends_ms });
     let change = WaitingChange::Maintenance(window);
@@ -82,7 +82,7 @@ pub(super) async fn set_lifetime(
     domain: &str,
     text: &str,
     options: &CallOptions,
-) -> Answer {
+) -> Answer<Changed> {
     let Some(ms) = parse_duration_ms(text) else {
         return Err(ApiError::invalid("--queue-lifetime is a duration such as 36h or 14d"));
     };

@@ -20,9 +20,10 @@ pub use self::ownership::OwnershipRow;
 pub use self::recipients::RecipientListRow;
 use self::rows::domain_row;
 pub use self::rows::{Blacklisting, DomainRow, RecipientCheck, WorkaroundRow, rows_of_customer};
-use super::protocol::{ApiError, CallOptions};
+use super::answer::answers;
+use super::protocol::{ApiError, CallOptions, Changed};
 use super::time::parse;
-use super::{Admin, Answer, domain_name, json};
+use super::{Admin, Answer, domain_name};
 use crate::base::smtp::Destination;
 use crate::delivery::client::Hop;
 
@@ -308,73 +309,65 @@ pub enum ReturnPath {
     Verp,
 }
 
-pub(super) async fn answer(admin: &Admin, call: DomainCall, options: &CallOptions) -> Answer {
+answers! {
+    DomainCall(admin: &Admin, options: &CallOptions);
+    List => Vec<DomainRow> = list(admin);
+    Show { name } => DomainRow = show(admin, &domain_name(&name)?).await?;
+    Add { domain, recipients } => Changed =
+        changes::add(admin, &domain, &recipients, options).await?;
+    Set(set) => Changed = changes::set(admin, &set, options).await?;
+    Remove { name, .. } => Changed =
+        admin.change(DomainCommand::Remove { name: domain_name(&name)? }, options).await?;
+    Maintenance { name, starts_ms, ends_ms, .. } => Changed =
+        incidents::set_maintenance(admin, &domain_name(&name)?, starts_ms, ends_ms, options).await?;
+    Recipients { name, add, remove, entries: None } if add.is_empty() && remove.is_empty() =>
+        Vec<String> = recipients::listed(&admin.view(), &domain_name(&name)?)?;
+    Recipients { name, add, remove, entries: None } => Changed = {
+        let domain = domain_name(&name)?;
+        recipients::listed(&admin.view(), &domain)?;
+        admin.change(recipients::change(domain, &add, &remove)?, options).await?
+    };
+    Recipients { name, add, remove, entries: Some(lines) } => Changed = {
+        let domain = domain_name(&name)?;
+        if !add.is_empty() || !remove.is_empty() {
+            return Err(ApiError::invalid(
+                "nothing was changed: `entries` replaces the whole list; send `add` and `remove` \
+                 without it",
+            ));
+        }
+        let entries = recipients::parse(&domain, &lines)?;
+        recipients::check_not_empty(&domain, &entries)?;
+        changes::upload(admin, &domain, &entries, options).await?
+    };
+    Onboarding { name, server, test } => OnboardingRow =
+        onboarding::answer(admin, &name, server.as_deref(), test.as_deref()).await?;
+    Import { import, part, domains, .. } => Changed =
+        changes::stage(admin, &import, part, &domains, options).await?;
+    Commit { import, parts } => Changed = {
+        let import = changes::import_id(&import)?;
+        let options = CallOptions { request_id: Some(import), ..options.clone() };
+        admin.change(DomainCommand::Commit { import, parts }, &options).await?
+    };
+}
+
+fn list(admin: &Admin) -> Vec<DomainRow> {
     let state = admin.view();
-    match call {
-        DomainCall::List => {
-            let open = state.incidents().open(admin.now());
-            let incident = |name: &str| {
-                let found = open.binary_search_by(|incident| incident.domain.cmp(name));
-                found.ok().map(|at| &open[at])
-            };
-            let rows =
-                state.domains().iter().map(|row| domain_row(&state, row, incident(&row.name)));
-            json(&rows.collect::<Vec<_>>())
-        }
-        DomainCall::Show { name } => {
-            let name = domain_name(&name)?;
-            let domain = state.domains().get(&name).ok_or_else(|| no_such_domain(&name))?;
-            let incident = state.incidents().of_domain(&name, admin.now());
-            let mut row = domain_row(&state, domain, incident.as_ref());
-            let ownership = OwnershipRow::look_up(&admin.router, domain);
-            let (workarounds, ownership) = tokio::join!(workarounds(admin, &name), ownership);
-            (row.workarounds, row.ownership) = (workarounds, Some(ownership));
-            json(&row)
-        }
-        DomainCall::Maintenance { name, starts_ms, ends_ms, .. } => {
-            incidents::set_maintenance(admin, &domain_name(&name)?, starts_ms, ends_ms, options)
-                .await
-        }
-        DomainCall::Add { domain, recipients } => {
-            changes::add(admin, &domain, &recipients, options).await
-        }
-        DomainCall::Set(set) => changes::set(admin, &set, options).await,
-        DomainCall::Remove { name, .. } => {
-            admin.change(DomainCommand::Remove { name: domain_name(&name)? }, options).await
-        }
-        DomainCall::Recipients { name, add, remove, entries } => {
-            let domain = domain_name(&name)?;
-            let is_change = !add.is_empty() || !remove.is_empty();
-            let Some(lines) = entries else {
-                let listed = recipients::listed(&state, &domain)?;
-                if !is_change {
-                    return json(&listed);
-                }
-                let change = recipients::change(domain, &add, &remove)?;
-                return admin.change(change, options).await;
-            };
-            if is_change {
-                return Err(ApiError::invalid(
-                    "nothing was changed: `entries` replaces the whole list; send `add` and \
-                     `remove` without it",
-                ));
-            }
-            let entries = recipients::parse(&domain, &lines)?;
-            recipients::check_not_empty(&domain, &entries)?;
-            changes::upload(admin, &domain, &entries, options).await
-        }
-        DomainCall::Onboarding { name, server, test } => {
-            onboarding::answer(admin, &name, server.as_deref(), test.as_deref()).await
-        }
-        DomainCall::Import { import, part, domains, .. } => {
-            changes::stage(admin, &import, part, &domains, options).await
-        }
-        DomainCall::Commit { import, parts } => {
-            let import = changes::import_id(&import)?;
-            let options = CallOptions { request_id: Some(import), ..options.clone() };
-            admin.change(DomainCommand::Commit { import, parts }, &options).await
-        }
-    }
+    let open = state.incidents().open(admin.now());
+    let incident = |name: &str| {
+        let found = open.binary_search_by(|incident| incident.domain.cmp(name));
+        found.ok().map(|at| &open[at])
+    };
+    state.domains().iter().map(|row| domain_row(&state, row, incident(&row.name))).collect()
+}
+
+async fn show(admin: &Admin, name: &str) -> Answer<DomainRow> {
+    let state = admin.view();
+    let domain = state.domains().get(name).ok_or_else(|| no_such_domain(name))?;
+    let incident = state.incidents().of_domain(name, admin.now());
+    let row = domain_row(&state, domain, incident.as_ref());
+    let ownership = OwnershipRow::look_up(&admin.router, domain);
+    let (workarounds, ownership) = tokio::join!(workarounds(admin, name), ownership);
+    Ok(DomainRow { workarounds, ownership: Some(ownership), ..row })
 }
 
 async fn workarounds(admin: &Admin, domain: &str) -> Vec<WorkaroundRow> {

@@ -1,11 +1,12 @@
 //! The call that shows customers how their servers accept our mail, and tests whether they do.
 
 use mxfleet_cluster::{Domain, Route, State};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
 
 use super::super::protocol::ApiError;
-use super::super::{Admin, Answer, domain_name, json};
+use super::super::{Admin, Answer, domain_name};
 use super::no_such_domain;
 use crate::base::smtp::Address;
 use crate::base::system::clock::wall_ms;
@@ -13,7 +14,7 @@ use crate::service::customers::onboarding::{DeliveryHosts, Guide, guides, likely
 use crate::service::probe::{NotTested, Requester, TestResult};
 
 /// What the administrators of a domain need to allow our mail.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct OnboardingRow {
     pub domain: String,
     /// The addresses to allow.
@@ -32,7 +33,7 @@ pub(super) async fn answer(
     name: &str,
     server: Option<&str>,
     test: Option<&str>,
-) -> Answer {
+) -> Answer<OnboardingRow> {
     let (domain, state) = (domain_name(name)?, admin.view());
     let row = state.domains().get(&domain).ok_or_else(|| no_such_domain(&domain))?;
     let hosts = DeliveryHosts::of(&state, wall_ms());
@@ -45,7 +46,7 @@ pub(super) async fn answer(
         guides = test.obstacle.map(|obstacle| solving(guides, obstacle)).unwrap_or_default();
     }
     let warnings = if test.is_none() { warnings(admin, &state).await } else { Vec::new() };
-    json(&OnboardingRow { domain, hosts, guides, warnings, test })
+    Ok(OnboardingRow { domain, hosts, guides, warnings, test })
 }
 
 /// All guides, or the one for `server`, or the one that the names of the domain's servers reveal.

@@ -9,18 +9,19 @@ use std::net::IpAddr;
 
 use clap::Subcommand;
 use futures_util::future::OptionFuture;
-use mxfleet_cluster::{Fleet, HostCommand, MemberState, State, parse_duration_ms};
+use mxfleet_cluster::{Fleet, HostCommand, MemberState, parse_duration_ms};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub(super) use self::removal::check_removal;
 pub use self::stop::StopRow;
 use self::votes::{quorum_objection, vote_waits_for};
+use super::answer::answers;
 use super::availability::{Availability, current_availability, members, require_up};
-use super::protocol::{ApiError, CallOptions};
+use super::protocol::{ApiError, CallOptions, Changed};
 use super::queue::{HostQueue, queue_of_host};
 use super::time::{parse, render};
-use super::{Admin, Answer, json};
+use super::{Admin, Answer};
 use crate::base::system::clock::wall_ms;
 use crate::fleet::copies::Takeover;
 
@@ -210,78 +211,62 @@ pub enum DrainStep {
     Votes,
 }
 
-pub(super) async fn answer(admin: &Admin, call: HostCall, options: &CallOptions) -> Answer {
-    let state = admin.view();
-    let command = match call {
-        HostCall::List => return json(&rows::rows(&state, &members(admin).await?)),
-        HostCall::Show { name } => {
-            let members = members(admin).await?;
-            let mut rows = rows::rows(&state, &members).into_iter();
-            let row = rows.find(|row| row.name == name);
-            let mut row = row.ok_or_else(|| ApiError::no_such("host", &name, "host list"))?;
-            let queue = OptionFuture::from(
-                (row.answers != MemberState::Down).then(|| queue_of_host(admin, &name)),
-            );
-            let (queue, copies) = tokio::join!(queue, admin.copies.status(&members));
-            row.queue = queue.flatten();
-            let is_involved = |one: &&Takeover| one.from == name || one.by == name;
-            row.takeovers =
-                copies.takeovers.iter().filter(is_involved).map(TakeoverRow::from).collect();
-            return json(&row);
+answers! {
+    HostCall(admin: &Admin, options: &CallOptions);
+    List => Vec<HostRow> = rows::rows(&admin.view(), &members(admin).await?);
+    Show { name } => HostRow = show(admin, &name).await?;
+    OkToStop { name, .. } => StopRow = stop::check(admin, name).await?;
+    Set { name, addresses, outbound, zone } => Changed = {
+        check_addresses(admin, &addresses)?;
+        let mut commands = Vec::new();
+        if let Some(zone) = zone {
+            let zone = Some(zone).filter(|zone| !zone.is_empty());
+            commands.push(HostCommand::SetZone { name: name.clone(), zone });
         }
-        HostCall::OkToStop { name, .. } => return json(&stop::check(admin, name).await?),
-        HostCall::Set { name, addresses, outbound, zone } => {
-            check_addresses(admin, &addresses)?;
-            let mut commands = Vec::new();
-            if let Some(zone) = zone {
-                let zone = Some(zone).filter(|zone| !zone.is_empty());
-                commands.push(HostCommand::SetZone { name: name.clone(), zone });
-            }
-            if !outbound.is_empty() {
-                commands.push(HostCommand::SetOutbound { name: name.clone(), addresses: outbound });
-            }
-            if !addresses.is_empty() {
-                commands.push(HostCommand::Set { name, addresses });
-            }
-            let last = commands.pop().ok_or_else(|| ApiError::invalid("there is no new value"))?;
-            for command in commands {
-                // The request ID belongs to the last change.
-                let options = CallOptions { request_id: None, ..options.clone() };
-                admin.propose(command, &options).await?;
-            }
-            last
+        if !outbound.is_empty() {
+            commands.push(HostCommand::SetOutbound { name: name.clone(), addresses: outbound });
         }
-        HostCall::Drain { name, deadline_ms, .. } => {
-            let availability = current_availability(admin, |host| host != name).await?;
-            require_quorum_without(admin, &name).await?;
-            let moves = moves_from(&state, &name, &availability);
-            HostCommand::Drain { name, deadline_ms, moves }
+        if !addresses.is_empty() {
+            commands.push(HostCommand::Set { name, addresses });
         }
-        HostCall::Resume { name } => {
-            require_up(admin, &name).await?;
-            HostCommand::Resume { name }
+        let last = commands.pop().ok_or_else(|| ApiError::invalid("there is no new value"))?;
+        for command in commands {
+            // The request ID belongs to the last change.
+            admin.propose(command, &CallOptions { request_id: None, ..options.clone() }).await?;
         }
-        HostCall::Retire { name, force: false } => {
-            require_no_vote(admin, &name).await?;
-            HostCommand::Retire { name, force: false, moves: Vec::new() }
-        }
-        HostCall::Retire { name, force: true } => {
-            let availability = current_availability(admin, |host| host != name).await?;
-            require_quorum_without(admin, &name).await?;
-            let moves = moves_from(&state, &name, &availability);
-            HostCommand::Retire { name, force: true, moves }
-        }
+        admin.change(last, options).await?
     };
-    admin.change(command, options).await
+    Drain { name, deadline_ms, .. } => Changed = {
+        let moves = moves_from(admin, &name).await?;
+        admin.change(HostCommand::Drain { name, deadline_ms, moves }, options).await?
+    };
+    Resume { name } => Changed = {
+        require_up(admin, &name).await?;
+        admin.change(HostCommand::Resume { name }, options).await?
+    };
+    Retire { name, force } => Changed = {
+        let moves = match force {
+            true => moves_from(admin, &name).await?,
+            false => require_no_vote(admin, &name).await.map(|()| Vec::new())?,
+        };
+        admin.change(HostCommand::Retire { name, force, moves }, options).await?
+    };
+}
+
+async fn show(admin: &Admin, name: &str) -> Answer<HostRow> {
+    let members = members(admin).await?;
+    let row = rows::rows(&admin.view(), &members).into_iter().find(|row| row.name == name);
+    let row = row.ok_or_else(|| ApiError::no_such("host", name, "host list"))?;
+    let may_answer = row.answers != MemberState::Down;
+    let queue = OptionFuture::from(may_answer.then(|| queue_of_host(admin, name)));
+    let (queue, copies) = tokio::join!(queue, admin.copies.status(&members));
+    let takeovers = copies.takeovers.iter().filter(|one| one.from == name || one.by == name);
+    let takeovers = takeovers.map(TakeoverRow::from).collect();
+    Ok(HostRow { queue: queue.flatten(), takeovers, ..row })
 }
 
 fn parse_wait(text: &str) -> Result<u64, String> {
     parse_duration_ms(text).ok_or_else(|| "use a duration such as 90s or 10m".to_owned())
-}
-
-async fn require_quorum_without(admin: &Admin, host: &str) -> Result<(), ApiError> {
-    let objection = quorum_objection(&admin.view(), &members(admin).await?, host);
-    objection.map_or(Ok(()), |objection| Err(ApiError::conflict(objection)))
 }
 
 /// A retired host may be switched off, so it must not be a voter.
@@ -305,12 +290,17 @@ fn check_addresses(admin: &Admin, addresses: &[IpAddr]) -> Result<(), ApiError> 
     }
 }
 
-/// New hosts for the MX names of a host that leaves. If there are none, the state refuses the
-/// change.
-fn moves_from(state: &State, host: &str, availability: &Availability) -> Vec<(String, String)> {
-    let fleet = availability.without_down(Fleet::to_drain(state, host, wall_ms()));
+/// New hosts for the MX names of a host that leaves; if there are none, the state refuses the
+/// change. It is an error if the fleet has no quorum without the host.
+async fn moves_from(admin: &Admin, host: &str) -> Answer<Vec<(String, String)>> {
+    let availability = current_availability(admin, |other| other != host).await?;
+    let (state, members) = (admin.view(), members(admin).await?);
+    if let Some(objection) = quorum_objection(&state, &members, host) {
+        return Err(ApiError::conflict(objection));
+    }
+    let fleet = availability.without_down(Fleet::to_drain(&state, host, wall_ms()));
     let moves = fleet.drain(host).map(|plan| plan.moves).unwrap_or_default();
-    moves.into_iter().map(|step| (step.name, step.to)).collect()
+    Ok(moves.into_iter().map(|step| (step.name, step.to)).collect())
 }
 
 #[cfg(test)]

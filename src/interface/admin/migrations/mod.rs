@@ -7,11 +7,12 @@ use mxfleet_cluster::{Migration, MigrationCommand};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::answer::answers;
 use super::availability::{host_name, require_up};
 use super::names::{LoadRow, MoveRow, canonical};
-use super::protocol::{ApiError, CallOptions};
+use super::protocol::{ApiError, CallOptions, Changed};
 use super::time::parse;
-use super::{Admin, Answer, json, run_blocking};
+use super::{Admin, Answer, run_blocking};
 use crate::service::customers::mail::{are_replies_read, moment};
 
 /// Calls about migrations.
@@ -158,30 +159,27 @@ pub struct FinishRow {
     pub left_out: Vec<String>,
 }
 
-pub(super) async fn answer(admin: &Admin, call: MigrationCall, options: &CallOptions) -> Answer {
-    let command = match call {
-        MigrationCall::Status { .. } => return status(admin).await,
-        MigrationCall::Plan { retire, introduce, ends_ms, text } => {
-            let retire = retire.iter().map(|name| canonical(name)).collect::<Result<_, _>>()?;
-            let introduce = introduce.into_iter().map(|(name, host)| Ok((canonical(&name)?, host)));
-            let introduce = introduce.collect::<Result<Vec<_>, ApiError>>()?;
-            for (_, host) in &introduce {
-                require_up(admin, host).await?;
-            }
-            let plan = MigrationCommand::Plan { retire, introduce, ends_ms, text };
-            admin.propose(plan, options).await?;
-            return status(admin).await;
+answers! {
+    MigrationCall(admin: &Admin, options: &CallOptions);
+    Status { .. } => MigrationRow = status(admin).await?;
+    Plan { retire, introduce, ends_ms, text } => MigrationRow = {
+        let retire = retire.iter().map(|name| canonical(name)).collect::<Result<_, _>>()?;
+        let introduce = introduce.into_iter().map(|(name, host)| Ok((canonical(&name)?, host)));
+        let introduce = introduce.collect::<Result<Vec<_>, ApiError>>()?;
+        for (_, host) in &introduce {
+            require_up(admin, host).await?;
         }
-        MigrationCall::Announce => announcement(admin).await?,
-        MigrationCall::Remind => MigrationCommand::Remind,
-        MigrationCall::Finish { force } => return finish(admin, force, options).await,
-        MigrationCall::Cancel => {
-            // A new name that a customer already uses must be kept.
-            admin.surveyor.survey_now().await;
-            MigrationCommand::Cancel
-        }
+        admin.propose(MigrationCommand::Plan { retire, introduce, ends_ms, text }, options).await?;
+        status(admin).await?
     };
-    admin.change(command, options).await
+    Announce => Changed = admin.change(announcement(admin).await?, options).await?;
+    Remind => Changed = admin.change(MigrationCommand::Remind, options).await?;
+    Finish { force } => FinishRow = finish(admin, force, options).await?;
+    Cancel => Changed = {
+        // A new name that a customer already uses must be kept.
+        admin.surveyor.survey_now().await;
+        admin.change(MigrationCommand::Cancel, options).await?
+    };
 }
 
 async fn announcement(admin: &Admin) -> Result<MigrationCommand, ApiError> {
@@ -201,23 +199,23 @@ async fn announcement(admin: &Admin) -> Result<MigrationCommand, ApiError> {
     Ok(MigrationCommand::Announce { title, text })
 }
 
-async fn finish(admin: &Admin, force: bool, options: &CallOptions) -> Answer {
+async fn finish(admin: &Admin, force: bool, options: &CallOptions) -> Answer<FinishRow> {
     // Customers that have switched since the last survey do not prevent the end.
     admin.surveyor.survey_now().await;
     let finish = MigrationCommand::Finish { force };
     let changed = admin.propose(finish, options).await?;
     let left_out =
         admin.view().migrations().suspended_dependents().into_iter().map(|(customer, _)| customer);
-    json(&FinishRow { changed, left_out: left_out.collect() })
+    Ok(FinishRow { changed, left_out: left_out.collect() })
 }
 
-async fn status(admin: &Admin) -> Answer {
+async fn status(admin: &Admin) -> Answer<MigrationRow> {
     let state = admin.view();
     run_blocking(move || {
         let migration = state.migrations().newest().ok_or_else(no_migration)?;
-        json(&status::row(&state, migration))
+        Ok(status::row(&state, migration))
     })
-    .await
+    .await?
 }
 
 fn no_migration() -> ApiError {

@@ -7,9 +7,10 @@ use mxfleet_cluster::{Certificate, CertificateCommand, MxName, NextCertificate, 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::super::protocol::{ApiError, CallOptions};
+use super::super::answer::answers;
+use super::super::protocol::{ApiError, CallOptions, Changed};
 use super::super::time::render;
-use super::super::{Admin, Answer, json};
+use super::super::{Admin, Answer};
 use super::canonical;
 use super::waits::with_dns_fault;
 use crate::base::system::clock::wall_ms;
@@ -72,7 +73,7 @@ impl std::fmt::Debug for KeyPem {
     }
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct CertificateRow {
     /// The names that it is valid for; the first one identifies it.
     pub names: Vec<String>,
@@ -85,7 +86,7 @@ pub struct CertificateRow {
 }
 
 /// A certificate was stored.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct CertificateAdded {
     /// Number of rows that changed.
     pub changed: u64,
@@ -93,19 +94,16 @@ pub struct CertificateAdded {
     pub waits_for: Option<String>,
 }
 
-pub(super) async fn answer(admin: &Admin, call: CertificateCall, options: &CallOptions) -> Answer {
-    match call {
-        CertificateCall::List => list(&admin.view()),
-        CertificateCall::Add { chain_pem, key_pem, published, .. } => {
-            add(admin, &chain_pem, &key_pem, published, options).await
-        }
-        CertificateCall::Remove { name, rsa, published } => {
-            remove(admin, id(&admin.view(), &canonical(&name)?, rsa), published, options).await
-        }
-    }
+answers! {
+    CertificateCall(admin: &Admin, options: &CallOptions);
+    List => Vec<CertificateRow> = list(&admin.view());
+    Add { chain_pem, key_pem, published, .. } => CertificateAdded =
+        add(admin, &chain_pem, &key_pem, published, options).await?;
+    Remove { name, rsa, published } => Changed =
+        remove(admin, id(&admin.view(), &canonical(&name)?, rsa), published, options).await?;
 }
 
-fn list(state: &State) -> Answer {
+fn list(state: &State) -> Vec<CertificateRow> {
     let now_ms = wall_ms();
     let row = |certificate: &Certificate, waits_for| CertificateRow {
         names: certificate.names.clone(),
@@ -118,7 +116,7 @@ fn list(state: &State) -> Answer {
     let waiting = waiting.map(|next| row(&next.certificate, Some(waits_for(state, next, now_ms))));
     let mut rows: Vec<CertificateRow> = served.chain(waiting).collect();
     rows.sort_by(|a, b| a.names.first().cmp(&b.names.first()));
-    json(&rows)
+    rows
 }
 
 async fn add(
@@ -127,7 +125,7 @@ async fn add(
     key_pem: &KeyPem,
     published: bool,
     options: &CallOptions,
-) -> Answer {
+) -> Answer<CertificateAdded> {
     let row = seal(&admin.cluster, chain_pem, key_pem.0.as_bytes(), None);
     let row = row.map_err(|error| match error {
         CertificateError::Vault(error) => ApiError::unavailable(error.to_string()),
@@ -146,7 +144,7 @@ async fn add(
     let state = admin.view();
     let next = state.certificates().waiting().find(is_added);
     let waits_for = next.map(|next| waits_for(&state, next, wall_ms()));
-    json(&CertificateAdded { changed, waits_for })
+    Ok(CertificateAdded { changed, waits_for })
 }
 
 /// The ID of the certificate that an operator means.
@@ -158,7 +156,12 @@ fn id(state: &State, name: &str, is_rsa: bool) -> String {
     Certificate::id_of(name, is_rsa || has_only_rsa == Some(true))
 }
 
-async fn remove(admin: &Admin, name: String, published: bool, options: &CallOptions) -> Answer {
+async fn remove(
+    admin: &Admin,
+    name: String,
+    published: bool,
+    options: &CallOptions,
+) -> Answer<Changed> {
     if published {
         let state = admin.view();
         let row = state.certificates().iter().find(|row| row.id() == name);

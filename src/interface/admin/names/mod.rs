@@ -16,10 +16,11 @@ use self::holders::holders;
 pub(super) use self::rebalance::move_rows;
 pub use self::rebalance::{LoadRow, MoveRow, RebalanceRow};
 pub(super) use self::waits::waits_for;
+use super::answer::answers;
 use super::availability::{availability, host_name, require_up};
-use super::protocol::{ApiError, CallOptions};
+use super::protocol::{ApiError, CallOptions, Changed};
 use super::time::parse;
-use super::{Admin, Answer, json};
+use super::{Admin, Answer};
 use crate::base::smtp::address::domain_to_ascii;
 use crate::base::system::clock::wall_ms;
 use crate::service::mx::records::{records, zone_file};
@@ -167,61 +168,57 @@ pub struct NameRow {
     pub ttl_seconds: u32,
 }
 
-pub(super) async fn answer(admin: &Admin, call: NameCall, options: &CallOptions) -> Answer {
-    let command = match call {
-        NameCall::List { all } => {
-            let (state, availability) = (admin.view(), availability(admin).await?);
-            let holders = holders(&state);
-            let names =
-                state.names().iter().map(|name| rows::row(&state, name, &availability, &holders));
-            return json(
-                &names.filter(|row| all || row.state != NameStatus::Removed).collect::<Vec<_>>(),
-            );
-        }
-        NameCall::Show { name } => {
-            let (state, name) = (admin.view(), canonical(&name)?);
-            let row = state.names().get(&name);
-            let row = row.ok_or_else(|| ApiError::no_such("MX name", &name, "name list"))?;
-            return json(&rows::row(&state, row, &availability(admin).await?, &holders(&state)));
-        }
-        NameCall::Zone => return zone(admin),
-        NameCall::Cert(call) => return certificates::answer(admin, call, options).await,
-        NameCall::Rebalance { dry_run } => {
-            return rebalance::rebalance(admin, dry_run, options).await;
-        }
-        NameCall::Add { name, host, from_ms, published } => {
-            let name = canonical(&name)?;
-            require_up(admin, &host).await?;
-            let add = NameCommand::Add { name: name.clone(), host, from_ms };
-            return change(admin, add, published.then_some(&name), options).await;
-        }
-        NameCall::Point { name, host: Some(host), from_ms, home, published, cancel: false } => {
+answers! {
+    NameCall(admin: &Admin, options: &CallOptions);
+    List { all } => Vec<NameRow> = {
+        let (state, availability) = (admin.view(), availability(admin).await?);
+        let holders = holders(&state);
+        let names = state.names().iter().filter(|row| all || row.status() != NameStatus::Removed);
+        names.map(|row| rows::row(&state, row, &availability, &holders)).collect()
+    };
+    Show { name } => NameRow = {
+        let (state, name) = (admin.view(), canonical(&name)?);
+        let row = state.names().get(&name);
+        let row = row.ok_or_else(|| ApiError::no_such("MX name", &name, "name list"))?;
+        rows::row(&state, row, &availability(admin).await?, &holders(&state))
+    };
+    Zone => String = zone(admin)?;
+    Rebalance { dry_run } => RebalanceRow = rebalance::rebalance(admin, dry_run, options).await?;
+    Add { name, host, from_ms, published } => Changed = {
+        let name = canonical(&name)?;
+        require_up(admin, &host).await?;
+        let add = NameCommand::Add { name: name.clone(), host, from_ms };
+        change(admin, add, published.then_some(&name), options).await?
+    };
+    Point { name, host, from_ms, home, published, cancel } => Changed = match (host, cancel) {
+        (Some(host), false) => {
             let name = canonical(&name)?;
             require_up(admin, &host).await?;
             let moves = vec![(name.clone(), host)];
             let point = NameCommand::Point { moves, from_ms, rehome: home };
-            return change(admin, point, published.then_some(&name), options).await;
+            change(admin, point, published.then_some(&name), options).await?
         }
-        NameCall::Remove { name, force, published } => {
-            let name = canonical(&name)?;
-            let remove = NameCommand::Remove { name: name.clone(), force };
-            return change(admin, remove, published.then_some(&name), options).await;
-        }
-        NameCall::Point { name, host: None, cancel: true, .. } => {
+        (None, true) => {
             let name = canonical(&name)?;
             require_up_to_cancel(admin, &name).await?;
-            NameCommand::CancelMove { name }
+            admin.change(NameCommand::CancelMove { name }, options).await?
         }
-        NameCall::Point { .. } => return Err(ApiError::invalid("give either a host or `cancel`")),
-        NameCall::Retire { name, at_ms: Some(at_ms), cancel: false } => {
-            NameCommand::Retire { name: canonical(&name)?, at_ms }
-        }
-        NameCall::Retire { name, at_ms: None, cancel: true } => {
-            NameCommand::CancelRetire { name: canonical(&name)? }
-        }
-        NameCall::Retire { .. } => return Err(ApiError::invalid("give either a time or `cancel`")),
+        _ => return Err(ApiError::invalid("give either a host or `cancel`")),
     };
-    admin.change(command, options).await
+    Retire { name, at_ms, cancel } => Changed = {
+        let command = match (at_ms, cancel) {
+            (Some(at_ms), false) => NameCommand::Retire { name: canonical(&name)?, at_ms },
+            (None, true) => NameCommand::CancelRetire { name: canonical(&name)? },
+            _ => return Err(ApiError::invalid("give either a time or `cancel`")),
+        };
+        admin.change(command, options).await?
+    };
+    Remove { name, force, published } => Changed = {
+        let name = canonical(&name)?;
+        let remove = NameCommand::Remove { name: name.clone(), force };
+        change(admin, remove, published.then_some(&name), options).await?
+    };
+    ..Cert(call) => certificates(call, admin, options);
 }
 
 /// Change a name. If the operator has already `published` the record, record that DNS is in sync.
@@ -230,7 +227,7 @@ async fn change(
     command: NameCommand,
     published: Option<&String>,
     options: &CallOptions,
-) -> Answer {
+) -> Answer<Changed> {
     let changed = admin.change(command, options).await?;
     let state = admin.view();
     let Some(row) = published.and_then(|name| state.names().get(name)) else { return Ok(changed) };
@@ -258,14 +255,14 @@ async fn require_up_to_cancel(admin: &Admin, name: &str) -> Result<(), ApiError>
     }
 }
 
-fn zone(admin: &Admin) -> Answer {
+fn zone(admin: &Admin) -> Answer<String> {
     let state = admin.view();
     let zone = state.settings().get(settings::mx::ZONE).ok_or_else(|| {
         ApiError::not_found(
             "the zone of the MX names is not set; run `mxfleet settings set mx.zone ZONE`",
         )
     })?;
-    json(&zone_file(zone, &records(&state, wall_ms())))
+    Ok(zone_file(zone, &records(&state, wall_ms())))
 }
 
 /// An MX name in the form that tables use as their key: lowercase A-labels, no trailing dot.

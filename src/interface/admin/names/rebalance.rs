@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::super::availability::current_availability;
 use super::super::protocol::{ApiError, CallOptions};
-use super::super::{Admin, Answer, json};
+use super::super::{Admin, Answer};
 use crate::base::system::clock::wall_ms;
 
 /// A rebalancing.
@@ -44,7 +44,11 @@ pub struct LoadRow {
     pub after: u64,
 }
 
-pub(super) async fn rebalance(admin: &Admin, dry_run: bool, options: &CallOptions) -> Answer {
+pub(super) async fn rebalance(
+    admin: &Admin,
+    dry_run: bool,
+    options: &CallOptions,
+) -> Answer<RebalanceRow> {
     let (state, now_ms) = (admin.view(), wall_ms());
     let serves = |name: &str| {
         state.hosts().named(name).is_some_and(|host| host.state == HostState::InService)
@@ -69,12 +73,7 @@ pub(super) async fn rebalance(admin: &Admin, dry_run: bool, options: &CallOption
             admin.propose(point, &options.next()).await?;
         }
     }
-    json(&RebalanceRow {
-        done: !dry_run,
-        moves: move_rows(&plan),
-        loads: load_rows(&plan),
-        customers,
-    })
+    Ok(RebalanceRow { done: !dry_run, moves: move_rows(&plan), loads: load_rows(&plan), customers })
 }
 
 pub(in crate::interface::admin) fn move_rows(plan: &Plan) -> Vec<MoveRow> {

@@ -8,10 +8,11 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use super::super::answer::{answers, to_json};
 use super::super::protocol::{ApiError, ErrorKind, OnHost};
-use super::super::{Admin, Answer, json};
+use super::super::{Admin, Answer};
 use super::local::LIST_MAX;
-use super::{QueueCall, QueueChanged, QueuesCall, Selection, audit, local, queue_id};
+use super::{QueueCall, QueueChanged, Selection, audit, local, queue_id};
 use crate::delivery::queue::{DestinationView, EntryView, QueueSummary};
 use crate::delivery::worker::QueueManager;
 use crate::fleet::copies::Copies;
@@ -60,18 +61,19 @@ impl QueryHandler for QueueHandler {
     async fn answer(&self, query: QueueQuery) -> Result<QueueAnswer, String> {
         let (queue, copies) = (self.queue.clone(), self.copies.clone());
         let QueueQuery { call, actor } = query;
-        let answer = async move { local::answer(&queue, &copies, call, &actor).await };
-        match tokio::spawn(answer).await.map_err(|error| error.to_string())? {
-            Ok(Value::Array(rows)) => Ok(beginning(rows)),
-            Ok(mut summary) if summary["destinations"].is_array() => {
-                if let Some(destinations) = summary["destinations"].as_array_mut() {
-                    destinations.truncate(DESTINATIONS_MAX);
-                }
-                Ok(QueueAnswer::Value(summary))
+        let answer = tokio::spawn(async move {
+            if call == QueueCall::Summary {
+                let mut summary = local::summary(&queue).await?;
+                summary.destinations.truncate(DESTINATIONS_MAX);
+                return to_json(&summary);
             }
-            Ok(value) => Ok(QueueAnswer::Value(value)),
-            Err(error) => Ok(QueueAnswer::Error(error)),
-        }
+            local::answer(call, &queue, &copies, &actor).await
+        });
+        Ok(match answer.await.map_err(|error| error.to_string())? {
+            Ok(Value::Array(rows)) => beginning(rows),
+            Ok(value) => QueueAnswer::Value(value),
+            Err(error) => QueueAnswer::Error(error),
+        })
     }
 }
 
@@ -130,33 +132,36 @@ pub struct HostQueue {
     pub without_copy: u64,
 }
 
-pub(in crate::interface::admin) async fn answer(
-    admin: &Admin,
-    call: QueuesCall,
-    actor: &str,
-) -> Answer {
-    let QueuesCall { host, mut call } = call;
-    let hosts = Hosts { admin, host: host.as_deref(), actor };
-    match &call {
-        QueueCall::Summary => return json(&summary(&hosts).await?),
-        QueueCall::List { limit, .. } => return json(&list(&hosts, &call, *limit).await?),
-        QueueCall::Show { id } => {
-            queue_id(id)?;
-            return json(&hosts.find::<EntryView>(&call, id).await?);
-        }
-        _ => {}
-    }
+answers! {
+    QueueCall(hosts: &Hosts<'_>);
+    Summary => FromHosts<QueuesSummary> = summary(hosts).await?;
+    List { domain, after, limit } => FromHosts<Vec<OnHost<EntryView>>> =
+        list(hosts, &QueueCall::List { domain, after, limit }, limit).await?;
+    Show { id } => OnHost<EntryView> = {
+        queue_id(&id)?;
+        hosts.find(&QueueCall::Show { id: id.clone() }, &id).await?
+    };
+    Retry(which) => FromHosts<QueueChanged> = change(hosts, QueueCall::Retry(which)).await?;
+    Hold(which) => FromHosts<QueueChanged> = change(hosts, QueueCall::Hold(which)).await?;
+    Release(which) => FromHosts<QueueChanged> = change(hosts, QueueCall::Release(which)).await?;
+    Delete { selection, yes } => FromHosts<QueueChanged> =
+        change(hosts, QueueCall::Delete { selection, yes }).await?;
+    Bounce { selection, yes } => FromHosts<QueueChanged> =
+        change(hosts, QueueCall::Bounce { selection, yes }).await?;
+}
+
+async fn change(hosts: &Hosts<'_>, mut call: QueueCall) -> Answer<FromHosts<QueueChanged>> {
     let selection = call.selection().map(|selection| selection.clone()).unwrap_or_default();
     selection.messages()?;
     let command = audit::command(&call, hosts.host);
     let changes = match selection.ids.is_empty() {
-        true => change_many(&hosts, &call).await?,
-        false => change_each(&hosts, call, &selection.ids).await?,
+        true => change_many(hosts, &call).await?,
+        false => change_each(hosts, call, &selection.ids).await?,
     };
     if let Some(command) = command.filter(|_| changes.result.changed > 0) {
-        audit::record(admin, command, actor);
+        audit::record(hosts.admin, command, hosts.actor);
     }
-    json(&changes)
+    Ok(changes)
 }
 
 /// The mail in the queue of a host; `None` if it does not answer.
@@ -170,11 +175,11 @@ pub(in crate::interface::admin) async fn queue_of_host(
 }
 
 /// The hosts that are asked.
-struct Hosts<'a> {
-    admin: &'a Admin,
+pub(in crate::interface) struct Hosts<'a> {
+    pub(in crate::interface) admin: &'a Admin,
     /// Only this one.
-    host: Option<&'a str>,
-    actor: &'a str,
+    pub(in crate::interface) host: Option<&'a str>,
+    pub(in crate::interface) actor: &'a str,
 }
 
 impl Hosts<'_> {

@@ -1,8 +1,10 @@
 //! Answers calls about the queue of this node.
 
+use super::super::Answer;
+use super::super::answer::answers;
 use super::super::protocol::{ApiError, ErrorKind};
-use super::super::{Answer, json};
 use super::{Messages, QueueCall, QueueChanged, Selection, destination, queue_id};
+use crate::delivery::queue::{EntryView, QueueSummary};
 use crate::delivery::worker::{OperateError, QueueManager};
 use crate::fleet::copies::Copies;
 use crate::spool::EntryId;
@@ -22,30 +24,42 @@ enum Operation {
     Bounce,
 }
 
-pub(in crate::interface::admin) async fn answer(
+answers! {
+    QueueCall(queue: &QueueManager, copies: &Copies, actor: &str);
+    Summary => QueueSummary = summary(queue).await?;
+    List { domain, after, limit } => Vec<EntryView> = {
+        let domain = domain.as_deref().map(destination).transpose()?;
+        let after = after.as_deref().map(queue_id).transpose()?;
+        queue.list(domain.as_ref(), after, limit.min(LIST_MAX)).await?
+    };
+    Show { id } => EntryView = queue.show(queue_id(&id)?).await?;
+    Retry(selection) => QueueChanged = retry(queue, &selection, actor).await?;
+    Hold(selection) => QueueChanged =
+        operate(queue, copies, &selection, Operation::Hold, actor).await?;
+    Release(selection) => QueueChanged =
+        operate(queue, copies, &selection, Operation::Release, actor).await?;
+    Delete { selection, .. } => QueueChanged =
+        operate(queue, copies, &selection, Operation::Delete, actor).await?;
+    Bounce { selection, .. } => QueueChanged =
+        operate(queue, copies, &selection, Operation::Bounce, actor).await?;
+}
+
+pub(super) async fn summary(queue: &QueueManager) -> Answer<QueueSummary> {
+    Ok(queue.summary_with_replies(REPLIES_MAX).await?)
+}
+
+/// Change messages, and wait until their copies have the change.
+async fn operate(
     queue: &QueueManager,
     copies: &Copies,
-    call: QueueCall,
+    selection: &Selection,
+    operation: Operation,
     actor: &str,
-) -> Answer {
-    let (selection, operation) = match call {
-        QueueCall::Summary => return json(&queue.summary_with_replies(REPLIES_MAX).await?),
-        QueueCall::List { domain, after, limit } => {
-            let domain = domain.as_deref().map(destination).transpose()?;
-            let after = after.as_deref().map(queue_id).transpose()?;
-            return json(&queue.list(domain.as_ref(), after, limit.min(LIST_MAX)).await?);
-        }
-        QueueCall::Show { id } => return json(&queue.show(queue_id(&id)?).await?),
-        QueueCall::Retry(selection) => return json(&retry(queue, &selection, actor).await?),
-        QueueCall::Hold(selection) => (selection, Operation::Hold),
-        QueueCall::Release(selection) => (selection, Operation::Release),
-        QueueCall::Delete { selection, .. } => (selection, Operation::Delete),
-        QueueCall::Bounce { selection, .. } => (selection, Operation::Bounce),
-    };
+) -> Answer<QueueChanged> {
     let mut selected = Vec::new();
-    let counts = change(queue, &selection, operation, actor, &mut selected).await;
+    let counts = change(queue, selection, operation, actor, &mut selected).await;
     let unconfirmed = copies.confirm(&selected).await;
-    json(&QueueChanged { unconfirmed, ..counts? })
+    Ok(QueueChanged { unconfirmed, ..counts? })
 }
 
 async fn retry(

@@ -4,8 +4,8 @@
 //! line uses the second.
 
 mod audit;
-mod fleet;
-mod local;
+pub(super) mod fleet;
+pub(super) mod local;
 
 use clap::{Args, Subcommand};
 use schemars::JsonSchema;
@@ -16,8 +16,8 @@ use super::protocol::ApiError;
 use crate::base::smtp::Destination;
 use crate::spool::EntryId;
 
+pub(super) use fleet::queue_of_host;
 pub use fleet::{FromHosts, HostQueue, QueueAnswer, QueueHandler, QueueQuery, QueuesSummary};
-pub(super) use {fleet::answer as answer_of_fleet, fleet::queue_of_host, local::answer};
 
 /// Messages in a list, if the call has no limit.
 const LIMIT: usize = 100;

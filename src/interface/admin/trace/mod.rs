@@ -12,7 +12,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::protocol::{ApiError, OnHost};
-use super::{Admin, Answer, json, time};
+use super::time;
 use crate::fleet::peers::{QUERY_TIMEOUT, QueryAll};
 use crate::reports::trace::{Filter, Outcome, TraceRow};
 use crate::spool::EntryId;
@@ -146,10 +146,6 @@ impl FleetTrace {
             "no host that answered has a record of message {id}, but {problems}; try again later"
         ))
     }
-}
-
-pub(super) async fn answer(admin: &Admin, call: TraceCall) -> Answer {
-    json(&search(&admin.trace, &call, None).await?)
 }
 
 /// Ask all hosts, or the one of the call. `customer`: only recipients in its domains.

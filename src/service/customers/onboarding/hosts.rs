@@ -3,12 +3,13 @@
 use std::net::IpAddr;
 
 use mxfleet_cluster::State;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::base::system::clock::timestamp;
 
 /// All hosts that deliver mail to customers' servers, or soon will.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DeliveryHosts {
     /// When the addresses last changed, in ISO 8601.
     pub changed: String,
@@ -19,7 +20,7 @@ pub struct DeliveryHosts {
 }
 
 /// A host that delivers mail.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DeliveryHost {
     /// The name that it sends in EHLO.
     pub name: String,

@@ -1,7 +1,5 @@
 //! The OpenAPI description of the HTTP API, made of the types of its calls.
 
-mod answers;
-
 use std::sync::LazyLock;
 
 use axum::Json;
@@ -9,6 +7,7 @@ use schemars::generate::SchemaSettings;
 use schemars::{JsonSchema, SchemaGenerator};
 use serde_json::{Map, Value, json};
 
+use crate::interface::admin::answer::add_schemas;
 use crate::interface::admin::blacklist::BlacklistCall;
 use crate::interface::admin::cluster::ClusterCall;
 use crate::interface::admin::customers::CustomerCall;
@@ -80,6 +79,11 @@ fn description() -> Value {
             },
         },
     })
+}
+
+/// The call for a subject of the API. Mail is queued on all hosts, so `queue` stands for all.
+pub(super) fn of_all_hosts(subject: &str) -> &str {
+    if subject == "queue" { "queues" } else { subject }
 }
 
 /// Whether there is a call with this path, such as `queue/list`, and with these fields. Otherwise a
@@ -227,6 +231,19 @@ impl Paths {
         self.add(&format!("/api/v1/{subject}"), summary, schema);
     }
 
+    /// The schema of the answer to a call. Some have several, depending on their fields.
+    fn answer(&mut self, path: &str) -> Value {
+        let call = path.trim_start_matches("/api/v1/").split('/');
+        let words: Vec<&str> = call.map(of_all_hosts).collect();
+        let mut schemas = Vec::new();
+        add_schemas(&words, &mut self.generator, &mut schemas);
+        schemas.dedup();
+        match schemas.as_slice() {
+            [one] => json!(one),
+            several => json!({ "anyOf": several }),
+        }
+    }
+
     fn add(&mut self, path: &str, summary: &str, mut schema: Value) {
         describe_alternatives(&mut schema);
         if let Some(fields) = schema["properties"].as_object_mut() {
@@ -236,8 +253,7 @@ impl Paths {
             schema.retain(|_, value| !value.is_null());
         }
         let content = json!({ "application/json": { "schema": schema } });
-        let answer = answers::of(path, &mut self.generator);
-        let answer = json!({ "application/json": { "schema": answer } });
+        let answer = json!({ "application/json": { "schema": self.answer(path) } });
         let operation = json!({
             "summary": summary,
             "requestBody": { "content": content },
@@ -276,6 +292,22 @@ mod tests {
             }
         }
         assert!(paths.contains_key("/api/v1/name/list") && paths.len() > 60, "{}", paths.len());
+    }
+
+    #[test]
+    fn every_call_is_described_with_the_type_of_its_answer() {
+        let description = description();
+        let answer = |operation: &Value| {
+            operation["post"]["responses"]["200"]["content"]["application/json"]["schema"].clone()
+        };
+        for (path, operation) in description["paths"].as_object().unwrap() {
+            assert_ne!(answer(operation), json!({ "anyOf": [] }), "{path}");
+        }
+        let of = |call: &str| answer(&description["paths"][format!("/api/v1/{call}")]);
+        assert_eq!(of("host/ok-to-stop")["$ref"], "#/components/schemas/StopRow");
+        assert_eq!(of("customer/set")["$ref"], "#/components/schemas/Changed");
+        assert_eq!(of("name/cert")["anyOf"].as_array().unwrap().len(), 3);
+        assert!(of("queue/list")["$ref"].as_str().unwrap().contains("FromHosts"));
     }
 
     #[test]

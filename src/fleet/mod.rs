@@ -10,7 +10,9 @@ pub mod peers;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
-use mxfleet_cluster::{CLUSTER_VERSION, Cluster, ClusterConfig, JoinError, Resolver, StartError};
+use mxfleet_cluster::{
+    CLUSTER_VERSION, Cluster, ClusterConfig, HostId, JoinError, Resolver, StartError,
+};
 
 use crate::base::config::Config;
 use crate::base::resolver::Dns;
@@ -26,9 +28,6 @@ pub enum FleetError {
     /// The node could not start.
     #[error(transparent)]
     Start(#[from] StartError),
-    /// Queue IDs contain the node's ID in 16 bits.
-    #[error("this node's ID is {0}; queue IDs allow 65535 at most")]
-    Id(u64),
 }
 
 impl FleetError {
@@ -43,7 +42,7 @@ pub struct JoinedCluster {
     /// The replicated state.
     pub cluster: Cluster,
     /// This node's ID, which is part of every queue ID.
-    pub node_id: u16,
+    pub node_id: HostId,
     /// The resolver of this node, which the cluster needs first.
     pub dns: Dns,
 }
@@ -75,8 +74,7 @@ pub async fn start_cluster(config: &Config) -> Result<JoinedCluster, FleetError>
         }
         started => started?,
     };
-    let id = cluster.node_id().unwrap_or_default();
-    let node_id = u16::try_from(id).map_err(|_| FleetError::Id(id))?;
+    let node_id = cluster.node_id().unwrap_or_default();
     Ok(JoinedCluster { cluster, node_id, dns })
 }
 

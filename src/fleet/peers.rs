@@ -10,7 +10,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use mxfleet_cluster::{Cluster, HostState, PeerError, PeerHandler, PeerTail, Topic};
+use mxfleet_cluster::{Cluster, HostId, HostState, PeerError, PeerHandler, PeerTail, Topic};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
@@ -127,7 +127,7 @@ impl<H: QueryHandler> QueryAll<H> {
     }
 
     /// The nodes that can be asked, in order of name. This node has no ID.
-    fn nodes(&self) -> Vec<(Option<u64>, String)> {
+    fn nodes(&self) -> Vec<(Option<HostId>, String)> {
         let inner = &self.inner;
         let state = inner.cluster.view();
         let own = inner.cluster.node_id();
@@ -144,7 +144,7 @@ impl<H: QueryHandler> QueryAll<H> {
 
     fn ask_nodes(
         &self,
-        nodes: Vec<(Option<u64>, String)>,
+        nodes: Vec<(Option<HostId>, String)>,
         query: &H::Query,
         within: Duration,
     ) -> NodeAnswers<H::Answer> {
@@ -179,7 +179,7 @@ impl<H: QueryHandler> QueryAll<H> {
 }
 
 impl<H: QueryHandler> Inner<H> {
-    async fn ask_peer(&self, id: u64, query: &H::Query) -> Result<H::Answer, QueryError> {
+    async fn ask_peer(&self, id: HostId, query: &H::Query) -> Result<H::Answer, QueryError> {
         let refused = |error: serde_json::Error| QueryError::Refused(error.to_string());
         let body = serde_json::to_vec(query).map_err(refused)?;
         let body = match self.cluster.ask_peer(id, H::TOPIC, body, None).await {
@@ -220,7 +220,12 @@ impl<H: QueryHandler> Inner<H> {
 }
 
 impl<H: QueryHandler> PeerHandler for Inner<H> {
-    fn answer<'a>(&'a self, _from: u64, body: Vec<u8>, _tail: PeerTail) -> BoxFuture<'a, Vec<u8>> {
+    fn answer<'a>(
+        &'a self,
+        _from: HostId,
+        body: Vec<u8>,
+        _tail: PeerTail,
+    ) -> BoxFuture<'a, Vec<u8>> {
         Box::pin(async move {
             // The asking node takes an empty body for an invalid answer.
             serde_json::to_vec(&self.reply(&body).await).unwrap_or_default()

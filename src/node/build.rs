@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use anyhow::Context as _;
-use mxfleet_cluster::{AgreedTime, Clock, Cluster};
+use mxfleet_cluster::{AgreedTime, Clock, Cluster, HostId};
 
 use super::delivery::{self, Delivery};
 use super::reload::load_certificates;
@@ -80,7 +80,7 @@ struct Stores {
 impl Stores {
     fn open(
         config: &Config,
-        node_id: u16,
+        node_id: HostId,
         limits: &Arc<Limits>,
         clock: Clock,
     ) -> anyhow::Result<Self> {
@@ -92,7 +92,7 @@ impl Stores {
         queue_clock.catch_up(AgreedTime::from_ms(clock()));
         spool.skip_ids_to(queue_clock.now());
         let outbox = data_dir.join("outbox");
-        let blacklist = EventRecorder::open(&outbox, u64::from(node_id), &spool.ids(), limits)?;
+        let blacklist = EventRecorder::open(&outbox, node_id, &spool.ids(), limits)?;
         let trace = trace(data_dir, limits).context("cannot write the trace")?;
         let store = Store::new(data_dir.join("store"), Arc::clone(&clock), limits);
         remove_former_file(&data_dir.join("answered"));
@@ -183,7 +183,7 @@ impl Node {
             mailer,
             blacklist: blacklist.clone(),
             serving: serving.clone(),
-            node: u64::from(node_id),
+            node: node_id,
             tsig_key_file: config.tsig_key_file.clone(),
             acme: Acme {
                 ca_file: config.acme_ca_file.clone(),

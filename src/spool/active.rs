@@ -4,6 +4,8 @@ use std::io;
 use std::sync::Arc;
 use std::time::Instant;
 
+use mxfleet_cluster::HostId;
+
 use super::format::{Location, RecordHeader, SEGMENT_HEADER_BYTES, SegmentHeader};
 use super::fs::SpoolFile;
 use super::segments::Segment;
@@ -83,7 +85,7 @@ impl Active {
     }
 
     /// The header of a new segment.
-    pub(super) fn header(segment: u32, node: u16, id_floor: u64) -> SegmentHeader {
+    pub(super) fn header(segment: u32, node: HostId, id_floor: u64) -> SegmentHeader {
         SegmentHeader { segment, node, salt: random_u64(), id_floor, cuts: Vec::new() }
     }
 

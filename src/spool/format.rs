@@ -8,6 +8,8 @@
 //! The checksum of a record header includes the random salt of the segment and the offset of the
 //! record. A sender does not know the salt, so a message cannot contain a valid record.
 
+use mxfleet_cluster::HostId;
+
 use super::codec::Input;
 use super::id::EntryId;
 
@@ -50,7 +52,7 @@ pub(super) struct Cut {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct SegmentHeader {
     pub(super) segment: u32,
-    pub(super) node: u16,
+    pub(super) node: HostId,
     pub(super) salt: u64,
     /// The latest ID that was assigned before the segment was created.
     pub(super) id_floor: u64,

@@ -1,5 +1,7 @@
 //! Why an entry is not delivered at the moment.
 
+use mxfleet_cluster::HostId;
+
 use super::codec::Input;
 
 /// Why an entry is not delivered at the moment.
@@ -13,14 +15,14 @@ pub enum Hold {
     /// The entry is a copy since its transfer to another host, which may not know that yet.
     Outgoing {
         /// The number of the other host.
-        to: u16,
+        to: HostId,
         /// An operator holds the entry.
         held: bool,
     },
     /// The entry is a copy. Another host delivers the message, unless that host is lost.
     Copy {
         /// The number of the other host.
-        owner: u16,
+        owner: HostId,
         /// An operator holds the entry.
         held: bool,
     },
@@ -42,7 +44,7 @@ impl Hold {
     }
 
     /// The host whose message the entry is a copy of.
-    pub fn owner(self) -> Option<u16> {
+    pub fn owner(self) -> Option<HostId> {
         match self {
             Self::No | Self::Operator => None,
             Self::Outgoing { to: owner, .. } | Self::Copy { owner, .. } => Some(owner),

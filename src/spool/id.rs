@@ -9,6 +9,7 @@ use std::fmt;
 use std::str::FromStr;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use mxfleet_cluster::HostId;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 const ALPHABET: &[u8; 52] = b"0123456789BCDFGHJKLMNPQRSTVWXYZbcdfghjklmnpqrstvwxyz";
@@ -24,7 +25,7 @@ const MICROS_MAX: u64 = BASE.pow(10) - 1;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct EntryId {
     micros: u64,
-    node: u16,
+    node: HostId,
 }
 
 /// The text is not a queue ID.
@@ -34,7 +35,7 @@ pub struct IdError;
 
 impl EntryId {
     /// The ID of a message that began `micros` after 1970 at `node`; `None` after the year 6550.
-    pub fn new(micros: u64, node: u16) -> Option<Self> {
+    pub fn new(micros: u64, node: HostId) -> Option<Self> {
         (micros <= MICROS_MAX).then_some(Self { micros, node })
     }
 
@@ -49,7 +50,7 @@ impl EntryId {
     }
 
     /// The number of the host that accepted the message.
-    pub fn node(self) -> u16 {
+    pub fn node(self) -> HostId {
         self.node
     }
 }
@@ -106,12 +107,12 @@ impl<'de> Deserialize<'de> for EntryId {
 #[derive(Debug)]
 pub(super) struct IdSource {
     last_micros: AtomicU64,
-    node: u16,
+    node: HostId,
 }
 
 impl IdSource {
     /// A source of IDs later than `floor_micros`.
-    pub(super) fn new(node: u16, floor_micros: u64) -> Self {
+    pub(super) fn new(node: HostId, floor_micros: u64) -> Self {
         Self { last_micros: AtomicU64::new(floor_micros.min(MICROS_MAX)), node }
     }
 

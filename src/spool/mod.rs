@@ -56,6 +56,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 
+use mxfleet_cluster::HostId;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
@@ -90,7 +91,7 @@ pub struct SpoolConfig {
     /// Its directory, which is created if missing.
     pub dir: PathBuf,
     /// The number of the node, which is part of each queue ID.
-    pub node_id: u16,
+    pub node_id: HostId,
     /// Limits of the node.
     pub limits: Arc<Limits>,
 }

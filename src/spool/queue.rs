@@ -9,6 +9,7 @@ use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use mxfleet_cluster::HostId;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
@@ -52,7 +53,7 @@ pub(super) enum Request {
     Change { id: EntryId, change: EntryChange },
     /// The same, if the entry is still a copy of another host's message; of this host, if one is
     /// named.
-    ChangeCopy { id: EntryId, owner: Option<u16>, change: EntryChange },
+    ChangeCopy { id: EntryId, owner: Option<HostId>, change: EntryChange },
     /// Copy a record for compaction.
     Copy(Box<Copy>),
     /// Seal this segment if it is the active one.

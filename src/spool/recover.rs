@@ -14,6 +14,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use mxfleet_cluster::HostId;
+
 use super::EntryId;
 use super::error::OpenError;
 use super::format::{Cut, HeaderError, Kind, Location, SEGMENT_HEADER_BYTES, SegmentHeader};
@@ -57,7 +59,7 @@ pub(super) struct Replayed {
     /// Ends of segments with an unfinished write, for the header of the next segment.
     pub(super) cuts: Vec<Cut>,
     /// The hosts that have written the segments.
-    pub(super) writers: BTreeSet<u16>,
+    pub(super) writers: BTreeSet<HostId>,
 }
 
 /// Recover the spool in `dir`, which must be locked.

@@ -4,6 +4,8 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use mxfleet_cluster::HostId;
+
 use super::EntryId;
 use super::error::ReadError;
 use super::format::Location;
@@ -24,7 +26,7 @@ use crate::base::smtp::Destination;
 pub struct Recovered {
     shared: Arc<Shared>,
     report: RecoveryReport,
-    writers: BTreeSet<u16>,
+    writers: BTreeSet<HostId>,
     segments: VecDeque<u32>,
     current: Option<(Sidecar, usize)>,
     /// Entries of a segment without a sidecar.
@@ -35,7 +37,7 @@ impl Recovered {
     pub(super) fn new(
         shared: &Arc<Shared>,
         report: RecoveryReport,
-        writers: BTreeSet<u16>,
+        writers: BTreeSet<HostId>,
     ) -> Self {
         let segments = shared.index.lock().segments.iter().map(|(number, _)| number).collect();
         Self {
@@ -55,7 +57,7 @@ impl Recovered {
 
     /// The IDs of the hosts that have written this spool. If a host joins again with its old disk,
     /// they include its former ID.
-    pub fn writers(&self) -> &BTreeSet<u16> {
+    pub fn writers(&self) -> &BTreeSet<HostId> {
         &self.writers
     }
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use mxfleet_cluster::HostId;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
@@ -35,7 +36,7 @@ pub trait Replica: Send + Sync {
 #[derive(Debug)]
 pub struct TextStream {
     /// The ID of the host.
-    pub to: u64,
+    pub to: HostId,
     /// Receives the text in pieces.
     pub pieces: mpsc::Sender<Bytes>,
 }

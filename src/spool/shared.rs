@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
+use mxfleet_cluster::HostId;
 use parking_lot::{Condvar, Mutex};
 
 use super::fresh::FreshCache;
@@ -29,7 +30,7 @@ pub(super) struct Shared {
     pub(super) dir: PathBuf,
     pub(super) fs: Arc<dyn SpoolFs>,
     pub(super) limits: Arc<Limits>,
-    pub(super) node_id: u16,
+    pub(super) node_id: HostId,
     pub(super) queue: Arc<Queue>,
     pub(super) ids: IdSource,
     pub(super) space: Space,

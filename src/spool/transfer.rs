@@ -3,6 +3,8 @@
 //! A copy keeps its ID, its envelope and the state of each recipient. It stays on hold until this
 //! host becomes its owner.
 
+use mxfleet_cluster::HostId;
+
 use super::index::IndexEntry;
 use super::queue::Request;
 use super::record::{EntryChange, RemovalReason};
@@ -73,7 +75,7 @@ impl Spool {
     pub fn update_copy(
         &self,
         id: EntryId,
-        owner: Option<u16>,
+        owner: Option<HostId>,
         states: &[RecipientState],
         hold: Hold,
     ) {
@@ -84,7 +86,7 @@ impl Spool {
     }
 
     /// Remove the copy of a message of this host, if it still is one.
-    pub fn release_copy(&self, id: EntryId, owner: u16) {
+    pub fn release_copy(&self, id: EntryId, owner: HostId) {
         let change = EntryChange::Removal(RemovalReason::Transferred);
         let owner = Some(owner);
         self.handle.shared.queue.push(Request::ChangeCopy { id, owner, change });

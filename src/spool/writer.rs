@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
+use mxfleet_cluster::HostId;
 use tokio::sync::oneshot;
 
 use super::active::Active;
@@ -284,7 +285,7 @@ impl Writer {
         }
     }
 
-    fn change_copy(&mut self, id: EntryId, owner: Option<u16>, change: EntryChange) {
+    fn change_copy(&mut self, id: EntryId, owner: Option<HostId>, change: EntryChange) {
         let hold = self.shared.index.lock().get(id).map(IndexEntry::hold);
         let is_copy = hold.and_then(Hold::owner).is_some_and(|of| owner.is_none_or(|o| o == of));
         if let EntryChange::Update(StatusUpdate::Hold(new)) = &change

@@ -6,6 +6,7 @@ use std::io::{BufRead as _, BufReader};
 use std::process::{Command as Program, Stdio};
 use std::time::{Duration, Instant};
 
+use mxfleet_cluster::HostId;
 use tokio::time::MissedTickBehavior;
 
 use crate::process::processor_time;
@@ -13,7 +14,7 @@ use crate::support::{Fleet, request};
 use crate::writes::report;
 
 pub(crate) const FOLLOWERS: &str = "followers";
-const SIZES: [u64; 3] = [10, 25, 50];
+const SIZES: [HostId; 3] = [10, 25, 50];
 /// Rejections a second in the whole fleet.
 const RATE: u64 = 1000;
 /// How long a node collects rejections before it reports them.
@@ -21,7 +22,7 @@ const LINGER: Duration = Duration::from_millis(50);
 const RUN: Duration = Duration::from_secs(20);
 
 /// Node `id` of `nodes` reports its share of the rate.
-async fn reporter(node: mxfleet_cluster::Cluster, id: u64, nodes: u64) {
+async fn reporter(node: mxfleet_cluster::Cluster, id: HostId, nodes: HostId) {
     let mut pace = tokio::time::interval(LINGER);
     pace.set_missed_tick_behavior(MissedTickBehavior::Skip);
     let (begun, mut sequence, mut reported) = (Instant::now(), 0, 0);
@@ -46,7 +47,7 @@ pub(crate) async fn leader() {
     }
 }
 
-async fn leader_of(nodes: u64) {
+async fn leader_of(nodes: HostId) {
     let mut fleet = Fleet::of(1).await;
     let place = fleet.config(1).dir.parent().unwrap().to_owned();
     let tokens = place.join("tokens");
@@ -90,7 +91,7 @@ async fn leader_of(nodes: u64) {
 pub(crate) async fn followers(place: String) {
     let place = std::path::PathBuf::from(place);
     let peer = std::fs::read_to_string(place.join("peer")).unwrap().parse().unwrap();
-    let nodes: u64 = std::fs::read_to_string(place.join("nodes")).unwrap().parse().unwrap();
+    let nodes: HostId = std::fs::read_to_string(place.join("nodes")).unwrap().parse().unwrap();
     let mut fleet = Fleet::empty();
     for id in 2..=nodes {
         let token = std::fs::read_to_string(place.join("tokens").join(id.to_string())).unwrap();

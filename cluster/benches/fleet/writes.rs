@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use mxfleet_cluster::{BlacklistCommand, Cluster, Command, MessageKey, RecipientEvent};
+use mxfleet_cluster::{BlacklistCommand, Cluster, Command, HostId, MessageKey, RecipientEvent};
 
 use crate::support::{Fleet, customer, now_ms, request};
 
@@ -55,7 +55,7 @@ async fn write(node: &Cluster, in_flight: usize) {
 }
 
 /// A report with a rejection for each address from `first` on.
-pub(crate) fn report(node: u64, sequence: u64, first: usize, events: usize) -> Command {
+pub(crate) fn report(node: HostId, sequence: u64, first: usize, events: usize) -> Command {
     let at_ms = now_ms();
     let rejected = |n: usize| RecipientEvent::Rejected {
         address: format!("some.user{n}@customer-{}.example", n % 1000),

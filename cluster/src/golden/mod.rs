@@ -18,7 +18,7 @@ use crate::raft::{Batch, Entry, Peer, SnapshotMeta, Vote};
 use crate::state::{
     BlacklistCommand, Certificate, CertificateCommand, ClusterCommand, Command, ConnectionReport,
     Customer, CustomerCommand, CustomerStatus, Domain, DomainChange, DomainCommand, Finding,
-    HostCommand, IncidentCommand, LinkCommand, LinkRequest, LossCommand, MaintenanceWindow,
+    HostCommand, HostId, IncidentCommand, LinkCommand, LinkRequest, LossCommand, MaintenanceWindow,
     MessageKey, MigrationCommand, NameCommand, NewHost, NoticeCommand, OperatorCommand,
     OperatorRole, ProblemKind, RecipientEvent, RecipientObservation, RecipientsCommand, Request,
     Resealed, ReturnPathCommand, SenderRule, ServerProblem, ServerReport, SettingCommand, State,
@@ -434,7 +434,7 @@ fn stored_data_keeps_its_format() {
     check("requests", Kind::Batch, &requests());
     check("entry", Kind::Entry, &entry());
     check("vote", Kind::Meta, &Vote::new_committed(3, 2));
-    check("log_id", Kind::Meta, &log_id::<u64>(3, 2, 40));
+    check("log_id", Kind::Meta, &log_id::<HostId>(3, 2, 40));
     check("snapshot_meta", Kind::SnapshotHead, &meta());
     let mut state = State::default();
     for (index, request) in (1..).zip(requests()) {

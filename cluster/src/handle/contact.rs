@@ -10,7 +10,7 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::handle::Cluster;
 use crate::node::Node;
-use crate::raft::NodeId;
+use crate::state::HostId;
 
 /// How long a starting node waits for other hosts to admit it. They need a second if it was killed
 /// a moment ago at another address.
@@ -51,7 +51,7 @@ pub(crate) async fn keep(cluster: &Cluster) {
 
 /// Greet the hosts that `is_chosen` accepts by ID and address. Each result is the ID of a host that
 /// has admitted this process.
-fn greet(node: &Node, is_chosen: impl Fn(NodeId, &str) -> bool) -> JoinSet<Option<NodeId>> {
+fn greet(node: &Node, is_chosen: impl Fn(HostId, &str) -> bool) -> JoinSet<Option<HostId>> {
     let mut greetings = JoinSet::new();
     let hosts = node.forwarder.network.admission.newest();
     for host in hosts.hosts.iter().filter(|host| is_chosen(host.id, &host.address)) {

@@ -11,7 +11,8 @@ use crate::handle::status::{DifferingHost, differing};
 use crate::handle::{Cluster, Detached};
 use crate::identity::authority::NODE_LIFE_MS;
 use crate::node::network::progress;
-use crate::raft::{NodeId, Peer, QUORUM_SILENCE_MS_MAX};
+use crate::raft::{Peer, QUORUM_SILENCE_MS_MAX};
+use crate::state::HostId;
 
 /// Measurements of a node.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -63,7 +64,7 @@ impl Cluster {
         let voters = membership.voter_ids().count();
         let leads = is_leader && !is_silent;
         let known = if leads { progress(&node.raft, &node.forwarder.network) } else { Vec::new() };
-        let peer = |(id, peer): (&NodeId, &Peer)| PeerGauges {
+        let peer = |(id, peer): (&HostId, &Peer)| PeerGauges {
             name: state
                 .hosts()
                 .get(*id)
@@ -99,7 +100,7 @@ fn log_bytes(dir: &Path) -> u64 {
 
 /// Report every change of the leader until Raft stops.
 pub(crate) async fn follow_leader(
-    mut metrics: watch::Receiver<openraft::RaftMetrics<NodeId, Peer>>,
+    mut metrics: watch::Receiver<openraft::RaftMetrics<HostId, Peer>>,
     observer: Observer,
 ) {
     let mut last = metrics.borrow_and_update().current_leader;

@@ -26,7 +26,7 @@ use crate::node::Node;
 use crate::node::propose::ProposeError;
 use crate::raft::view::View;
 use crate::random::random_id;
-use crate::state::{Command, CommandError, Outcome, Request, State};
+use crate::state::{Command, CommandError, HostId, Outcome, Request, State};
 use crate::transport::Expulsion;
 
 /// A handle on the replicated state. Clones share the same state.
@@ -201,7 +201,7 @@ impl Cluster {
     }
 
     /// This node's ID, which is never reused in the fleet.
-    pub fn node_id(&self) -> Option<u64> {
+    pub fn node_id(&self) -> Option<HostId> {
         self.node().ok().map(Node::id)
     }
 

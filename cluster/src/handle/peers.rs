@@ -11,6 +11,7 @@ use tokio::time::timeout;
 
 use crate::handle::Cluster;
 use crate::node::peers::PeerHandler;
+use crate::state::HostId;
 use crate::transport::wire::{Answer, Ask, Topic};
 use crate::transport::{CallError, Tail};
 
@@ -45,7 +46,7 @@ impl Cluster {
     /// Call node `to` about `topic`; `tail` follows the body.
     pub async fn ask_peer(
         &self,
-        to: u64,
+        to: HostId,
         topic: Topic,
         body: Vec<u8>,
         tail: Option<mpsc::Receiver<Bytes>>,
@@ -65,7 +66,7 @@ impl Cluster {
 
     /// Waits until node `node` is probably down, for callers that can do without its answer. A call
     /// notices it later, because a connection survives short interruptions.
-    pub async fn silence(&self, node: u64) {
+    pub async fn silence(&self, node: HostId) {
         match self.node() {
             Ok(own) => own.endpoint.silence(node).await,
             Err(_) => std::future::pending().await, // calls fail, too

@@ -11,8 +11,8 @@ use crate::hex;
 use crate::node::Node;
 use crate::node::network::progress;
 use crate::raft::replica::Difference;
-use crate::raft::{NodeId, Peer, QUORUM_SILENCE_MS_MAX};
-use crate::state::{Host, State};
+use crate::raft::{Peer, QUORUM_SILENCE_MS_MAX};
+use crate::state::{Host, HostId, State};
 use crate::transport::wire::{Answer, Ask, Progress};
 
 /// The timeout for asking the leader about the members.
@@ -53,7 +53,7 @@ pub struct DifferingHost {
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct Member {
     pub name: String,
-    pub id: u64,
+    pub id: HostId,
     /// The address at which other nodes reach it.
     pub address: String,
     pub role: MemberRole,
@@ -126,12 +126,12 @@ async fn look(node: &Node, state: &State) -> (Option<String>, Vec<Member>, Vec<D
     let leader = metrics.current_leader.filter(|id| *id != node.id() || !is_silent);
     let progress = members_progress(node, leader).await;
     let membership = metrics.membership_config.membership();
-    let is_voter = |id: NodeId| membership.voter_ids().any(|voter| voter == id);
-    let named = |id: NodeId| {
+    let is_voter = |id: HostId| membership.voter_ids().any(|voter| voter == id);
+    let named = |id: HostId| {
         let host = state.hosts().get(id).map(|host| host.name.clone());
         host.or_else(|| membership.get_node(&id).map(|peer| peer.name.clone()))
     };
-    let member = |id: NodeId, host: Option<&Host>, peer: Option<&Peer>| {
+    let member = |id: HostId, host: Option<&Host>, peer: Option<&Peer>| {
         let known = progress.iter().flatten().find(|progress| progress.node == id);
         let silent_ms = known.and_then(|progress| progress.silent_ms);
         let role = match (host, peer, is_voter(id)) {
@@ -169,7 +169,7 @@ async fn look(node: &Node, state: &State) -> (Option<String>, Vec<Member>, Vec<D
 }
 
 /// The progress of all members; `None` if the leader does not answer.
-async fn members_progress(node: &Node, leader: Option<NodeId>) -> Option<Vec<Progress>> {
+async fn members_progress(node: &Node, leader: Option<HostId>) -> Option<Vec<Progress>> {
     let leader = leader?;
     if leader == node.id() {
         return Some(progress(&node.raft, &node.forwarder.network));

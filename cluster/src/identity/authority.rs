@@ -18,8 +18,7 @@ use rcgen::{
 use ring::digest::{SHA256, digest};
 use rustls::pki_types::{CertificateDer, CertificateSigningRequestDer};
 
-use crate::raft::NodeId;
-use crate::state::Hash;
+use crate::state::{Hash, HostId};
 
 const DAY_MS: u64 = 86_400_000;
 /// Certificates are valid from a month ago, because a node's clock may be late.
@@ -35,12 +34,12 @@ pub(crate) const CSR_BYTES_MAX: usize = 4096;
 pub(crate) const FLEET_NAME: &str = "fleet.raft.internal";
 
 /// The name of node `id` in its certificate.
-pub(crate) fn node_name(id: NodeId) -> String {
+pub(crate) fn node_name(id: HostId) -> String {
     format!("n{id}.raft.internal")
 }
 
 /// The ID in such a name. Other spellings are refused.
-pub(crate) fn node_of(name: &str) -> Option<NodeId> {
+pub(crate) fn node_of(name: &str) -> Option<HostId> {
     let id = name.strip_prefix('n')?.strip_suffix(".raft.internal")?.parse().ok()?;
     (node_name(id) == name).then_some(id)
 }
@@ -89,7 +88,7 @@ impl Authority {
     pub(crate) fn sign(
         &self,
         csr: &[u8],
-        id: NodeId,
+        id: HostId,
         now_ms: u64,
     ) -> Result<CertificateDer<'static>, AuthorityError> {
         let mut request = parse(csr)?;

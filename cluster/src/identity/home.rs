@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::file::replace_file;
 use crate::identity::hosts::HostList;
-use crate::raft::NodeId;
+use crate::state::HostId;
 
 const IDENTITY: &str = "identity.json";
 const AUTHORITY: &str = "ca.pem";
@@ -42,7 +42,7 @@ pub(crate) const NEW_FLEET: &str = "new-fleet";
 pub(crate) struct Identity {
     /// The fleet, as 32 hexadecimal digits.
     pub(crate) fleet: String,
-    pub(crate) node: NodeId,
+    pub(crate) node: HostId,
     pub(crate) name: String,
     /// Whether this node created the fleet.
     pub(crate) founder: bool,

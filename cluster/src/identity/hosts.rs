@@ -2,22 +2,21 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::raft::NodeId;
-use crate::state::{Hash, Host, Standing, State};
+use crate::state::{Hash, Host, HostId, Standing, State};
 
 /// The hosts of the fleet at one log index.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(crate) struct HostList {
     pub(crate) applied_index: u64,
     /// The newest ID that was assigned by then.
-    pub(crate) last_id: NodeId,
+    pub(crate) last_id: HostId,
     pub(crate) hosts: Vec<KnownHost>,
 }
 
 /// A host in a [`HostList`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct KnownHost {
-    pub(crate) id: NodeId,
+    pub(crate) id: HostId,
     /// Where it listens for other nodes.
     pub(crate) address: String,
     /// SHA-256 of its public key.
@@ -36,7 +35,7 @@ impl HostList {
     }
 
     /// Whether the node with this ID and key is a host of the fleet.
-    pub(crate) fn standing(&self, node: NodeId, key: &Hash) -> Standing {
+    pub(crate) fn standing(&self, node: HostId, key: &Hash) -> Standing {
         match self.hosts.iter().find(|host| host.id == node) {
             Some(host) if host.key == *key => Standing::Member,
             Some(_) => Standing::OtherKey,

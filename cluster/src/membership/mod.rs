@@ -11,7 +11,7 @@ mod tests;
 use std::collections::BTreeMap;
 
 use crate::handle::status::{Member, MemberState};
-use crate::raft::NodeId;
+use crate::state::HostId;
 
 /// A voter that is silent for longer is replaced if a learner is up. Only the time since the leader
 /// was elected counts, because a new leader has not received anything yet.
@@ -51,16 +51,16 @@ pub(crate) enum Role {
 pub(crate) enum MembershipChange {
     /// To any other voter.
     TransferLeadership,
-    AddLearner(NodeId),
-    Promote(NodeId),
+    AddLearner(HostId),
+    Promote(HostId),
     /// `down` becomes a learner.
     Swap {
-        up: NodeId,
-        down: NodeId,
+        up: HostId,
+        down: HostId,
     },
-    Demote(NodeId),
-    RemoveVoter(NodeId),
-    RemoveLearner(NodeId),
+    Demote(HostId),
+    RemoveVoter(HostId),
+    RemoveLearner(HostId),
 }
 
 impl MemberView {
@@ -114,12 +114,12 @@ pub fn votes_missing<'a>(stay: &[&'a Member], voters_max: u64) -> Vec<&'a str> {
 
 /// The next step, if one is due. `me` has been the leader for `leader_for_ms`.
 pub(crate) fn next_step(
-    nodes: &BTreeMap<NodeId, MemberView>,
-    me: NodeId,
+    nodes: &BTreeMap<HostId, MemberView>,
+    me: HostId,
     voters_max: usize,
     leader_for_ms: u64,
 ) -> Option<MembershipChange> {
-    let find = |matches: &dyn Fn(&NodeId, &MemberView) -> bool| {
+    let find = |matches: &dyn Fn(&HostId, &MemberView) -> bool| {
         nodes.iter().find(|(id, node)| matches(id, node)).map(|(id, _)| *id)
     };
     if let Some(id) = find(&|_, node| node.is_host && node.role.is_none()) {
@@ -172,14 +172,14 @@ pub(crate) fn next_step(
 /// **Invariant:** a voter that answers keeps its vote until a majority of the remaining voters
 /// answers. So the fleet keeps its quorum whichever host fails during a drain.
 fn give_up_vote(
-    nodes: &BTreeMap<NodeId, MemberView>,
-    me: NodeId,
+    nodes: &BTreeMap<HostId, MemberView>,
+    me: HostId,
     wanted: usize,
-    candidate: Option<NodeId>,
+    candidate: Option<HostId>,
 ) -> Option<MembershipChange> {
     let voters = nodes.values().filter(|node| node.votes()).count();
     let up = nodes.values().filter(|node| node.votes() && node.is_up()).count();
-    let mut leaving: Vec<(NodeId, &MemberView)> = nodes
+    let mut leaving: Vec<(HostId, &MemberView)> = nodes
         .iter()
         .filter(|(id, node)| **id != me && node.votes() && !node.keeps_vote())
         .map(|(id, node)| (*id, node))

@@ -11,8 +11,8 @@ use super::{MemberView, MembershipChange, Role, leadership, next_step};
 use crate::handle::Cluster;
 use crate::node::Node;
 use crate::node::network::progress;
-use crate::raft::{NodeId, Peer};
-use crate::state::{State, settings};
+use crate::raft::Peer;
+use crate::state::{HostId, State, settings};
 use crate::transport::wire::Ask;
 
 /// A change of the membership needs two log entries on a quorum.
@@ -35,8 +35,8 @@ pub(crate) async fn step(cluster: &Cluster) {
         // The previous leader failed between the two halves of a change.
         change(node, ChangeMembers::ReplaceAllVoters(last.clone())).await
     } else {
-        let voters: BTreeSet<NodeId> = membership.voter_ids().collect();
-        let members: Vec<NodeId> = membership.nodes().map(|(id, _)| *id).collect();
+        let voters: BTreeSet<HostId> = membership.voter_ids().collect();
+        let members: Vec<HostId> = membership.nodes().map(|(id, _)| *id).collect();
         let views = member_views(node, &state, &voters, &members);
         let voters_max = state.settings().get(settings::cluster::VOTERS_MAX);
         let voters_max = usize::try_from(voters_max).unwrap_or(usize::MAX);
@@ -64,13 +64,13 @@ fn leader_for_ms(node: &Node) -> Option<u64> {
 fn member_views(
     node: &Node,
     state: &State,
-    voters: &BTreeSet<NodeId>,
-    members: &[NodeId],
-) -> BTreeMap<NodeId, MemberView> {
+    voters: &BTreeSet<HostId>,
+    members: &[HostId],
+) -> BTreeMap<HostId, MemberView> {
     let progress = progress(&node.raft, &node.forwarder.network);
-    let ids: BTreeSet<NodeId> =
+    let ids: BTreeSet<HostId> =
         state.hosts().iter().map(|host| host.id).chain(members.iter().copied()).collect();
-    let view = |id: NodeId| {
+    let view = |id: HostId| {
         let host = state.hosts().get(id);
         let progress = progress.iter().find(|progress| progress.node == id);
         let role = if voters.contains(&id) {
@@ -94,7 +94,7 @@ async fn take(
     node: &Node,
     state: &State,
     step: MembershipChange,
-    mut voters: BTreeSet<NodeId>,
+    mut voters: BTreeSet<HostId>,
 ) -> Result<(), String> {
     tracing::info!(?step, "changing the Raft membership");
     match step {
@@ -133,7 +133,7 @@ async fn take(
 
 /// Check that a majority of the future voters answers now. One that answered a second ago may have
 /// failed since, and then the fleet could not decide anything after the change.
-async fn require_quorum(node: &Node, voters: &BTreeSet<NodeId>) -> Result<(), String> {
+async fn require_quorum(node: &Node, voters: &BTreeSet<HostId>) -> Result<(), String> {
     let mut calls = JoinSet::new();
     for id in voters.iter().copied().filter(|id| *id != node.id()) {
         let forwarder = node.forwarder.clone();
@@ -150,7 +150,7 @@ async fn require_quorum(node: &Node, voters: &BTreeSet<NodeId>) -> Result<(), St
     Err("too few of the remaining voters answer".to_owned())
 }
 
-async fn change(node: &Node, change: ChangeMembers<NodeId, Peer>) -> Result<(), String> {
+async fn change(node: &Node, change: ChangeMembers<HostId, Peer>) -> Result<(), String> {
     match timeout(CHANGE_TIMEOUT, node.raft.change_membership(change, true)).await {
         Ok(Ok(_)) => Ok(()),
         Ok(Err(error)) => Err(error.to_string()),

@@ -4,15 +4,16 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 
 use super::{
-    BTreeMap, LEADS_MS_MIN, LOST_MS, Member, MemberView, MembershipChange, NodeId, Role, UP_MS,
+    BTreeMap, LEADS_MS_MIN, LOST_MS, Member, MemberView, MembershipChange, Role, UP_MS,
     voters_wanted, votes_missing,
 };
 use crate::handle::status::{MemberRole, MemberState};
+use crate::state::HostId;
 
 /// With a leader that was elected long ago.
 fn next_step(
-    nodes: &BTreeMap<NodeId, MemberView>,
-    me: NodeId,
+    nodes: &BTreeMap<HostId, MemberView>,
+    me: HostId,
     max: usize,
 ) -> Option<MembershipChange> {
     super::next_step(nodes, me, max, u64::MAX)
@@ -24,7 +25,7 @@ fn member(role: Option<Role>) -> MemberView {
     MemberView { is_host: true, preferred, gives_up_vote, role, lag_entries, silent_ms }
 }
 
-fn fleet(voters: u64, learners: u64) -> BTreeMap<NodeId, MemberView> {
+fn fleet(voters: HostId, learners: HostId) -> BTreeMap<HostId, MemberView> {
     let voter = (1..=voters).map(|id| (id, member(Some(Role::Voter))));
     let learner = (voters + 1..=voters + learners).map(|id| (id, member(Some(Role::Learner))));
     voter.chain(learner).collect()
@@ -137,7 +138,7 @@ fn as_many_drained_hosts_as_possible_give_up_their_vote() {
         nodes.insert(id, MemberView { gives_up_vote: true, ..member(Some(Role::Voter)) });
     }
     settle(&mut nodes, 4);
-    let votes = |nodes: &BTreeMap<NodeId, MemberView>| -> Vec<NodeId> {
+    let votes = |nodes: &BTreeMap<HostId, MemberView>| -> Vec<HostId> {
         nodes.iter().filter(|(_, node)| node.votes()).map(|(id, _)| *id).collect()
     };
     assert_eq!(votes(&nodes), [3, 4, 5], "4 and 5 are no quorum while 5 is down, so 3 stays");
@@ -147,7 +148,7 @@ fn as_many_drained_hosts_as_possible_give_up_their_vote() {
 }
 
 /// Take all steps that are due, also under new leaders.
-fn settle(nodes: &mut BTreeMap<NodeId, MemberView>, mut me: NodeId) {
+fn settle(nodes: &mut BTreeMap<HostId, MemberView>, mut me: HostId) {
     for _ in 0..60 {
         let Some(step) = next_step(nodes, me, 5) else { return };
         if step == MembershipChange::TransferLeadership {
@@ -162,7 +163,7 @@ fn settle(nodes: &mut BTreeMap<NodeId, MemberView>, mut me: NodeId) {
     panic!("the steps do not end: {nodes:#?}");
 }
 
-fn take(nodes: &mut BTreeMap<NodeId, MemberView>, step: MembershipChange) {
+fn take(nodes: &mut BTreeMap<HostId, MemberView>, step: MembershipChange) {
     let mut set = |id, role| {
         nodes.insert(id, MemberView { role: Some(role), ..nodes[&id] });
     };
@@ -194,11 +195,11 @@ proptest! {
             silent_ms: if *up { Some(0) } else { SILENT },
             ..member(Some(if *votes { Role::Voter } else { Role::Learner }))
         };
-        let mut nodes: BTreeMap<NodeId, MemberView> = (1..).zip(hosts.iter().map(of)).collect();
+        let mut nodes: BTreeMap<HostId, MemberView> = (1..).zip(hosts.iter().map(of)).collect();
         let leader = 1;
         nodes.insert(leader, MemberView { silent_ms: Some(0), ..member(Some(Role::Voter)) });
         // Start with a quorum: silent nodes beyond that are learners.
-        for id in 2..=hosts.len() as u64 {
+        for id in 2..=HostId::try_from(hosts.len()).unwrap() {
             let voters = || nodes.values().filter(|node| node.votes());
             let up = voters().filter(|node| node.is_up()).count();
             if 2 * up <= voters().count() && !nodes[&id].is_up() {
@@ -210,7 +211,7 @@ proptest! {
         settle(&mut nodes, leader);
 
         // If a host cannot give up its vote, `votes_missing` names the hosts that it waits for.
-        let status = |id: &NodeId, node: &MemberView| Member {
+        let status = |id: &HostId, node: &MemberView| Member {
             name: format!("mx{id}"),
             id: *id,
             address: String::new(),

@@ -16,9 +16,8 @@ use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 
 use crate::identity::hosts::HostList;
-use crate::raft::NodeId;
 use crate::raft::view::View;
-use crate::state::{Hash, Standing};
+use crate::state::{Hash, HostId, Standing};
 use crate::transport::Roster;
 
 /// Decides which peers belong to the fleet.
@@ -28,7 +27,7 @@ pub(crate) struct Admission {
     /// The newest list from another host.
     list: ArcSwap<HostList>,
     /// Keys from the Raft membership.
-    members: Mutex<BTreeMap<NodeId, Hash>>,
+    members: Mutex<BTreeMap<HostId, Hash>>,
 }
 
 impl Admission {
@@ -45,7 +44,7 @@ impl Admission {
     }
 
     /// Accept a Raft member that may not be in the table yet.
-    pub(crate) fn add_member(&self, node: NodeId, key: Hash) {
+    pub(crate) fn add_member(&self, node: HostId, key: Hash) {
         self.members.lock().insert(node, key);
     }
 
@@ -57,7 +56,7 @@ impl Admission {
 }
 
 impl Roster for Admission {
-    fn standing(&self, node: NodeId, key: &Hash) -> Standing {
+    fn standing(&self, node: HostId, key: &Hash) -> Standing {
         let (state, list) = (self.view.state(), self.list.load());
         let standing = if list.applied_index > state.applied_index() {
             list.standing(node, key)
@@ -122,7 +121,7 @@ mod tests {
     struct AcceptAll;
 
     impl Roster for AcceptAll {
-        fn standing(&self, _node: NodeId, _key: &Hash) -> Standing {
+        fn standing(&self, _node: HostId, _key: &Hash) -> Standing {
             Standing::Member
         }
     }
@@ -147,7 +146,7 @@ mod tests {
         }
 
         /// A certificate for any node, with the host's own key or another one.
-        fn certify(&self, node: NodeId, own_key: bool) -> Arc<Credentials> {
+        fn certify(&self, node: HostId, own_key: bool) -> Arc<Credentials> {
             let key = if own_key { &self.key } else { &authority::new_key().unwrap() };
             let csr = authority::request(key).unwrap();
             let certificate = self.authority.sign(&csr, node, now_ms()).unwrap();
@@ -157,7 +156,7 @@ mod tests {
         }
 
         /// As `node`, try to apply a command on node 1.
-        async fn command(&self, to: &ClusterConfig, node: NodeId, own_key: bool) -> Connection {
+        async fn command(&self, to: &ClusterConfig, node: HostId, own_key: bool) -> Connection {
             let client = self.certify(node, own_key).client(Arc::new(AcceptAll)).unwrap();
             let endpoint = Endpoint::client((Ipv4Addr::LOCALHOST, 0).into()).unwrap();
             let config = ClientConfig::new(Arc::new(client));

@@ -11,7 +11,8 @@ use tokio::task::JoinHandle;
 
 use crate::node::network::Network;
 use crate::raft::replica::Difference;
-use crate::raft::{LogId, NodeId, Types, Vote};
+use crate::raft::{LogId, Types, Vote};
+use crate::state::HostId;
 use crate::transport::wire::{Answer, Ask};
 use crate::transport::{CallError, Tail};
 
@@ -20,7 +21,7 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// Raft's connection to another node.
 pub(crate) struct Link {
     network: Network,
-    to: NodeId,
+    to: HostId,
     address: String,
     /// Entries that were sent, and whose arrival is not confirmed yet.
     sent: Option<Sent>,
@@ -44,7 +45,7 @@ enum Receipt {
 }
 
 impl Link {
-    pub(super) fn new(network: Network, to: NodeId, address: String) -> Self {
+    pub(super) fn new(network: Network, to: HostId, address: String) -> Self {
         Self { network, to, address, sent: None }
     }
 
@@ -140,7 +141,7 @@ mod tests {
     use crate::state::State;
     use crate::transport::{BoxFuture, Transport};
 
-    type Response = AppendEntriesResponse<NodeId>;
+    type Response = AppendEntriesResponse<HostId>;
 
     const HEARTBEAT: Duration = Duration::from_millis(200);
 
@@ -155,7 +156,7 @@ mod tests {
     impl Transport for SlowLine {
         fn call<'a>(
             &'a self,
-            _to: NodeId,
+            _to: HostId,
             _address: &'a str,
             _call: Vec<u8>,
             _tail: Tail,
@@ -167,7 +168,7 @@ mod tests {
             })
         }
 
-        fn silent_ms(&self, _node: NodeId) -> Option<u64> {
+        fn silent_ms(&self, _node: HostId) -> Option<u64> {
             None
         }
     }

@@ -8,7 +8,8 @@ use tokio::time::{Instant, timeout};
 
 use crate::raft::replica::Difference;
 use crate::raft::view::View;
-use crate::raft::{LogId, NodeId, Raft, Types, Vote};
+use crate::raft::{LogId, Raft, Types, Vote};
+use crate::state::HostId;
 use crate::transport::wire::{Answer, StateReport};
 
 /// How long a node waits for the entry at which its state is compared.
@@ -17,7 +18,7 @@ const APPLY_TIMEOUT: Duration = Duration::from_secs(2);
 /// The results of the leader's comparisons, and when the next one is due.
 #[derive(Debug, Default)]
 pub(crate) struct Findings {
-    pub(crate) differences: BTreeMap<NodeId, Difference>,
+    pub(crate) differences: BTreeMap<HostId, Difference>,
     /// The earliest time of the next comparison, and the usual one. `None` means at once.
     pub(crate) next: Option<(Instant, Instant)>,
 }

@@ -32,9 +32,9 @@ use crate::clocks::FleetClock;
 use crate::events::Observer;
 use crate::identity::keyring::Keyring;
 use crate::identity::{Home, Identity};
+use crate::raft::Raft;
 use crate::raft::time::Clock;
-use crate::raft::{NodeId, Raft};
-use crate::state::NodeAddress;
+use crate::state::{HostId, NodeAddress};
 use crate::transport::{Credentials, QuicEndpoint, Resolver};
 
 /// How a node takes part in its fleet.
@@ -89,7 +89,7 @@ pub(crate) struct Node {
 }
 
 impl Node {
-    pub(crate) fn id(&self) -> NodeId {
+    pub(crate) fn id(&self) -> HostId {
         self.identity.node
     }
 

@@ -7,8 +7,9 @@ use parking_lot::Mutex;
 
 use crate::node::admission::Admission;
 use crate::node::differences::Findings;
+use crate::raft::Raft;
 use crate::raft::view::View;
-use crate::raft::{NodeId, Raft};
+use crate::state::HostId;
 use crate::transport::wire::{Answer, Ask, Call, Progress};
 use crate::transport::{CallError, Tail, Transport};
 
@@ -16,7 +17,7 @@ use crate::transport::{CallError, Tail, Transport};
 #[derive(Clone)]
 pub(crate) struct Network {
     pub(crate) fleet: u128,
-    pub(crate) node: NodeId,
+    pub(crate) node: HostId,
     pub(crate) transport: Arc<dyn Transport>,
     pub(crate) view: Arc<View>,
     pub(crate) admission: Arc<Admission>,
@@ -26,7 +27,7 @@ pub(crate) struct Network {
 impl Network {
     pub(crate) fn new(
         fleet: u128,
-        node: NodeId,
+        node: HostId,
         transport: Arc<dyn Transport>,
         view: Arc<View>,
         admission: Arc<Admission>,
@@ -37,7 +38,7 @@ impl Network {
     /// Call `to` at its address in the hosts table, or else at `fallback`.
     pub(crate) async fn ask(
         &self,
-        to: NodeId,
+        to: HostId,
         fallback: &str,
         ask: Ask,
         tail: Tail,
@@ -58,7 +59,7 @@ pub(crate) fn progress(raft: &Raft, network: &Network) -> Vec<Progress> {
         all.iter().map(|(id, log)| (*id, log.map_or(0, |log| log.index))).collect()
     });
     let last = metrics.last_log_index.unwrap_or(0);
-    let progress_of = |(id, _): (&NodeId, _)| {
+    let progress_of = |(id, _): (&HostId, _)| {
         let me = *id == network.node;
         let known = if me { last } else { matched.get(id).copied().unwrap_or(0) };
         let silent_ms = if me { Some(0) } else { network.transport.silent_ms(*id) };

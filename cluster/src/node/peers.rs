@@ -8,7 +8,7 @@ use std::sync::{Arc, Weak};
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use crate::raft::NodeId;
+use crate::state::HostId;
 use crate::transport::Rest;
 use crate::transport::wire::{Answer, Topic};
 
@@ -17,7 +17,7 @@ pub trait PeerHandler: Send + Sync + 'static {
     /// Answer a call of node `from`.
     fn answer<'a>(
         &'a self,
-        from: u64,
+        from: HostId,
         body: Vec<u8>,
         tail: PeerTail,
     ) -> Pin<Box<dyn Future<Output = Vec<u8>> + Send + 'a>>;
@@ -55,7 +55,7 @@ pub(crate) struct Peers {
 impl Peers {
     pub(crate) async fn answer(
         &self,
-        from: NodeId,
+        from: HostId,
         topic: Topic,
         body: Vec<u8>,
         rest: Rest,

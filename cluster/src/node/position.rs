@@ -1,8 +1,9 @@
 //! The end of the leader's log, by which other nodes find out whether their state is current.
 
 use crate::node::propose::Proposer;
+use crate::raft::HEARTBEAT_MS;
 use crate::raft::time::FleetTime;
-use crate::raft::{HEARTBEAT_MS, NodeId};
+use crate::state::HostId;
 use crate::transport::wire::Answer;
 
 /// The leader's answer to node `from`, whose clock shows `clock_ms`.
@@ -10,7 +11,7 @@ pub(crate) fn answer(
     proposer: &Proposer,
     time: &FleetTime,
     local_ms: u64,
-    (from, clock_ms): (NodeId, u64),
+    (from, clock_ms): (HostId, u64),
 ) -> Answer {
     time.report(from, clock_ms);
     leader_position(proposer, time, local_ms)
@@ -23,7 +24,7 @@ pub(crate) fn leader_position(proposer: &Proposer, time: &FleetTime, local_ms: u
     }
     let metrics = proposer.raft.metrics();
     let metrics = metrics.borrow();
-    let voters: Vec<NodeId> = metrics.membership_config.membership().voter_ids().collect();
+    let voters: Vec<HostId> = metrics.membership_config.membership().voter_ids().collect();
     time.update_as_leader(local_ms, voters.len());
     if !time.is_agreed(voters.len()) {
         return Answer::NoQuorum;

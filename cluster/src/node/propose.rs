@@ -17,8 +17,8 @@ use crate::node::network::Network;
 use crate::raft::log::Space;
 use crate::raft::time::Clock;
 use crate::raft::view::View;
-use crate::raft::{Batch, NodeId, QUORUM_SILENCE_MS_MAX, Raft};
-use crate::state::{CommandError, Outcome, Request};
+use crate::raft::{Batch, QUORUM_SILENCE_MS_MAX, Raft};
+use crate::state::{CommandError, HostId, Outcome, Request};
 use crate::transport::wire::{Answer, Ask};
 use crate::transport::{CallError, Tail};
 
@@ -72,7 +72,7 @@ struct Pending {
 #[derive(Clone)]
 pub(crate) struct Proposer {
     pub(crate) raft: Raft,
-    pub(crate) node: NodeId,
+    pub(crate) node: HostId,
     queue: mpsc::Sender<Pending>,
     /// It transfers leadership, so requests are for the next leader.
     is_stepping_down: Arc<AtomicBool>,
@@ -84,7 +84,7 @@ impl Proposer {
     /// `clock` is the local one. It dates requests unless other hosts agree that it is wrong.
     pub(crate) fn start(
         raft: Raft,
-        node: NodeId,
+        node: HostId,
         view: Arc<View>,
         clock: Clock,
         space: Arc<Space>,
@@ -101,7 +101,7 @@ impl Proposer {
     }
 
     /// Apply a request of host `from`, if this node leads.
-    pub(crate) async fn submit(&self, mut request: Arc<Request>, from: NodeId) -> Answer {
+    pub(crate) async fn submit(&self, mut request: Arc<Request>, from: HostId) -> Answer {
         if let Some(unavailable) = self.unavailable() {
             return unavailable;
         }
@@ -206,7 +206,7 @@ async fn gather(raft: Raft, mut waiting: mpsc::Receiver<Pending>, clock: Clock) 
 #[derive(Clone)]
 pub(crate) struct Forwarder {
     pub(crate) raft: Raft,
-    pub(crate) node: NodeId,
+    pub(crate) node: HostId,
     pub(crate) network: Network,
     pub(crate) proposer: Proposer,
     pub(crate) view: Arc<View>,
@@ -279,22 +279,22 @@ impl Forwarder {
     }
 
     /// Waits until a node other than `leader` leads, because the old leader may never answer.
-    async fn another_leads(&self, leader: NodeId) {
+    async fn another_leads(&self, leader: HostId) {
         let mut metrics = self.raft.metrics();
-        let other = |now: Option<NodeId>| now.is_some_and(|now| now != leader);
+        let other = |now: Option<HostId>| now.is_some_and(|now| now != leader);
         // Raft stopped; the timeout of the attempt ends this.
         if metrics.wait_for(|metrics| other(metrics.current_leader)).await.is_err() {
             std::future::pending::<()>().await;
         }
     }
 
-    pub(crate) async fn ask(&self, to: NodeId, ask: Ask) -> Result<Answer, CallError> {
+    pub(crate) async fn ask(&self, to: HostId, ask: Ask) -> Result<Answer, CallError> {
         self.ask_with(to, ask, Tail::Nothing).await
     }
 
     pub(crate) async fn ask_with(
         &self,
-        to: NodeId,
+        to: HostId,
         ask: Ask,
         tail: Tail,
     ) -> Result<Answer, CallError> {

@@ -14,19 +14,20 @@ use openraft::{AnyError, OptionalSend};
 
 use crate::node::append::Link;
 use crate::node::network::Network;
-use crate::raft::{NodeId, Peer, Types, Vote};
+use crate::raft::{Peer, Types, Vote};
+use crate::state::HostId;
 use crate::transport::wire::{Answer, Ask};
 use crate::transport::{CallError, Tail};
 
 /// The pause before an unreachable member is called again.
 const RETRY: Duration = Duration::from_millis(250);
 
-type RpcError = RPCError<NodeId, Peer, RaftError<NodeId>>;
+type RpcError = RPCError<HostId, Peer, RaftError<HostId>>;
 
 impl RaftNetworkFactory<Types> for Network {
     type Network = Link;
 
-    async fn new_client(&mut self, target: NodeId, node: &Peer) -> Link {
+    async fn new_client(&mut self, target: HostId, node: &Peer) -> Link {
         // The membership in the log may be ahead of the applied hosts table. Without this, two
         // voters that are missing in each other's table could not elect a leader.
         self.admission.add_member(target, node.key);
@@ -54,7 +55,7 @@ impl RaftNetwork<Types> for Link {
         &mut self,
         rpc: AppendEntriesRequest<Types>,
         _option: RPCOption,
-    ) -> Result<AppendEntriesResponse<NodeId>, RpcError> {
+    ) -> Result<AppendEntriesResponse<HostId>, RpcError> {
         let last = rpc.entries.last().map(|entry| entry.log_id);
         let answer = match last {
             Some(last) => self.append(rpc, last).await,
@@ -73,9 +74,9 @@ impl RaftNetwork<Types> for Link {
 
     async fn vote(
         &mut self,
-        rpc: VoteRequest<NodeId>,
+        rpc: VoteRequest<HostId>,
         _option: RPCOption,
-    ) -> Result<VoteResponse<NodeId>, RpcError> {
+    ) -> Result<VoteResponse<HostId>, RpcError> {
         match self.ask(Ask::Vote(rpc), Tail::Nothing).await {
             Ok(Answer::Vote(response)) => Ok(response),
             Ok(answer) => Err(Unreachable::new(&unexpected(&answer)).into()),
@@ -89,7 +90,7 @@ impl RaftNetwork<Types> for Link {
         snapshot: Snapshot<Types>,
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         option: RPCOption,
-    ) -> Result<SnapshotResponse<NodeId>, StreamingError<Types, Fatal<NodeId>>> {
+    ) -> Result<SnapshotResponse<HostId>, StreamingError<Types, Fatal<HostId>>> {
         let ask = Ask::Snapshot { vote, meta: snapshot.meta };
         let sent = tokio::select! {
             biased; // keeps simulations repeatable

@@ -20,9 +20,9 @@ use crate::node::propose::{Forwarder, Proposer};
 use crate::raft::machine::check_snapshot;
 use crate::raft::time::Clock;
 use crate::raft::view::View;
-use crate::raft::{NodeId, Raft, SnapshotMeta, Vote};
+use crate::raft::{Raft, SnapshotMeta, Vote};
 use crate::random::random_id;
-use crate::state::{ClusterCommand, Command, Hash, Request, Standing};
+use crate::state::{ClusterCommand, Command, Hash, HostId, Request, Standing};
 use crate::transport::wire::{Answer, Ask, Call, JoinRequest, JoinResponse};
 use crate::transport::{BoxFuture, CallError, Handler, Rest, Roster as _, Tail, save};
 
@@ -30,8 +30,8 @@ use crate::transport::{BoxFuture, CallError, Handler, Rest, Roster as _, Tail, s
 const ACTOR: &str = "fleet";
 /// The timeout of a request for host lists, and the pause between two.
 const ASK_HOSTS: Duration = Duration::from_secs(1);
-/// How long a join waits for a leader that takes commands. Right after another join, the leader does
-/// not know the new voter's clock yet. It is shorter than the timeout of the joining host.
+/// How long a join waits for a leader that takes commands. Right after another join, the leader
+/// does not know the new voter's clock yet. It is shorter than the timeout of the joining host.
 const JOIN_PATIENCE: Duration = Duration::from_secs(7);
 const JOIN_PAUSE: Duration = Duration::from_millis(100);
 
@@ -52,7 +52,7 @@ pub(crate) struct Service {
 }
 
 impl Handler for Service {
-    fn confirm(&self, node: NodeId, key: Hash) -> BoxFuture<'_, Standing> {
+    fn confirm(&self, node: HostId, key: Hash) -> BoxFuture<'_, Standing> {
         Box::pin(async move {
             self.ask_for_hosts().await;
             self.network.admission.standing(node, &key)
@@ -64,7 +64,7 @@ impl Handler for Service {
         self.view.state().hosts().iter().any(|host| at(&host.address))
     }
 
-    fn answer(&self, from: NodeId, call: Call, rest: Rest) -> BoxFuture<'_, Answer> {
+    fn answer(&self, from: HostId, call: Call, rest: Rest) -> BoxFuture<'_, Answer> {
         Box::pin(async move {
             let is_raft = matches!(call.ask, Ask::Append(_) | Ask::Vote(_) | Ask::Snapshot { .. });
             if is_raft && self.proposer.space.log_waits() {
@@ -157,7 +157,7 @@ impl Service {
     /// Let a new host join, if the fleet accepts its token. `through` is the host that it called.
     ///
     /// A host that missed the answer may retry with the same key and token, and gets the same ID.
-    async fn admit(&self, joining: JoinRequest, through: NodeId) -> Answer {
+    async fn admit(&self, joining: JoinRequest, through: HostId) -> Answer {
         if let Some(unavailable) = self.proposer.unavailable() {
             return unavailable;
         }
@@ -170,13 +170,16 @@ impl Service {
             Command::Cluster(ClusterCommand::Join { token: joining.token, host: joining.host });
         let request = Request::new(random_id(), ACTOR, self.view.time.now().ms(), command);
         match self.proposer.submit(Arc::new(request), through).await {
-            Answer::Proposed { outcome: Ok(node), .. } => Answer::Joined(JoinResponse {
-                fleet: self.network.fleet,
-                node,
-                authority: self.keyring.certificate().to_vec(),
-                keys: self.keyring.keys(),
-                hosts: HostList::of(&self.view.state()),
-            }),
+            Answer::Proposed { outcome: Ok(id), .. } => match HostId::try_from(id) {
+                Ok(node) => Answer::Joined(JoinResponse {
+                    fleet: self.network.fleet,
+                    node,
+                    authority: self.keyring.certificate().to_vec(),
+                    keys: self.keyring.keys(),
+                    hosts: HostList::of(&self.view.state()),
+                }),
+                Err(_) => Answer::Refused(format!("{id} is not the ID of a host")),
+            },
             Answer::Proposed { outcome: Err(refusal), .. } => refused(refusal),
             other => other,
         }
@@ -218,7 +221,7 @@ impl Service {
     }
 
     /// The node `from` has found that the state of this one differs.
-    async fn stop_applying(&self, from: NodeId) -> Answer {
+    async fn stop_applying(&self, from: HostId) -> Answer {
         let leader = self.raft.metrics().borrow().current_leader;
         if leader != Some(from) {
             return Answer::NotLeader { leader };

@@ -16,14 +16,14 @@ use serde::{Deserialize, Serialize};
 use crate::blob::Blob;
 use crate::codec::{self, CodecError, Kind};
 use crate::raft::snapshot::SnapshotFile;
-use crate::state::{Hash, Outcome, Request};
+use crate::state::{Hash, HostId, Outcome, Request};
 
 openraft::declare_raft_types!(
     /// The types that openraft is used with.
     pub(crate) Types:
         D = Batch,
         R = Outcomes,
-        NodeId = u64,
+        NodeId = HostId,
         Node = Peer,
         Entry = openraft::Entry<Types>,
         SnapshotData = SnapshotFile,
@@ -36,14 +36,13 @@ pub(crate) type Runtime = openraft::TokioRuntime;
 #[cfg(test)]
 pub(crate) type Runtime = crate::simulation::SeededRuntime;
 
-pub(crate) type NodeId = u64;
 pub(crate) type Entry = openraft::Entry<Types>;
-pub(crate) type LogId = openraft::LogId<NodeId>;
-pub(crate) type Vote = openraft::Vote<NodeId>;
-pub(crate) type Membership = openraft::StoredMembership<NodeId, Peer>;
-pub(crate) type SnapshotMeta = openraft::SnapshotMeta<NodeId, Peer>;
-pub(crate) type StorageError = openraft::StorageError<NodeId>;
-pub(crate) type StorageIOError = openraft::StorageIOError<NodeId>;
+pub(crate) type LogId = openraft::LogId<HostId>;
+pub(crate) type Vote = openraft::Vote<HostId>;
+pub(crate) type Membership = openraft::StoredMembership<HostId, Peer>;
+pub(crate) type SnapshotMeta = openraft::SnapshotMeta<HostId, Peer>;
+pub(crate) type StorageError = openraft::StorageError<HostId>;
+pub(crate) type StorageIOError = openraft::StorageIOError<HostId>;
 pub(crate) type Raft = openraft::Raft<Types>;
 
 /// The maximum number of log entries in one append; `log::READ_BYTES_MAX` limits their size.

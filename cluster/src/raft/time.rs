@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::clocks::AgreedTime;
-use crate::raft::NodeId;
+use crate::state::HostId;
 
 /// A wall clock: milliseconds since 1970, UTC.
 pub type Clock = Arc<dyn Fn() -> u64 + Send + Sync>;
@@ -48,7 +48,7 @@ struct Clocks {
     is_confirmed: bool,
     /// On the leader: the time that each host reported, and when. It advances with the monotonic
     /// clock, so that it does not follow a jump of the leader's wall clock.
-    others: BTreeMap<NodeId, (u64, Instant)>,
+    others: BTreeMap<HostId, (u64, Instant)>,
     /// Since when the clock of a host without others is ahead.
     ahead_since: Option<Instant>,
     /// The operator was warned that the local clock is wrong.
@@ -99,7 +99,7 @@ impl FleetTime {
     }
 
     /// On the leader: record the clock of another host.
-    pub(crate) fn report(&self, node: NodeId, theirs_ms: u64) {
+    pub(crate) fn report(&self, node: HostId, theirs_ms: u64) {
         self.clocks.lock().others.insert(node, (theirs_ms, Instant::now()));
     }
 

@@ -29,9 +29,9 @@ use crate::node::ClusterConfig;
 use crate::raft::log::{self, FileDisk, LogDisk, LogStore};
 use crate::raft::machine::Machine;
 use crate::raft::snapshot::{self, SnapshotDir};
-use crate::raft::{LogId, Membership, NodeId, Peer, SnapshotMeta, Vote};
+use crate::raft::{LogId, Membership, Peer, SnapshotMeta, Vote};
 use crate::random::random_id;
-use crate::state::{NewHost, State};
+use crate::state::{HostId, NewHost, State};
 
 const FORMAT: u32 = 1;
 /// How long a backup waits for a current state. An election takes two seconds.
@@ -308,7 +308,7 @@ fn write_fleet(
 }
 
 /// Write an empty log that continues after `last`, with a matching vote.
-fn begin_log(disk: Arc<dyn LogDisk>, last: LogId, node: NodeId) -> io::Result<()> {
+fn begin_log(disk: Arc<dyn LogDisk>, last: LogId, node: HostId) -> io::Result<()> {
     let mut log = LogStore::open(disk, None)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async {

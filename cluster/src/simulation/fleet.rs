@@ -22,8 +22,8 @@ use crate::raft::machine::Machine;
 use crate::raft::snapshot::{self, SnapshotDir};
 use crate::raft::time::Clock;
 use crate::raft::view::View;
-use crate::raft::{self, NodeId, Peer, Raft};
-use crate::state::Hash;
+use crate::raft::{self, Peer, Raft};
+use crate::state::{Hash, HostId};
 
 const FLEET: u128 = 7;
 const START_MS: u64 = 1_700_000_000_000;
@@ -41,18 +41,18 @@ pub(super) struct Node {
 pub(super) struct Fleet {
     dir: tempfile::TempDir,
     pub(super) world: Arc<Mutex<World>>,
-    pub(super) nodes: BTreeMap<NodeId, Node>,
-    pub(super) off: BTreeMap<NodeId, SimDisk>,
+    pub(super) nodes: BTreeMap<HostId, Node>,
+    pub(super) off: BTreeMap<HostId, SimDisk>,
     incarnation: u64,
-    skew_ms: BTreeMap<NodeId, u64>,
+    skew_ms: BTreeMap<HostId, u64>,
     /// Term and node of all leaders. openraft orders them by both, and a term may have several in
     /// sequence.
-    leaders: BTreeSet<(u64, NodeId)>,
+    leaders: BTreeSet<(u64, HostId)>,
     digests: BTreeMap<u64, Hash>,
 }
 
 impl Fleet {
-    pub(super) async fn of(size: u64, bug: Option<Bug>) -> Self {
+    pub(super) async fn of(size: HostId, bug: Option<Bug>) -> Self {
         let world = Arc::new(Mutex::new(World { bug, ..World::default() }));
         let mut fleet = Self {
             dir: tempfile::tempdir().unwrap(),
@@ -61,21 +61,24 @@ impl Fleet {
             off: (1..=size).map(|id| (id, SimDisk::new(bug))).collect(),
             incarnation: 0,
             // With some seeds, one clock is ten days ahead.
-            skew_ms: BTreeMap::from([(1 + below(size), below(2) * 10 * 86_400_000)]),
+            skew_ms: BTreeMap::from([(
+                1 + HostId::try_from(below(size.into())).unwrap(),
+                below(2) * 10 * 86_400_000,
+            )]),
             leaders: BTreeSet::new(),
             digests: BTreeMap::new(),
         };
         for id in 1..=size {
             fleet.start(id).await.unwrap();
         }
-        let peer = |id: u64| Peer { name: format!("mx{id}"), ..Peer::default() };
+        let peer = |id: HostId| Peer { name: format!("mx{id}"), ..Peer::default() };
         let members: BTreeMap<_, _> = (1..=size).map(|id| (id, peer(id))).collect();
         fleet.nodes[&1].raft.initialize(members).await.unwrap();
         fleet
     }
 
     /// Start a node from its disk.
-    pub(super) async fn start(&mut self, id: NodeId) -> Result<(), String> {
+    pub(super) async fn start(&mut self, id: HostId) -> Result<(), String> {
         let disk = self.off.remove(&id).unwrap();
         // A start on a full disk would wait for the caller to free space.
         disk.set_full(false);
@@ -141,20 +144,20 @@ impl Fleet {
     }
 
     /// Crash a node: it sends and writes nothing more.
-    pub(super) fn crash(&mut self, id: NodeId) {
+    pub(super) fn crash(&mut self, id: HostId) {
         let Some(node) = self.nodes.remove(&id) else { return };
         self.world.lock().handlers.remove(&id);
         self.off.insert(id, node.disk.crash());
         tokio::spawn(async move { node.raft.shutdown().await });
     }
 
-    pub(super) fn ids(&self) -> Vec<NodeId> {
+    pub(super) fn ids(&self) -> Vec<HostId> {
         let ids: BTreeSet<_> = self.nodes.keys().chain(self.off.keys()).copied().collect();
         ids.into_iter().collect()
     }
 
     /// Fill the disk of a node, or free its space, whether the node runs or not.
-    pub(super) fn set_full(&self, id: NodeId, full: bool) {
+    pub(super) fn set_full(&self, id: HostId, full: bool) {
         let running = self.nodes.get(&id).map(|node| &node.disk);
         if let Some(disk) = running.or_else(|| self.off.get(&id)) {
             disk.set_full(full);

@@ -10,8 +10,8 @@ use tokio::time::sleep;
 
 use super::Bug;
 use super::runtime::{between, chance, next};
-use crate::raft::{Batch, NodeId, Vote};
-use crate::state::{Command, Request};
+use crate::raft::{Batch, Vote};
+use crate::state::{Command, HostId, Request};
 use crate::transport::wire::{Answer, Ask, Call};
 use crate::transport::{BoxFuture, CallError, Handler, Rest, Tail, Transport};
 
@@ -21,20 +21,20 @@ const IDLE: Duration = Duration::from_secs(3);
 /// The state that all nodes share.
 #[derive(Default)]
 pub(super) struct World {
-    pub(super) handlers: BTreeMap<NodeId, (u64, Arc<dyn Handler>)>,
+    pub(super) handlers: BTreeMap<HostId, (u64, Arc<dyn Handler>)>,
     /// Pairs of nodes without a connection: from, to.
-    pub(super) cut: BTreeSet<(NodeId, NodeId)>,
+    pub(super) cut: BTreeSet<(HostId, HostId)>,
     pub(super) loss_percent: u64,
     pub(super) slow: bool,
     pub(super) bug: Option<Bug>,
     /// Term and node of the greatest vote that each node has sent.
-    pub(super) promised: BTreeMap<NodeId, (u64, NodeId)>,
+    pub(super) promised: BTreeMap<HostId, (u64, HostId)>,
 }
 
 impl World {
     /// Record a vote that a node has sent. Its disk must have this vote or a greater one from now
     /// on.
-    fn promise(&mut self, node: NodeId, vote: &Vote) {
+    fn promise(&mut self, node: HostId, vote: &Vote) {
         let leader = vote.leader_id();
         let vote = (leader.term, leader.node_id);
         let greatest = self.promised.entry(node).or_insert(vote);
@@ -46,7 +46,7 @@ impl World {
 #[derive(Clone)]
 pub(super) struct SimTransport {
     pub(super) world: Arc<Mutex<World>>,
-    pub(super) node: NodeId,
+    pub(super) node: HostId,
     pub(super) incarnation: u64,
 }
 
@@ -57,7 +57,7 @@ impl SimTransport {
     }
 
     /// Deliver a message from one node to another. If it is lost, the connection times out.
-    async fn deliver(&self, from: NodeId, to: NodeId) -> Result<(), CallError> {
+    async fn deliver(&self, from: HostId, to: HostId) -> Result<(), CallError> {
         let (lost, delay) = {
             let world = self.world.lock();
             let lost = world.cut.contains(&(from, to)) || chance(world.loss_percent);
@@ -76,7 +76,7 @@ impl SimTransport {
     }
 
     /// Apply the injected bugs to a call in transit.
-    fn inject(&self, to: NodeId, call: &mut Call) -> Option<Answer> {
+    fn inject(&self, to: HostId, call: &mut Call) -> Option<Answer> {
         match (self.bug(), &mut call.ask) {
             (Some(Bug::AnsweredEarly), Ask::Propose(_)) if chance(20) => {
                 Some(Answer::Proposed { index: 0, outcome: Ok(1) })
@@ -102,7 +102,7 @@ impl SimTransport {
 impl Transport for SimTransport {
     fn call<'a>(
         &'a self,
-        to: NodeId,
+        to: HostId,
         _address: &'a str,
         call: Vec<u8>,
         tail: Tail,
@@ -155,7 +155,7 @@ impl Transport for SimTransport {
         })
     }
 
-    fn silent_ms(&self, _node: NodeId) -> Option<u64> {
+    fn silent_ms(&self, _node: HostId) -> Option<u64> {
         None
     }
 }

@@ -10,8 +10,7 @@ use tokio::time::timeout;
 use super::Bug;
 use super::runtime::{below, next};
 use crate::node::propose::Forwarder;
-use crate::raft::NodeId;
-use crate::state::{BlacklistCommand, Command, MessageKey, RecipientEvent, Request, State};
+use crate::state::{BlacklistCommand, Command, HostId, MessageKey, RecipientEvent, Request, State};
 
 const AT_MS: u64 = 1_700_000_000_000;
 const EVENTS_MAX: u64 = 4;
@@ -30,13 +29,13 @@ struct Outbox {
 
 /// The reports of all nodes.
 pub(super) struct Reports {
-    outboxes: BTreeMap<NodeId, Arc<Mutex<Outbox>>>,
+    outboxes: BTreeMap<HostId, Arc<Mutex<Outbox>>>,
     bug: Option<Bug>,
 }
 
 impl Outbox {
     /// Create the next batch, with new addresses.
-    fn begin(&mut self, node: NodeId) -> Request {
+    fn begin(&mut self, node: HostId) -> Request {
         self.sequence += 1;
         let sequence = self.sequence;
         let address = |n| format!("u{sequence}.{n}@mx{node}.test");
@@ -46,7 +45,7 @@ impl Outbox {
             at_ms: AT_MS,
             reply: "550".to_owned(),
             // Only repeated rejections of other hosts are recognized by their message.
-            message: MessageKey { node: u16::try_from(node).unwrap_or_default(), accepted_us: 0 },
+            message: MessageKey { node, accepted_us: 0 },
         };
         let events = addresses.iter().map(rejected).collect();
         self.addresses.extend(addresses);
@@ -77,13 +76,13 @@ fn id() -> u128 {
 }
 
 impl Reports {
-    pub(super) fn of(nodes: u64, bug: Option<Bug>) -> Self {
+    pub(super) fn of(nodes: HostId, bug: Option<Bug>) -> Self {
         Self { outboxes: (1..=nodes).map(|id| (id, Arc::default())).collect(), bug }
     }
 
     /// Send the pending batch of a node, unless that is in progress. With `more`, create one if
     /// needed.
-    pub(super) fn send(&self, node: NodeId, forwarder: Forwarder, more: bool) {
+    pub(super) fn send(&self, node: HostId, forwarder: Forwarder, more: bool) {
         let outbox = Arc::clone(&self.outboxes[&node]);
         let request = {
             let mut outbox = outbox.lock();

@@ -15,8 +15,8 @@ use super::reports::Reports;
 use super::runtime::{self, below, between, chance, disks_fill, next};
 use crate::node::propose::{Forwarder, ProposeError};
 use crate::state::{
-    ClusterCommand, Command, Customer, CustomerCommand, CustomerStatus, NewHost, Request, Standing,
-    State,
+    ClusterCommand, Command, Customer, CustomerCommand, CustomerStatus, HostId, NewHost, Request,
+    Standing, State,
 };
 
 const FAULTS: Duration = Duration::from_secs(20);
@@ -69,7 +69,7 @@ async fn client(id: String, forwarder: Forwarder, history: History, trace: Arc<M
     writeln!(trace.lock(), "{id} {outcome:?}").unwrap();
 }
 
-fn inject_fault(fleet: &Fleet, ids: &[u64]) -> String {
+fn inject_fault(fleet: &Fleet, ids: &[HostId]) -> String {
     let mut world = fleet.world.lock();
     let pick = || ids[usize::try_from(below(ids.len() as u64)).unwrap()];
     match below(5) {
@@ -102,7 +102,7 @@ fn inject_fault(fleet: &Fleet, ids: &[u64]) -> String {
 }
 
 /// One run: faults under load, then no faults, then the checks.
-async fn run(size: u64, bug: Option<Bug>) -> Result<String, String> {
+async fn run(size: HostId, bug: Option<Bug>) -> Result<String, String> {
     let mut fleet = Fleet::of(size, bug).await;
     let (history, trace) = (History::default(), Arc::new(Mutex::new(String::new())));
     let reports = Reports::of(size, bug);

@@ -11,6 +11,7 @@ use super::{
     NameCommand, NoticeCommand, OperatorCommand, RecipientObservation, RecipientsCommand,
     ReturnPathCommand, RowKey, SettingCommand, TrafficCount,
 };
+use crate::state::HostId;
 
 /// The versions of a table's commands. Each command must be listed.
 macro_rules! since {
@@ -27,7 +28,7 @@ pub struct Request {
     /// Who requested the change, for the audit log.
     pub actor: String,
     /// The host that sent it. The leader sets this from the certificate of the connection.
-    pub host: Option<u64>,
+    pub host: Option<HostId>,
     /// When it was proposed: milliseconds since 1970, UTC.
     pub at_ms: u64,
     /// The version that the changed row must have (0: it does not exist), so that two operators
@@ -101,7 +102,7 @@ pub enum Command {
     /// Connections to customers' servers that one host needs.
     Connections {
         /// The ID of the host.
-        host: u64,
+        host: HostId,
         /// What it needs of each server.
         reports: Vec<ConnectionReport>,
     },

@@ -9,44 +9,45 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::{CommandError, Outcome, Presence, State};
+use crate::state::HostId;
 
 /// The lost hosts.
 #[derive(Debug, Clone, Default)]
 pub struct Losses {
     /// By ID, with the epoch.
-    rows: Arc<BTreeMap<u64, u64>>,
+    rows: Arc<BTreeMap<HostId, u64>>,
     /// The new host with the disk of each removed one. Its ID is higher.
-    successors: Arc<BTreeMap<u64, u64>>,
+    successors: Arc<BTreeMap<HostId, HostId>>,
 }
 
 impl Losses {
     /// The epoch of a host's loss: the log index of the command that declared it. `None` if the
     /// host is not lost.
-    pub fn epoch(&self, host: u64) -> Option<u64> {
+    pub fn epoch(&self, host: HostId) -> Option<u64> {
         self.rows.get(&host).copied()
     }
 
     /// The host that now has this host's disk, or this host itself.
-    pub fn successor(&self, mut host: u64) -> u64 {
+    pub fn successor(&self, mut host: HostId) -> HostId {
         while let Some(next) = self.successors.get(&host) {
             host = *next;
         }
         host
     }
 
-    pub(super) fn successors(&self) -> impl Iterator<Item = (u64, u64)> {
+    pub(super) fn successors(&self) -> impl Iterator<Item = (HostId, HostId)> {
         self.successors.iter().map(|(host, next)| (*host, *next))
     }
 
-    pub(super) fn absorb_successors(&mut self, rows: Vec<(u64, u64)>) {
+    pub(super) fn absorb_successors(&mut self, rows: Vec<(HostId, HostId)>) {
         Arc::make_mut(&mut self.successors).extend(rows);
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = (u64, u64)> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = (HostId, u64)> {
         self.rows.iter().map(|(host, epoch)| (*host, *epoch))
     }
 
-    pub(super) fn absorb(&mut self, rows: Vec<(u64, u64)>) {
+    pub(super) fn absorb(&mut self, rows: Vec<(HostId, u64)>) {
         Arc::make_mut(&mut self.rows).extend(rows);
     }
 }
@@ -54,14 +55,14 @@ impl Losses {
 impl State {
     /// The epoch of the loss of a member or a removed host, until its disk has returned. Hosts that
     /// were lost with the quorum have 0.
-    pub fn loss(&self, host: u64) -> Option<u64> {
+    pub fn loss(&self, host: HostId) -> Option<u64> {
         let has_returned = self.losses.successors.contains_key(&host);
         let is_lost = self.hosts.presence(host) == Presence::RemovedLost && !has_returned;
         self.losses.epoch(host).or(is_lost.then_some(0))
     }
 
     /// Let other hosts deliver the mail of this one. `false` if they do so already.
-    pub(super) fn declare_lost(&mut self, id: u64) -> bool {
+    pub(super) fn declare_lost(&mut self, id: HostId) -> bool {
         let (epoch, hosts) = (self.applied_index, &self.hosts);
         let rows = Arc::make_mut(&mut self.losses.rows);
         rows.retain(|host, _| hosts.presence(*host) != Presence::RemovedEmpty);
@@ -92,7 +93,7 @@ pub enum LossCommand {
         /// The name of the new host.
         name: String,
         /// The ID of the removed host.
-        removed: u64,
+        removed: HostId,
     },
 }
 

@@ -60,7 +60,7 @@ pub use domains::{
 pub use error::{CommandError, Outcome};
 pub use fault::Fault;
 pub use hosts::{
-    CLUSTER_VERSION, ClusterCommand, Drain, Host, HostCommand, HostState, Hosts, MovedName,
+    CLUSTER_VERSION, ClusterCommand, Drain, Host, HostCommand, HostId, HostState, Hosts, MovedName,
     NewHost, NodeAddress, NodeAddressError, Outbound, Presence, Resealed,
 };
 pub(crate) use hosts::{Hash, Standing, TOKEN_LIFE_MS_MAX};

@@ -23,6 +23,7 @@ use super::{
     NextCertificate, Notice, Operator, RecipientAnswer, Settings, State,
 };
 use crate::blob::Blob;
+use crate::state::HostId;
 
 /// Rows in a part, which must stay far below the codec's limit. A domain has at most about 6 KiB.
 const ROWS: usize = 256;
@@ -63,8 +64,8 @@ pub(crate) enum Part {
     Connections(Vec<(SocketAddr, Vec<HostShare>)>),
     Operators(Vec<Operator>),
     LeftDomains(Vec<(String, Vec<(u64, String)>)>),
-    Losses(Vec<(u64, u64)>),
-    Successors(Vec<(u64, u64)>),
+    Losses(Vec<(HostId, u64)>),
+    Successors(Vec<(HostId, HostId)>),
     AuthservIds(AuthservIds),
 }
 

@@ -6,8 +6,7 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
-use crate::raft::NodeId;
-use crate::state::NodeAddress;
+use crate::state::{HostId, NodeAddress};
 
 /// The addresses of one host.
 #[derive(Debug, Default)]
@@ -22,11 +21,11 @@ struct Seen {
 
 /// The addresses of all hosts that were seen.
 #[derive(Debug, Default)]
-pub(super) struct Addresses(BTreeMap<NodeId, Seen>);
+pub(super) struct Addresses(BTreeMap<HostId, Seen>);
 
 impl Addresses {
     /// The host `node` has greeted this one.
-    pub(super) fn saw(&mut self, node: NodeId, advertised: &str, source: SocketAddr) {
+    pub(super) fn saw(&mut self, node: HostId, advertised: &str, source: SocketAddr) {
         let source = Some(SocketAddr::new(source.ip().to_canonical(), source.port()))
             .filter(SocketAddr::is_ipv4)
             .or(Some(source));
@@ -34,20 +33,20 @@ impl Addresses {
     }
 
     /// Another host has reported the result of its [`Self::own`].
-    pub(super) fn report(&mut self, node: NodeId, addresses: &[String]) {
+    pub(super) fn report(&mut self, node: HostId, addresses: &[String]) {
         let addresses = addresses.iter().take(2).filter_map(|address| address.parse().ok());
         self.0.entry(node).or_default().reported = addresses.collect();
     }
 
     /// What this node has seen itself.
-    pub(super) fn own(&self, node: NodeId) -> Vec<String> {
+    pub(super) fn own(&self, node: HostId) -> Vec<String> {
         let Some(seen) = self.0.get(&node) else { return Vec::new() };
         let own = seen.advertised.clone().into_iter().chain(seen.source.map(NodeAddress::Ip));
         own.map(|address| address.to_string()).collect()
     }
 
     /// Where to call a host whose address in the table is `listed`, the most probable one first.
-    pub(super) fn of(&self, node: NodeId, listed: &str) -> Vec<NodeAddress> {
+    pub(super) fn of(&self, node: HostId, listed: &str) -> Vec<NodeAddress> {
         let nothing = Seen::default();
         let seen = self.0.get(&node).unwrap_or(&nothing);
         let all = [seen.advertised.clone(), listed.parse().ok(), seen.source.map(NodeAddress::Ip)];

@@ -16,8 +16,7 @@ use super::serve::Server;
 use super::tls::{Credentials, TlsError};
 use super::wire::Answer;
 use super::{BoxFuture, CallError, Handler, Roster, Tail, Transport};
-use crate::raft::NodeId;
-use crate::state::NodeAddress;
+use crate::state::{HostId, NodeAddress};
 
 /// Memory for packets that have arrived, as far as `net.core.rmem_max` permits. Copies of mail
 /// arrive in bursts, and the default of most systems is enough for 90 packets. Each lost packet
@@ -37,7 +36,7 @@ pub(crate) enum EndpointError {
 
 /// Where an endpoint listens, and how it finds others.
 pub(crate) struct EndpointConfig {
-    pub(crate) node: NodeId,
+    pub(crate) node: HostId,
     pub(crate) listen: SocketAddr,
     /// `None` means the address that was bound.
     pub(crate) advertise: Option<NodeAddress>,
@@ -114,12 +113,12 @@ impl QuicEndpoint {
     }
 
     /// Connect to a host, which admits this process or refuses it.
-    pub(crate) async fn greet(&self, to: NodeId, address: &str) -> Result<(), CallError> {
+    pub(crate) async fn greet(&self, to: HostId, address: &str) -> Result<(), CallError> {
         self.links.greet(to, address).await
     }
 
     /// The hosts with which there is a connection, in either direction.
-    pub(crate) fn connected(&self) -> Vec<NodeId> {
+    pub(crate) fn connected(&self) -> Vec<HostId> {
         self.greeter.processes.connected()
     }
 
@@ -134,13 +133,13 @@ impl QuicEndpoint {
     }
 
     /// The round-trip time to a peer, if there is a connection.
-    pub(crate) fn round_trip(&self, node: NodeId) -> Option<Duration> {
+    pub(crate) fn round_trip(&self, node: HostId) -> Option<Duration> {
         self.links.round_trip(node)
     }
 
     /// Waits until a peer with a connection is probably down, which takes half as long as the
     /// timeout of the connection.
-    pub(crate) async fn silence(&self, node: NodeId) {
+    pub(crate) async fn silence(&self, node: HostId) {
         self.links.silence(node).await;
     }
 
@@ -165,7 +164,7 @@ fn bind(listen: SocketAddr) -> io::Result<UdpSocket> {
 impl Transport for QuicEndpoint {
     fn call<'a>(
         &'a self,
-        to: NodeId,
+        to: HostId,
         address: &'a str,
         call: Vec<u8>,
         tail: Tail,
@@ -173,7 +172,7 @@ impl Transport for QuicEndpoint {
         Box::pin(self.links.call(to, address, call, tail))
     }
 
-    fn silent_ms(&self, node: NodeId) -> Option<u64> {
+    fn silent_ms(&self, node: HostId) -> Option<u64> {
         self.links.silent_ms(node)
     }
 }

@@ -17,9 +17,8 @@ use super::processes::{Admitted, Process, Processes};
 use super::refusals::{Reason, Refusals, Violation};
 use super::wire::{CLONE, Hello, REMOVED};
 use crate::codec::{self, CodecError, Kind};
-use crate::raft::NodeId;
 use crate::random::random_id;
-use crate::state::NodeAddress;
+use crate::state::{HostId, NodeAddress};
 
 /// The other node may first ask for the host list, and wait for a process that has ended.
 const TIMEOUT: Duration = Duration::from_secs(3);
@@ -46,7 +45,7 @@ pub(super) enum GreetingError {
 
 /// This process, and what it knows about those of other hosts.
 pub(super) struct Greeter {
-    pub(super) node: NodeId,
+    pub(super) node: HostId,
     process: u128,
     started: Instant,
     advertised: String,
@@ -57,7 +56,7 @@ pub(super) struct Greeter {
 }
 
 impl Greeter {
-    pub(super) fn new(node: NodeId, advertised: &NodeAddress) -> Arc<Self> {
+    pub(super) fn new(node: HostId, advertised: &NodeAddress) -> Arc<Self> {
         Arc::new(Self {
             node,
             process: random_id(),
@@ -73,7 +72,7 @@ impl Greeter {
     /// Greet the host `node`, to which this one has connected.
     pub(super) async fn greet(
         self: &Arc<Self>,
-        node: NodeId,
+        node: HostId,
         connection: &Connection,
     ) -> Result<(), GreetingError> {
         self.exchange(connection, async {
@@ -87,7 +86,7 @@ impl Greeter {
     /// Answer the greeting of the host `node`, which has connected to this one.
     pub(super) async fn answer(
         self: &Arc<Self>,
-        node: NodeId,
+        node: HostId,
         connection: &Connection,
     ) -> Result<(), GreetingError> {
         self.exchange(connection, async {
@@ -99,7 +98,7 @@ impl Greeter {
     }
 
     /// Where to call a host whose address in the hosts table is `listed`.
-    pub(super) fn addresses_of(&self, node: NodeId, listed: &str) -> Vec<NodeAddress> {
+    pub(super) fn addresses_of(&self, node: HostId, listed: &str) -> Vec<NodeAddress> {
         self.addresses.lock().of(node, listed)
     }
 
@@ -157,7 +156,7 @@ impl Greeter {
 
     async fn admit(
         &self,
-        node: NodeId,
+        node: HostId,
         connection: &Connection,
         hello: &Hello,
     ) -> Result<(), GreetingError> {
@@ -190,7 +189,7 @@ impl Greeter {
     }
 
     /// Close the connections with a clone of the process at `original`, which makes it stop.
-    fn refuse(&self, node: NodeId, clone: &Process, original: &str) -> GreetingError {
+    fn refuse(&self, node: HostId, clone: &Process, original: &str) -> GreetingError {
         self.refusals.count(Reason::Clone);
         tracing::error!(
             host_id = node,

@@ -20,7 +20,7 @@ use super::wire::Answer;
 use super::{CallError, Tail};
 use crate::codec::{BODY_BYTES_MAX, HEAD_BYTES};
 use crate::identity::authority::node_name;
-use crate::raft::NodeId;
+use crate::state::HostId;
 
 /// The timeout for sending a piece of a file.
 const PIECE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -66,7 +66,7 @@ pub(super) struct Links {
     dialer: Dialer,
     greeter: Arc<Greeter>,
     start: Instant,
-    links: Mutex<BTreeMap<NodeId, Arc<Link>>>,
+    links: Mutex<BTreeMap<HostId, Arc<Link>>>,
 }
 
 impl Links {
@@ -78,7 +78,7 @@ impl Links {
         u64::try_from(self.start.elapsed().as_millis()).unwrap_or(u64::MAX)
     }
 
-    fn link(&self, to: NodeId) -> Arc<Link> {
+    fn link(&self, to: HostId) -> Arc<Link> {
         let mut links = self.links.lock();
         Arc::clone(links.entry(to).or_insert_with(|| {
             let slot = Mutex::new((String::new(), Slot::Down));
@@ -87,7 +87,7 @@ impl Links {
     }
 
     /// Connect to a host, unless there is a connection.
-    pub(super) async fn greet(&self, to: NodeId, address: &str) -> Result<(), CallError> {
+    pub(super) async fn greet(&self, to: HostId, address: &str) -> Result<(), CallError> {
         let connection = self.connection(&self.link(to), to, address).await?;
         if to == self.greeter.node {
             connection.close(CANCELLED, b"a node does not call itself");
@@ -95,18 +95,18 @@ impl Links {
         Ok(())
     }
 
-    pub(super) fn silent_ms(&self, node: NodeId) -> Option<u64> {
+    pub(super) fn silent_ms(&self, node: HostId) -> Option<u64> {
         let links = self.links.lock();
         let answered = links.get(&node)?.answered.load(Ordering::Relaxed).checked_sub(1)?;
         Some(self.now_ms().saturating_sub(answered))
     }
 
-    pub(super) fn round_trip(&self, node: NodeId) -> Option<Duration> {
+    pub(super) fn round_trip(&self, node: HostId) -> Option<Duration> {
         Some(self.established(node)?.rtt())
     }
 
     /// Waits until nothing has arrived from a connected peer for [`SILENCE`].
-    pub(super) async fn silence(&self, node: NodeId) {
+    pub(super) async fn silence(&self, node: HostId) {
         let (mut last, mut received) = (Instant::now(), None);
         while last.elapsed() < SILENCE {
             sleep(SILENCE / 15).await;
@@ -117,7 +117,7 @@ impl Links {
         }
     }
 
-    fn established(&self, node: NodeId) -> Option<Connection> {
+    fn established(&self, node: HostId) -> Option<Connection> {
         let links = self.links.lock();
         let link = Arc::clone(links.get(&node)?);
         drop(links);
@@ -129,7 +129,7 @@ impl Links {
 
     pub(super) async fn call(
         &self,
-        to: NodeId,
+        to: HostId,
         address: &str,
         call: Vec<u8>,
         tail: Tail,
@@ -165,7 +165,7 @@ impl Links {
     async fn connection(
         &self,
         link: &Arc<Link>,
-        to: NodeId,
+        to: HostId,
         address: &str,
     ) -> Result<Connection, CallError> {
         if self.greeter.expulsion.initialized() {
@@ -196,7 +196,7 @@ impl Links {
     fn connect(
         &self,
         link: Arc<Link>,
-        to: NodeId,
+        to: HostId,
         address: String,
         done: watch::Sender<Connected>,
     ) -> impl Future<Output = ()> + use<> {
@@ -217,7 +217,7 @@ impl Links {
 async fn open(
     dialer: &Dialer,
     greeter: &Arc<Greeter>,
-    to: NodeId,
+    to: HostId,
     listed: &str,
 ) -> Result<Connection, String> {
     let connection = dialer.dial(&node_name(to), greeter.addresses_of(to, listed)).await?;

@@ -36,8 +36,7 @@ use bytes::Bytes;
 use tokio::sync::mpsc;
 
 use self::wire::{Answer, Call, JoinRequest};
-use crate::raft::NodeId;
-use crate::state::{Hash, Standing};
+use crate::state::{Hash, HostId, Standing};
 
 /// The future of a trait method.
 pub(crate) type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
@@ -69,32 +68,32 @@ pub(crate) trait Transport: Send + Sync + 'static {
     /// other node may have received it.
     fn call<'a>(
         &'a self,
-        to: NodeId,
+        to: HostId,
         address: &'a str,
         call: Vec<u8>,
         tail: Tail,
     ) -> BoxFuture<'a, Result<Answer, CallError>>;
 
     /// Milliseconds since the node last answered; `None` if it never did.
-    fn silent_ms(&self, node: NodeId) -> Option<u64>;
+    fn silent_ms(&self, node: HostId) -> Option<u64>;
 }
 
 /// Recognizes the hosts of the fleet by their keys.
 pub(crate) trait Roster: std::fmt::Debug + Send + Sync + 'static {
     /// Whether a peer that has the key with this hash is a host of the fleet.
-    fn standing(&self, node: NodeId, key: &Hash) -> Standing;
+    fn standing(&self, node: HostId, key: &Hash) -> Standing;
 }
 
 /// Answers other nodes.
 pub(crate) trait Handler: Send + Sync + 'static {
     /// Ask other hosts about an unknown peer.
-    fn confirm(&self, node: NodeId, key: Hash) -> BoxFuture<'_, Standing>;
+    fn confirm(&self, node: HostId, key: Hash) -> BoxFuture<'_, Standing>;
 
     /// Whether a host of the fleet is at this address.
     fn knows(&self, address: IpAddr) -> bool;
 
     /// Answer a call of the authenticated node `from`.
-    fn answer(&self, from: NodeId, call: Call, rest: Rest) -> BoxFuture<'_, Answer>;
+    fn answer(&self, from: HostId, call: Call, rest: Rest) -> BoxFuture<'_, Answer>;
 
     /// Whether there is a valid token with this hash.
     fn token_is_good(&self, hash: &Hash) -> bool;

@@ -6,6 +6,8 @@
 //! answer at the same time, or take turns. Then the one that has run longer stays, on which all
 //! nodes agree.
 
+use crate::state::HostId;
+
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -14,8 +16,6 @@ use parking_lot::Mutex;
 use quinn::{Connection, VarInt};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
-
-use crate::raft::NodeId;
 
 /// How long a process may take to prove that it runs. A host that was killed and starts at another
 /// address within the timeout of its connections waits this long.
@@ -51,11 +51,11 @@ pub(super) enum Admitted {
 
 /// The process of each other host.
 #[derive(Debug, Default)]
-pub(super) struct Processes(Mutex<BTreeMap<NodeId, Process>>);
+pub(super) struct Processes(Mutex<BTreeMap<HostId, Process>>);
 
 impl Processes {
     /// Decide whether `new` is the process of the host `node`.
-    pub(super) async fn admit(&self, node: NodeId, new: &Process) -> Admitted {
+    pub(super) async fn admit(&self, node: HostId, new: &Process) -> Admitted {
         loop {
             let Some(known) = self.add(node, new) else { return Admitted::Yes };
             // Two machines with the same address never answer at the same time, but take turns.
@@ -82,13 +82,13 @@ impl Processes {
     }
 
     /// The hosts with which there is a connection.
-    pub(super) fn connected(&self) -> Vec<NodeId> {
+    pub(super) fn connected(&self) -> Vec<HostId> {
         let is_connected = |process: &Process| process.connections.iter().any(is_open);
         self.0.lock().iter().filter(|(_, known)| is_connected(known)).map(|(id, _)| *id).collect()
     }
 
     /// Record `new`, or return the other process that its host has.
-    fn add(&self, node: NodeId, new: &Process) -> Option<Process> {
+    fn add(&self, node: HostId, new: &Process) -> Option<Process> {
         let mut all = self.0.lock();
         let known = all.entry(node).or_insert_with(|| Process { connections: vec![], ..*new });
         known.connections.retain(is_open);
@@ -101,7 +101,7 @@ impl Processes {
     }
 
     /// Put `new` in place of the process `id`, if that is still the one of its host.
-    fn replace(&self, node: NodeId, id: u128, new: &Process) -> Option<Process> {
+    fn replace(&self, node: HostId, id: u128, new: &Process) -> Option<Process> {
         let mut all = self.0.lock();
         let known = all.get_mut(&node).filter(|known| known.id == id)?;
         let displaced = (new.started_ms < known.started_ms).then_some(id);

@@ -26,9 +26,8 @@ use super::wire::{Answer, Ask, Call, JOIN_BYTES_MAX, JOIN_MAGIC, JoinRequest, RE
 use super::{Handler, Roster};
 use crate::codec::{self, CodecError, HEAD_BYTES, Kind};
 use crate::identity::authority;
-use crate::raft::NodeId;
 use crate::raft::snapshot::FILE_BYTES_MAX;
-use crate::state::{Hash, Standing};
+use crate::state::{Hash, HostId, Standing};
 
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The maximum number of concurrent handshakes with unknown addresses; more displace older ones.
@@ -210,7 +209,7 @@ impl Server {
         connection.close(REFUSED, b"refused");
     }
 
-    async fn node_connection(self: &Arc<Self>, connection: &Connection, from: NodeId, key: Hash) {
+    async fn node_connection(self: &Arc<Self>, connection: &Connection, from: HostId, key: Hash) {
         // Also before the first call, so that a stranger cannot keep an idle connection.
         let mut refusal = self.refusal(from, &key).await;
         if refusal.is_none() {
@@ -234,7 +233,7 @@ impl Server {
     }
 
     /// Why a peer with this key is refused, with the close code; `None` if it is accepted.
-    async fn refusal(&self, from: NodeId, key: &Hash) -> Option<(VarInt, Violation)> {
+    async fn refusal(&self, from: HostId, key: &Hash) -> Option<(VarInt, Violation)> {
         let standing = match self.roster.standing(from, key) {
             Standing::Unknown => self.handler.confirm(from, *key).await,
             standing => standing,
@@ -252,7 +251,7 @@ impl Server {
     fn answer(
         self: &Arc<Self>,
         connection: &Connection,
-        from: NodeId,
+        from: HostId,
         send: SendStream,
         receive: RecvStream,
     ) {
@@ -267,7 +266,7 @@ impl Server {
 
     async fn call(
         &self,
-        from: NodeId,
+        from: HostId,
         mut send: SendStream,
         mut receive: RecvStream,
     ) -> Result<(), Violation> {
@@ -374,7 +373,7 @@ async fn read_token(connection: &Connection) -> Result<Option<Asked>, Violation>
     Ok(Some(Asked { token: authority::hash(secret), send, receive }))
 }
 
-fn certified_peer(connection: &Connection) -> Option<(NodeId, Hash)> {
+fn certified_peer(connection: &Connection) -> Option<(HostId, Hash)> {
     let identity = connection.peer_identity()?;
     let chain = identity.downcast::<Vec<CertificateDer<'static>>>().ok()?;
     peer_in(chain.first()?)

@@ -22,6 +22,7 @@ use super::*;
 use crate::codec::{self, BODY_BYTES_MAX, HEAD_BYTES, Kind};
 use crate::identity::authority::{self, Authority, node_name};
 use crate::raft::Vote;
+use crate::state::HostId;
 
 const FLEET: u128 = 7;
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -41,7 +42,7 @@ struct Stub;
 const GOOD_TOKEN: [u8; 32] = [3; 32];
 
 impl Roster for Stub {
-    fn standing(&self, node: NodeId, _key: &Hash) -> Standing {
+    fn standing(&self, node: HostId, _key: &Hash) -> Standing {
         match node {
             9 => Standing::Removed,
             8 => Standing::OtherKey,
@@ -52,7 +53,7 @@ impl Roster for Stub {
 }
 
 impl Handler for Stub {
-    fn confirm(&self, _node: NodeId, _key: Hash) -> BoxFuture<'_, Standing> {
+    fn confirm(&self, _node: HostId, _key: Hash) -> BoxFuture<'_, Standing> {
         Box::pin(async { Standing::Unknown })
     }
 
@@ -60,7 +61,7 @@ impl Handler for Stub {
         address == IpAddr::from([127, 0, 0, 2])
     }
 
-    fn answer(&self, _from: NodeId, _call: Call, _rest: Rest) -> BoxFuture<'_, Answer> {
+    fn answer(&self, _from: HostId, _call: Call, _rest: Rest) -> BoxFuture<'_, Answer> {
         Box::pin(async { Answer::Done })
     }
 
@@ -78,7 +79,7 @@ impl Handler for Stub {
 struct Reader(mpsc::UnboundedSender<bool>);
 
 impl Handler for Reader {
-    fn confirm(&self, node: NodeId, key: Hash) -> BoxFuture<'_, Standing> {
+    fn confirm(&self, node: HostId, key: Hash) -> BoxFuture<'_, Standing> {
         Stub.confirm(node, key)
     }
 
@@ -86,7 +87,7 @@ impl Handler for Reader {
         Stub.knows(address)
     }
 
-    fn answer(&self, _from: NodeId, _call: Call, mut rest: Rest) -> BoxFuture<'_, Answer> {
+    fn answer(&self, _from: HostId, _call: Call, mut rest: Rest) -> BoxFuture<'_, Answer> {
         Box::pin(async move {
             let end = loop {
                 match rest.next().await {
@@ -108,14 +109,14 @@ impl Handler for Reader {
     }
 }
 
-fn credentials(authority: &Authority, node: NodeId) -> Arc<Credentials> {
+fn credentials(authority: &Authority, node: HostId) -> Arc<Credentials> {
     let key = authority::new_key().unwrap();
     let certificate = authority.sign(&authority::request(&key).unwrap(), node, now_ms()).unwrap();
     let key = PrivateKeyDer::from(key);
     Credentials::new(authority.certificate().clone(), certificate, key).unwrap()
 }
 
-fn endpoint(authority: &Authority, node: NodeId) -> QuicEndpoint {
+fn endpoint(authority: &Authority, node: HostId) -> QuicEndpoint {
     let config = EndpointConfig {
         node,
         listen: (Ipv4Addr::LOCALHOST, 0).into(),
@@ -159,7 +160,7 @@ impl Served {
         assert!(in_time, "{:?}, not {expected:?}", self.counts());
     }
 
-    async fn connect(&self, node: NodeId) -> Connection {
+    async fn connect(&self, node: HostId) -> Connection {
         let client = credentials(&self.authority, node).client(Arc::new(Stub)).unwrap();
         connect(self.address, Ipv4Addr::LOCALHOST, ClientConfig::new(Arc::new(client)))
             .await

@@ -22,8 +22,7 @@ use rustls::{
 
 use super::Roster;
 use crate::identity::authority::{self, node_of};
-use crate::raft::NodeId;
-use crate::state::{Hash, Standing};
+use crate::state::{Hash, HostId, Standing};
 
 pub(crate) const NODE_PROTOCOL: &[u8] = b"mxfleet/1";
 /// From a host that wants to join.
@@ -125,7 +124,7 @@ impl ResolvesClientCert for Credentials {
 }
 
 /// The node that a certificate is for, and the hash of its public key.
-pub(crate) fn peer_in(certificate: &CertificateDer<'_>) -> Option<(NodeId, Hash)> {
+pub(crate) fn peer_in(certificate: &CertificateDer<'_>) -> Option<(HostId, Hash)> {
     let certificate = webpki::EndEntityCert::try_from(certificate).ok()?;
     let mut ids = certificate.valid_dns_names().filter_map(node_of);
     let id = ids.next()?;

@@ -13,8 +13,8 @@ use serde::{Deserialize, Serialize};
 use crate::codec::{self, CodecError, Kind};
 use crate::identity::hosts::HostList;
 use crate::raft::replica::Difference;
-use crate::raft::{NodeId, SnapshotMeta, Types, Vote};
-use crate::state::{Hash, NewHost, Outcome, Request};
+use crate::raft::{SnapshotMeta, Types, Vote};
+use crate::state::{Hash, HostId, NewHost, Outcome, Request};
 
 /// The close code for a removed host. One that was down cannot find out otherwise.
 pub(super) const REMOVED: VarInt = VarInt::from_u32(2);
@@ -53,15 +53,15 @@ pub(crate) struct Hello {
     pub(crate) uptime_ms: u64,
     pub(crate) advertised: String,
     /// The hosts with which it has a connection, and their addresses.
-    pub(crate) peers: Vec<(NodeId, Vec<String>)>,
+    pub(crate) peers: Vec<(HostId, Vec<String>)>,
 }
 
 /// A call from one node to another.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Call {
     pub(crate) fleet: u128,
-    pub(crate) from: NodeId,
-    pub(crate) to: NodeId,
+    pub(crate) from: HostId,
+    pub(crate) to: HostId,
     pub(crate) ask: Ask,
 }
 
@@ -69,7 +69,7 @@ pub(crate) struct Call {
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Ask {
     Append(AppendEntriesRequest<Types>),
-    Vote(VoteRequest<NodeId>),
+    Vote(VoteRequest<HostId>),
     /// The snapshot's file follows in the same stream.
     Snapshot {
         vote: Vote,
@@ -118,7 +118,7 @@ pub(crate) struct JoinRequest {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct JoinResponse {
     pub(crate) fleet: u128,
-    pub(crate) node: NodeId,
+    pub(crate) node: HostId,
     pub(crate) authority: Vec<u8>,
     /// The keys of the CA, with which the new host signs its certificate.
     pub(crate) keys: Vec<String>,
@@ -129,9 +129,9 @@ pub(crate) struct JoinResponse {
 /// The answer to an [`Ask`].
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Answer {
-    Append(AppendEntriesResponse<NodeId>),
-    Vote(VoteResponse<NodeId>),
-    Snapshot(SnapshotResponse<NodeId>),
+    Append(AppendEntriesResponse<HostId>),
+    Vote(VoteResponse<HostId>),
+    Snapshot(SnapshotResponse<HostId>),
     /// The log index and the outcome of a request.
     Proposed {
         index: u64,
@@ -142,7 +142,7 @@ pub(crate) enum Answer {
     Joined(JoinResponse),
     /// Nothing was changed; the caller may retry on the leader.
     NotLeader {
-        leader: Option<NodeId>,
+        leader: Option<HostId>,
     },
     /// Nothing was changed, because no quorum acknowledges this leader.
     NoQuorum,
@@ -183,7 +183,7 @@ pub(crate) struct StateReport {
 /// The progress of a member, as the leader knows it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Progress {
-    pub(crate) node: NodeId,
+    pub(crate) node: HostId,
     pub(crate) lag_entries: u64,
     pub(crate) silent_ms: Option<u64>,
     pub(crate) difference: Option<Difference>,

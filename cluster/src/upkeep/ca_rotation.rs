@@ -21,8 +21,7 @@ use crate::handle::{Cluster, ManageError};
 use crate::identity::authority::Authority;
 use crate::identity::vault;
 use crate::node::Node;
-use crate::raft::NodeId;
-use crate::state::{ClusterCommand, Command, CommandError, Resealed, State};
+use crate::state::{ClusterCommand, Command, CommandError, HostId, Resealed, State};
 use crate::transport::wire::{Answer, Ask};
 use crate::upkeep::{ACTOR, renewal};
 
@@ -60,11 +59,11 @@ async fn distribute(node: &Node, state: &State, pem: &str) -> Result<(), Command
             matches!(answer, Ok(Ok(Answer::Done))).then_some(id)
         });
     }
-    let mut stored: BTreeSet<NodeId> =
+    let mut stored: BTreeSet<HostId> =
         crate::tasks::results_of(asked).await.into_iter().flatten().collect();
     stored.insert(node.id());
     let membership = node.raft.metrics().borrow().membership_config.membership().clone();
-    let voters: BTreeSet<NodeId> = membership.voter_ids().collect();
+    let voters: BTreeSet<HostId> = membership.voter_ids().collect();
     if 2 * voters.intersection(&stored).count() > voters.len() {
         return Ok(());
     }

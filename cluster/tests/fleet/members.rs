@@ -5,7 +5,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use mxfleet_cluster::{
-    Cluster, Command, HostCommand, HostState, JoinError, MemberRole, MemberState, ProposeError,
+    Cluster, Command, HostCommand, HostId, HostState, JoinError, MemberRole, MemberState,
+    ProposeError,
 };
 
 use crate::support::{Fleet, HOUR_MS, customer, request};
@@ -96,7 +97,7 @@ async fn a_new_host_catches_up_and_the_status_shows_all_members() {
 async fn a_drained_leader_transfers_leadership_before_it_is_retired() {
     let fleet = Fleet::of(3).await;
     fleet.eventually_voters(3).await;
-    let (leader, name) = (fleet.leader().await, |id: u64| format!("mx{id}"));
+    let (leader, name) = (fleet.leader().await, |id: HostId| format!("mx{id}"));
     let service = |command| request(Command::Host(command));
     let done = Arc::new(AtomicBool::new(false));
     let load: Vec<_> = (1..=3)

@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use mxfleet_cluster::{
-    BlacklistCommand, Command, DomainCommand, MessageKey, ProposeError, RecipientEvent, Request,
+    BlacklistCommand, Command, DomainCommand, HostId, MessageKey, ProposeError, RecipientEvent,
+    Request,
 };
 
 use crate::support::{self, Fleet, HOUR_MS, PATIENCE, customer};
@@ -97,7 +98,7 @@ async fn a_wrong_clock_after_a_restart_does_not_change_the_agreed_time() {
     const DAY_MS: u64 = 24 * HOUR_MS;
     for size in [1, 3] {
         let mut fleet = Fleet::of(size).await;
-        fleet.eventually_voters(usize::try_from(size).unwrap()).await;
+        fleet.eventually_voters(usize::from(size)).await;
         for (wrong, what) in [(10 * DAY_MS, "ahead"), ((9000 * DAY_MS).wrapping_neg(), "behind")] {
             let id = fleet.others(fleet.leader().await).first().copied().unwrap_or(1);
             fleet.stop(id).await;
@@ -120,7 +121,7 @@ async fn a_wrong_clock_after_a_restart_does_not_change_the_agreed_time() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_that_starts_with_a_slow_clock_forgets_no_rejection() {
     const ADDRESS: &str = "nobody@acme.test";
-    let reject = async |fleet: &Fleet, id: u64, sequence: u64, at_ms: u64| {
+    let reject = async |fleet: &Fleet, id: HostId, sequence: u64, at_ms: u64| {
         let message = MessageKey { node: 1, accepted_us: sequence };
         let (address, reply) = (ADDRESS.to_owned(), "550 5.1.1 unknown".to_owned());
         let events = vec![RecipientEvent::Rejected { address, at_ms, reply, message }];

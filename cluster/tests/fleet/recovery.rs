@@ -1,6 +1,6 @@
 //! Damaged files, backups, and the replacement of the certificate authority.
 
-use mxfleet_cluster::{Cluster, Command};
+use mxfleet_cluster::{Cluster, Command, HostId};
 
 use crate::support::{self, Fleet, HOUR_MS, PATIENCE, customer, damage, request};
 
@@ -153,7 +153,7 @@ async fn after_a_replacement_of_the_ca_the_old_key_opens_no_secret() {
     };
     let put = mxfleet_cluster::CertificateCommand::Put(certificate);
     fleet.node(1).propose(request(Command::Certificate(put))).await.unwrap().unwrap();
-    let sealed = |fleet: &Fleet, id: u64| {
+    let sealed = |fleet: &Fleet, id: HostId| {
         fleet.view(id).certificates().iter().next().unwrap().sealed_key.clone()
     };
     let before = sealed(&fleet, 1);

@@ -1,10 +1,10 @@
 //! A fleet whose nodes are upgraded one at a time.
 
-use mxfleet_cluster::{Cluster, JoinError, StartError};
+use mxfleet_cluster::{Cluster, HostId, JoinError, StartError};
 
 use crate::support::{Fleet, HOUR_MS, customer};
 
-async fn upgrade(fleet: &mut Fleet, id: u64) {
+async fn upgrade(fleet: &mut Fleet, id: HostId) {
     fleet.stop(id).await;
     fleet.set_protocol_version(id, 1);
     fleet.start(id).await;

@@ -11,7 +11,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use mxfleet_cluster::{
     CLUSTER_VERSION, Cluster, ClusterConfig, Command, Customer, CustomerCommand, CustomerStatus,
-    MemberRole, Request, State, Status, Token, random_id,
+    HostId, MemberRole, Request, State, Status, Token, random_id,
 };
 use tempfile::TempDir;
 
@@ -58,15 +58,15 @@ async fn await_free(address: SocketAddr) {
 
 pub(crate) struct Fleet {
     dir: TempDir,
-    ports: BTreeMap<u64, Port>,
-    nodes: BTreeMap<u64, Cluster>,
+    ports: BTreeMap<HostId, Port>,
+    nodes: BTreeMap<HostId, Cluster>,
     /// Nodes that support another cluster version than this program.
-    protocol_version: BTreeMap<u64, u16>,
+    protocol_version: BTreeMap<HostId, u16>,
 }
 
 impl Fleet {
     /// Start the nodes `mx1` to `mx<size>`, and wait until they have caught up.
-    pub(crate) async fn of(size: u64) -> Self {
+    pub(crate) async fn of(size: HostId) -> Self {
         Self::with_version(size, CLUSTER_VERSION).await
     }
 
@@ -78,7 +78,7 @@ impl Fleet {
     }
 
     /// As `of`, with nodes that support this cluster version.
-    pub(crate) async fn with_version(size: u64, version: u16) -> Self {
+    pub(crate) async fn with_version(size: HostId, version: u16) -> Self {
         let mut fleet = Self::empty();
         fleet.protocol_version = (1..=size).map(|id| (id, version)).collect();
         Cluster::init(&fleet.config(1), "mx1").unwrap();
@@ -89,7 +89,7 @@ impl Fleet {
         fleet
     }
 
-    pub(crate) fn config(&mut self, id: u64) -> ClusterConfig {
+    pub(crate) fn config(&mut self, id: HostId) -> ClusterConfig {
         let listen = self.ports.entry(id).or_insert_with(Port::reserve).address;
         ClusterConfig {
             dir: self.dir.path().join(format!("mx{id}")),
@@ -104,46 +104,46 @@ impl Fleet {
         }
     }
 
-    pub(crate) fn address(&self, id: u64) -> SocketAddr {
+    pub(crate) fn address(&self, id: HostId) -> SocketAddr {
         self.ports[&id].address
     }
 
-    pub(crate) fn node(&self, id: u64) -> &Cluster {
+    pub(crate) fn node(&self, id: HostId) -> &Cluster {
         &self.nodes[&id]
     }
 
-    pub(crate) fn view(&self, id: u64) -> Arc<State> {
+    pub(crate) fn view(&self, id: HostId) -> Arc<State> {
         self.node(id).view()
     }
 
-    pub(crate) async fn start(&mut self, id: u64) {
+    pub(crate) async fn start(&mut self, id: HostId) {
         let config = self.config(id);
         self.start_with(id, config).await;
     }
 
-    pub(crate) async fn start_with(&mut self, id: u64, config: ClusterConfig) {
+    pub(crate) async fn start_with(&mut self, id: HostId, config: ClusterConfig) {
         await_free(config.listen).await; // a killed node may still have it
         self.nodes.insert(id, Cluster::start(config).await.unwrap());
     }
 
     /// Set the cluster version that a node supports from its next start on.
-    pub(crate) fn set_protocol_version(&mut self, id: u64, version: u16) {
+    pub(crate) fn set_protocol_version(&mut self, id: HostId, version: u16) {
         self.protocol_version.insert(id, version);
     }
 
-    pub(crate) async fn stop(&mut self, id: u64) {
+    pub(crate) async fn stop(&mut self, id: HostId) {
         self.nodes.remove(&id).unwrap().shutdown().await;
         await_free(self.address(id)).await;
     }
 
     /// Stop a node without waiting. Other nodes see a crash.
-    pub(crate) fn kill(&mut self, id: u64) {
+    pub(crate) fn kill(&mut self, id: HostId) {
         let node = self.nodes.remove(&id).unwrap();
         tokio::spawn(async move { node.shutdown().await });
     }
 
     /// Let `mx<id>` join, and wait until it has caught up.
-    pub(crate) async fn join(&mut self, id: u64) {
+    pub(crate) async fn join(&mut self, id: HostId) {
         let name = format!("mx{id}");
         let through = *self.nodes.keys().next_back().unwrap();
         let token = self.node(through).token(&name, HOUR_MS, "ops").await.unwrap();
@@ -151,19 +151,19 @@ impl Fleet {
     }
 
     /// As `join`, through the node at `peer`, which may be in another process.
-    pub(crate) async fn join_through(&mut self, id: u64, peer: SocketAddr, token: &Token) {
+    pub(crate) async fn join_through(&mut self, id: HostId, peer: SocketAddr, token: &Token) {
         let (config, name) = (self.config(id), format!("mx{id}"));
         Cluster::join(&config, &name, peer, token).await.unwrap();
         self.start(id).await;
         tokio::time::timeout(PATIENCE, self.node(id).wait_until_joined()).await.unwrap();
     }
 
-    pub(crate) async fn status(&self, id: u64) -> Status {
+    pub(crate) async fn status(&self, id: HostId) -> Status {
         self.node(id).status().await.unwrap()
     }
 
     /// The ID of the leader.
-    pub(crate) async fn leader(&self) -> u64 {
+    pub(crate) async fn leader(&self) -> HostId {
         let deadline = tokio::time::Instant::now() + PATIENCE;
         loop {
             for id in self.nodes.keys() {
@@ -179,7 +179,7 @@ impl Fleet {
         }
     }
 
-    pub(crate) fn others(&self, than: u64) -> Vec<u64> {
+    pub(crate) fn others(&self, than: HostId) -> Vec<HostId> {
         self.nodes.keys().copied().filter(|id| *id != than).collect()
     }
 

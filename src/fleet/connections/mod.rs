@@ -11,7 +11,7 @@ mod tests;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use mxfleet_cluster::{CONNECTION_REPORTS_MAX, Cluster, Command};
+use mxfleet_cluster::{CONNECTION_REPORTS_MAX, Cluster, Command, HostId};
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
@@ -58,7 +58,7 @@ impl FleetConnections {
         }
     }
 
-    async fn adapt(&self, host: u64, queue: &QueueManager) {
+    async fn adapt(&self, host: HostId, queue: &QueueManager) {
         let step = || {
             let loads = queue.schedule(|schedule| schedule::loads(schedule, Instant::now()));
             self.shares.lock().step(&self.cluster.view(), host, &loads, Instant::now())

@@ -7,7 +7,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use mxfleet_cluster::{ConnectionReport, ConnectionShare, State};
+use mxfleet_cluster::{ConnectionReport, ConnectionShare, HostId, State};
 
 use crate::delivery::schedule::ServerLoad;
 
@@ -76,7 +76,7 @@ impl HostShares {
     pub(super) fn step(
         &mut self,
         view: &State,
-        host: u64,
+        host: HostId,
         loads: &[ServerLoad],
         now: Instant,
     ) -> ShareUpdate {

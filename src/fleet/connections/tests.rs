@@ -1,6 +1,6 @@
 //! Three hosts whose views of the replicated state lag behind, and whose reports are delayed.
 
-use mxfleet_cluster::{ClusterCommand, HostCommand, NewHost, Request};
+use mxfleet_cluster::{ClusterCommand, HostCommand, HostId, NewHost, Request};
 
 use super::*;
 use crate::delivery::schedule::ServerLoad;
@@ -96,7 +96,8 @@ impl World {
 
     fn allowed(&self, at: usize) -> u32 {
         let host = &self.hosts[at];
-        let share = host.view.connections().share(server(), at as u64 + 1, self.limit);
+        let share =
+            host.view.connections().share(server(), HostId::try_from(at + 1).unwrap(), self.limit);
         host.shares.allowed(server(), &share, true).min(self.limit)
     }
 
@@ -135,9 +136,9 @@ impl World {
             };
             let loads = if host.connections + host.queue > 0 { vec![load] } else { Vec::new() };
             let now = self.now + self.elapsed;
-            let step = host.shares.step(&host.view, at as u64 + 1, &loads, now);
+            let step = host.shares.step(&host.view, HostId::try_from(at + 1).unwrap(), &loads, now);
             if !step.reports.is_empty() {
-                let host = at as u64 + 1;
+                let host = HostId::try_from(at + 1).unwrap();
                 self.sent.push(Command::Connections { host, reports: step.reports });
             }
         }
@@ -204,7 +205,7 @@ fn other_hosts_receive_the_connections_of_a_host_that_is_down() {
 #[test]
 fn a_host_without_a_quorum_keeps_its_share_or_uses_one_connection() {
     let world = World::new(2, 0, 1);
-    let allowed = |at: u64, is_current| {
+    let allowed = |at: HostId, is_current| {
         let share = world.state.connections().share(server(), at, 2);
         HostShares::default().allowed(server(), &share, is_current)
     };

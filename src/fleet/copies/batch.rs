@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use mxfleet_cluster::HostId;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
@@ -75,7 +76,7 @@ impl Inner {
     /// Store a copy at a host.
     pub(super) async fn store_at(
         self: &Arc<Self>,
-        holder: u64,
+        holder: HostId,
         message: SentMessage,
         is_at_rest: bool,
         source: Source,
@@ -94,7 +95,7 @@ impl Inner {
         stored.await.unwrap_or_else(stops)
     }
 
-    async fn send_pending(self: Arc<Self>, holder: u64) {
+    async fn send_pending(self: Arc<Self>, holder: HostId) {
         // Let the others add their messages.
         tokio::task::yield_now().await;
         loop {
@@ -120,7 +121,7 @@ impl Inner {
         }
     }
 
-    async fn send_batch(self: Arc<Self>, holder: u64, batch: Vec<Pending>) {
+    async fn send_batch(self: Arc<Self>, holder: HostId, batch: Vec<Pending>) {
         let bytes = batch.iter().map(|pending| pending.message.bytes).sum();
         let (mut messages, mut sources, mut results) = (Vec::new(), Vec::new(), Vec::new());
         for Pending { message, is_at_rest, source, result } in batch {
@@ -150,7 +151,7 @@ impl Inner {
     /// Returns the messages that the host could not store, with the reason.
     async fn send_all(
         &self,
-        holder: u64,
+        holder: HostId,
         call: &Call,
         sources: Vec<Source>,
     ) -> Result<Vec<(EntryId, String)>, String> {

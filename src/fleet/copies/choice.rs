@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use mxfleet_cluster::Host;
+use mxfleet_cluster::HostId;
 use mxfleet_cluster::settings::CopyRule;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -52,7 +53,7 @@ pub(super) fn is_test_due(avoided_for: Duration, has_restarted: bool, has_other:
 impl Inner {
     /// A host in another failure zone, if there is one. Of these the next one after this host,
     /// unless it is short of space or far. Hosts that are avoided are the last resort.
-    pub(super) fn choose_holder(&self, tried: &[u64], rule: CopyRule) -> Option<u64> {
+    pub(super) fn choose_holder(&self, tried: &[HostId], rule: CopyRule) -> Option<HostId> {
         let state = self.cluster.view();
         if state.losses().epoch(self.node).is_some() {
             return None; // the copy would be taken over at once
@@ -63,21 +64,21 @@ impl Inner {
             let is_lost = state.losses().epoch(host.id).is_some();
             host.id != self.node && host.is_in_service() && !is_lost && !tried.contains(&host.id)
         });
-        let fault = |id: u64| avoided.get(&id).map(|avoided| avoided.fault);
+        let fault = |id: HostId| avoided.get(&id).map(|avoided| avoided.fault);
         let is_required = rule == CopyRule::Require;
         let usable = others.filter(|host| is_required || fault(host.id) != Some(Fault::Failed));
         let class =
             |host: &Host| (fault(host.id), host.zone.is_some() && host.zone.as_ref() == own_zone);
         let usable: Vec<&Host> = usable.collect();
         let best = usable.iter().map(|host| class(host)).min()?;
-        let mut equal: Vec<u64> =
+        let mut equal: Vec<HostId> =
             usable.iter().filter(|h| class(h) == best).map(|h| h.id).collect();
         equal.sort_unstable_by_key(|id| (*id < self.node, *id));
         self.fitness.lock().best(&equal)
     }
 
     /// A host has failed to store a copy in time.
-    pub(super) fn avoid(&self, holder: u64, fault: Fault, why: &str) {
+    pub(super) fn avoid(&self, holder: HostId, fault: Fault, why: &str) {
         let (since, process) = (Instant::now(), process_of(self, holder));
         let avoided = Avoided { fault, since, process, is_being_tested: false };
         if self.avoided.lock().insert(holder, avoided).is_none() {
@@ -90,7 +91,7 @@ impl Inner {
     }
 }
 
-fn process_of(inner: &Inner, host: u64) -> Option<u64> {
+fn process_of(inner: &Inner, host: HostId) -> Option<u64> {
     inner.listed.lock().get(&host).map(|listing| listing.process)
 }
 
@@ -117,7 +118,7 @@ pub(super) async fn test_avoided(inner: &Arc<Inner>) {
     }
 }
 
-async fn test(inner: Arc<Inner>, holder: u64) {
+async fn test(inner: Arc<Inner>, holder: HostId) {
     let (text, tail) = mpsc::channel(1);
     let _ = text.try_send(Bytes::from_static(&TEST_TEXT)); // the channel is empty
     drop(text);

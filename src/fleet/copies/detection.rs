@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
-use mxfleet_cluster::settings;
 use mxfleet_cluster::{Host, HostState, LossCommand};
+use mxfleet_cluster::{HostId, settings};
 use tokio::io::AsyncReadExt as _;
 use tokio::net::TcpStream;
 use tokio::time::{interval, timeout};
@@ -27,7 +27,7 @@ const ACTOR: &str = "fleet";
 impl Inner {
     /// As the leader, declare hosts lost that no host can reach.
     pub(super) async fn watch_hosts(&self) {
-        let mut silent_since: HashMap<u64, Instant> = HashMap::new();
+        let mut silent_since: HashMap<HostId, Instant> = HashMap::new();
         let mut checks = interval(CHECK_EVERY);
         loop {
             checks.tick().await;
@@ -61,11 +61,15 @@ impl Inner {
 
     /// Declare a retired host lost if this one has copies of it, and it does not answer. It left
     /// without mail, so a disk has gone back in time or missed their release.
-    pub(super) async fn watch_retired(&self, owner: u16, silent_since: &mut HashMap<u16, Instant>) {
-        let (state, id) = (self.cluster.view(), u64::from(owner));
-        let is_watched = |host: &&Host| has_left(host) && state.losses().epoch(id).is_none();
-        match state.hosts().get(id).filter(is_watched) {
-            Some(host) if self.status_of(id).await.is_none() => {
+    pub(super) async fn watch_retired(
+        &self,
+        owner: HostId,
+        silent_since: &mut HashMap<HostId, Instant>,
+    ) {
+        let state = self.cluster.view();
+        let is_watched = |host: &&Host| has_left(host) && state.losses().epoch(owner).is_none();
+        match state.hosts().get(owner).filter(is_watched) {
+            Some(host) if self.status_of(owner).await.is_none() => {
                 let since = *silent_since.entry(owner).or_insert_with(Instant::now);
                 if since.elapsed() >= state.settings().get(settings::host::LOST_AFTER) {
                     self.declare_lost(&host.name).await;
@@ -99,7 +103,7 @@ impl Inner {
 
     /// Whether the node of a host answers here, or greets on port 25. One that refuses calls does
     /// not count: it may be failing to start, again and again.
-    pub(super) async fn reaches(&self, id: u64) -> bool {
+    pub(super) async fn reaches(&self, id: HostId) -> bool {
         if self.status_of(id).await.is_some() {
             return true;
         }

@@ -13,6 +13,8 @@ use std::path::{Path, PathBuf};
 
 use parking_lot::Mutex;
 
+use mxfleet_cluster::HostId;
+
 use super::entries::{self, BYTES, IdSlot};
 use crate::base::telemetry::metrics::METRICS;
 use crate::spool::EntryId;
@@ -27,7 +29,7 @@ const UNWRITTEN_MAX: usize = 1 << 20;
 pub(super) struct Ended {
     dir: PathBuf,
     /// The ID of this host.
-    writer: u16,
+    writer: HostId,
     file_bytes_max: u64,
     unwritten: Mutex<Vec<EntryId>>,
     /// `None` until the directory was read. Locked before `unwritten`, and during I/O.
@@ -51,7 +53,7 @@ struct Summary {
 
 impl Ended {
     /// The record in `dir`, which is read at its first use.
-    pub(super) fn new(dir: PathBuf, writer: u16, bytes_max: u64) -> Self {
+    pub(super) fn new(dir: PathBuf, writer: HostId, bytes_max: u64) -> Self {
         let file_bytes_max = bytes_max / FILES_MAX as u64;
         Self { dir, writer, file_bytes_max, unwritten: Mutex::default(), files: Mutex::default() }
     }
@@ -96,7 +98,7 @@ impl Ended {
     }
 
     /// Whether a message has ended that `host` accepted in this period. Blocks.
-    pub(super) fn has_any(&self, host: u16, period_us: &Range<u64>) -> bool {
+    pub(super) fn has_any(&self, host: HostId, period_us: &Range<u64>) -> bool {
         let mut has_any = false;
         self.search(period_us, |id, is_valid| {
             has_any |= id.node() == host && is_valid();
@@ -228,7 +230,7 @@ mod tests {
         micros.map(|micros| EntryId::new(micros, 3).unwrap()).collect()
     }
 
-    fn open(dir: &Path, writer: u16) -> Ended {
+    fn open(dir: &Path, writer: HostId) -> Ended {
         Ended::new(dir.to_owned(), writer, (FILES_MAX * 10 * BYTES) as u64)
     }
 

@@ -3,6 +3,8 @@
 //! Each entry is valid by itself, so damage affects no other. The checksum includes the ID of the
 //! host that wrote it, so the entries of another host are invalid.
 
+use mxfleet_cluster::HostId;
+
 use crate::spool::EntryId;
 
 /// The size of an entry: time, host of the queue ID, host that wrote it, and CRC-32.
@@ -20,7 +22,7 @@ pub(super) enum IdSlot {
 }
 
 /// The entry of a queue ID. `writer`: the ID of this host.
-pub(super) fn encode(id: EntryId, writer: u16) -> [u8; BYTES] {
+pub(super) fn encode(id: EntryId, writer: HostId) -> [u8; BYTES] {
     let mut bytes = [0; BYTES];
     bytes[..8].copy_from_slice(&id.micros().to_le_bytes());
     bytes[8..10].copy_from_slice(&id.node().to_le_bytes());
@@ -39,7 +41,7 @@ pub(super) fn peek(bytes: &[u8; BYTES]) -> Option<EntryId> {
 }
 
 /// Check an entry that the host `writer` should have written.
-pub(super) fn decode(bytes: &[u8; BYTES], writer: u16) -> IdSlot {
+pub(super) fn decode(bytes: &[u8; BYTES], writer: HostId) -> IdSlot {
     match peek(bytes) {
         _ if *bytes == [0; BYTES] => IdSlot::Unused,
         Some(id) if encode(id, writer) == *bytes => IdSlot::Valid(id),

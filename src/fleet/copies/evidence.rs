@@ -3,6 +3,7 @@
 //!
 //! **Invariant:** that a host lacks a message is never a reason to delete it elsewhere.
 
+use mxfleet_cluster::HostId;
 use serde::{Deserialize, Serialize};
 
 use crate::delivery::worker::Doubt;
@@ -19,7 +20,7 @@ pub(super) enum Found {
     /// may be missing.
     Doubt,
     /// This host delivers it.
-    Owner(u16),
+    Owner(HostId),
     /// It has ended.
     End,
 }
@@ -30,7 +31,7 @@ pub(super) enum Orphan {
     /// The holder deletes it.
     Release,
     /// The holder keeps it for this host.
-    Assign(u16),
+    Assign(HostId),
     /// The holder delivers it. `is_possible`: it is marked, whatever the holder knows.
     Deliver { is_possible: bool },
     /// Nothing, until a transfer is complete.
@@ -51,9 +52,9 @@ pub(super) fn of_lost_owner(found: Found) -> Orphan {
 /// `has_answered`: whether a host has contributed to `found`.
 pub(super) fn of_this_host(
     found: Found,
-    holder: u16,
+    holder: HostId,
     here: Option<Hold>,
-    has_answered: impl Fn(u16) -> bool,
+    has_answered: impl Fn(HostId) -> bool,
 ) -> Orphan {
     match (found, here) {
         (Found::End, _) => Orphan::Release,
@@ -77,7 +78,7 @@ pub(super) enum Own {
     /// It is deleted.
     Delete,
     /// It becomes a copy for this host, which may have no other.
-    Yield(u16),
+    Yield(HostId),
     /// It is delivered, and marked if `is_possible`.
     Deliver { is_possible: bool },
 }

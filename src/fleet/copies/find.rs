@@ -4,6 +4,7 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use futures_util::future::join_all;
+use mxfleet_cluster::HostId;
 
 use super::Inner;
 use super::evidence::{Activity, Found};
@@ -18,7 +19,7 @@ const IDS_MAX: usize = 50_000;
 pub(super) struct Findings {
     found: HashMap<EntryId, Found>,
     /// The hosts whose answer was needed, and is missing.
-    missing: HashSet<u64>,
+    missing: HashSet<HostId>,
     /// Why hosts that are up have not answered.
     pub(super) failures: Vec<String>,
 }
@@ -29,7 +30,7 @@ impl Findings {
     }
 
     /// Whether a host was asked, and has not answered.
-    pub(super) fn is_missing(&self, host: u64) -> bool {
+    pub(super) fn is_missing(&self, host: HostId) -> bool {
         self.missing.contains(&host)
     }
 
@@ -49,8 +50,8 @@ impl Findings {
 /// are down are left out.
 pub(super) async fn ask(
     inner: &Arc<Inner>,
-    hosts: &[u64],
-    owner: u16,
+    hosts: &[HostId],
+    owner: HostId,
     ids: &[EntryId],
 ) -> Findings {
     let mut findings = Findings::default();
@@ -79,8 +80,8 @@ pub(super) async fn ask(
 
 async fn ask_host(
     inner: &Inner,
-    host: u64,
-    owner: u16,
+    host: HostId,
+    owner: HostId,
     ids: &[EntryId],
 ) -> Result<Vec<(EntryId, Found)>, String> {
     let mut all = Vec::new();
@@ -95,12 +96,12 @@ async fn ask_host(
 /// What this host knows about messages of `owner`.
 pub(super) async fn answer(
     inner: &Arc<Inner>,
-    caller: u16,
-    owner: u16,
+    caller: HostId,
+    owner: HostId,
     ids: Vec<EntryId>,
 ) -> CallAnswer {
     let in_spool = |id: EntryId| match inner.spool.hold_of(id)? {
-        Hold::No | Hold::Operator => Some((id, Found::Owner(inner.number))),
+        Hold::No | Hold::Operator => Some((id, Found::Owner(inner.node))),
         Hold::Copy { owner: of, .. } if of == owner => {
             let mut activity = inner.activity.lock();
             if caller != owner {

@@ -3,6 +3,8 @@
 //! Only large differences count. Among similar hosts, each one has the copies of one other, so that
 //! their messages share calls and syncs.
 
+use mxfleet_cluster::HostId;
+
 use std::collections::{HashMap, VecDeque};
 use std::time::Duration;
 
@@ -15,7 +17,7 @@ const SAMPLES: usize = 30;
 
 /// What recent calls have shown about other hosts, by their ID.
 #[derive(Debug, Default)]
-pub(super) struct Fitness(HashMap<u64, Measured>);
+pub(super) struct Fitness(HashMap<HostId, Measured>);
 
 #[derive(Debug, Default)]
 struct Measured {
@@ -31,7 +33,7 @@ impl Measured {
 
 impl Fitness {
     /// A host has answered after `round_trip`, and has this much room for mail.
-    pub(super) fn record(&mut self, host: u64, room_bytes: u64, round_trip: Duration) {
+    pub(super) fn record(&mut self, host: HostId, room_bytes: u64, round_trip: Duration) {
         let measured = self.0.entry(host).or_default();
         measured.room_bytes = room_bytes;
         measured.round_trips.push_front(round_trip);
@@ -39,9 +41,9 @@ impl Fitness {
     }
 
     /// The best of `hosts`: not short of space, then not far, then the first one.
-    pub(super) fn best(&self, hosts: &[u64]) -> Option<u64> {
-        let room = |host: &u64| Some(self.0.get(host)?.room_bytes);
-        let latency = |host: &u64| self.0.get(host)?.latency();
+    pub(super) fn best(&self, hosts: &[HostId]) -> Option<HostId> {
+        let room = |host: &HostId| Some(self.0.get(host)?.room_bytes);
+        let latency = |host: &HostId| self.0.get(host)?.latency();
         let enough = hosts.iter().filter_map(room).max().unwrap_or(0) / ROOM_FACTOR;
         let roomy = || hosts.iter().filter(|host| room(host).is_none_or(|room| room >= enough));
         let near = roomy().filter_map(latency).min().unwrap_or_default() + FAR;
@@ -54,7 +56,7 @@ mod tests {
     use super::*;
 
     /// The best of the hosts 0, 1, ..., given their room and their latency in milliseconds.
-    fn best(hosts: &[(u64, u64)], samples: usize) -> Option<u64> {
+    fn best(hosts: &[(u64, u64)], samples: usize) -> Option<HostId> {
         let mut fitness = Fitness::default();
         for (host, (room, ms)) in (0..).zip(hosts) {
             (0..samples).for_each(|_| fitness.record(host, *room, Duration::from_millis(*ms)));

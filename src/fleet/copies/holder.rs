@@ -6,7 +6,7 @@ use std::sync::{Arc, Weak};
 use std::time::Instant;
 
 use futures_util::future::BoxFuture;
-use mxfleet_cluster::{PeerHandler, PeerTail};
+use mxfleet_cluster::{HostId, PeerHandler, PeerTail};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -41,7 +41,7 @@ pub(super) struct Holder {
     /// Possible duplicates that are not scheduled yet.
     pub(super) postponed: Mutex<Vec<Postponed>>,
     /// Complete texts of messages that have not been stored yet.
-    pub(super) texts: Mutex<HashMap<(u16, EntryId), Text>>,
+    pub(super) texts: Mutex<HashMap<(HostId, EntryId), Text>>,
     pub(super) text_arrived: Notify,
 }
 
@@ -53,12 +53,11 @@ pub(super) struct Text {
 }
 
 impl PeerHandler for Holder {
-    fn answer<'a>(&'a self, from: u64, body: Vec<u8>, tail: PeerTail) -> BoxFuture<'a, Vec<u8>> {
+    fn answer<'a>(&'a self, from: HostId, body: Vec<u8>, tail: PeerTail) -> BoxFuture<'a, Vec<u8>> {
         Box::pin(async move {
-            let reply = match (u16::try_from(from), self.this.upgrade()) {
-                (Ok(owner), Some(this)) => this.reply(owner, &body, Texts::new(tail)).await,
-                (Err(error), _) => Err(error.to_string()),
-                (_, None) => Err("the node stops".to_owned()),
+            let reply = match self.this.upgrade() {
+                Some(this) => this.reply(from, &body, Texts::new(tail)).await,
+                None => Err("the node stops".to_owned()),
             };
             let reply = reply.unwrap_or_else(|why| {
                 METRICS.message_copies_total.with_label_values(&["refused"]).inc();
@@ -98,7 +97,7 @@ impl Holder {
 
     pub(super) async fn reply(
         self: Arc<Self>,
-        owner: u16,
+        owner: HostId,
         body: &[u8],
         texts: Texts,
     ) -> Result<CallAnswer, String> {
@@ -148,23 +147,23 @@ impl Holder {
         }
     }
 
-    async fn test(&self, owner: u16, texts: Texts) -> Result<CallAnswer, String> {
+    async fn test(&self, owner: HostId, texts: Texts) -> Result<CallAnswer, String> {
         texts.skip().await;
         self.check_ready(owner)?;
         self.spool().test_disk().await.map(|()| CallAnswer::Done).map_err(|error| error.to_string())
     }
 
     /// The messages of `owner` of which this host has a copy, in order.
-    pub(super) fn copies_of(&self, owner: u16) -> Vec<EntryId> {
+    pub(super) fn copies_of(&self, owner: HostId) -> Vec<EntryId> {
         let copies = self.spool().with_hold(|hold| hold.owner() == Some(owner));
         copies.into_iter().map(|(id, _)| id).collect()
     }
 
-    pub(super) fn is_copy_of(&self, owner: u16, id: EntryId) -> bool {
+    pub(super) fn is_copy_of(&self, owner: HostId, id: EntryId) -> bool {
         self.spool().hold_of(id).and_then(Hold::owner) == Some(owner)
     }
 
-    async fn list(&self, owner: u16, after: Option<EntryId>) -> Result<CallAnswer, String> {
+    async fn list(&self, owner: HostId, after: Option<EntryId>) -> Result<CallAnswer, String> {
         if after.is_none() {
             // Copies may be changing their owner. The list is valid on a full disk, too.
             let _ = self.spool().flush().await;
@@ -180,7 +179,7 @@ impl Holder {
         Ok(CallAnswer::Listed { copies: page.filter(|copy| copy.open > 0).collect() })
     }
 
-    fn activate(&self, owner: u16, ids: Vec<EntryId>) -> Result<CallAnswer, String> {
+    fn activate(&self, owner: HostId, ids: Vec<EntryId>) -> Result<CallAnswer, String> {
         // The owner may not know yet that its messages were taken over.
         self.check_not_lost(owner)?;
         let (ids, missing): (Vec<_>, Vec<_>) =
@@ -189,7 +188,7 @@ impl Holder {
         Ok(CallAnswer::Missing { missing, queued: 0 })
     }
 
-    pub(super) fn update(&self, owner: u16, message: Waiting) {
+    pub(super) fn update(&self, owner: HostId, message: Waiting) {
         let Waiting { id, held, states } = message;
         self.spool().update_copy(id, Some(owner), &states, Hold::Copy { owner, held });
         self.settle(id);
@@ -198,7 +197,7 @@ impl Holder {
 
     async fn release_all(
         &self,
-        owner: u16,
+        owner: HostId,
         surplus: Vec<EntryId>,
         ended: Vec<EntryId>,
     ) -> Result<CallAnswer, String> {
@@ -212,11 +211,11 @@ impl Holder {
     }
 
     /// Record the ends of messages, and delete their copies.
-    pub(super) fn release_ended(&self, owner: u16, ids: Vec<EntryId>) {
+    pub(super) fn release_ended(&self, owner: HostId, ids: Vec<EntryId>) {
         self.inner.ended.add(|| ids).into_iter().for_each(|id| self.release(owner, id));
     }
 
-    fn release(&self, owner: u16, id: EntryId) {
+    fn release(&self, owner: HostId, id: EntryId) {
         if self.is_copy_of(owner, id) {
             self.spool().release_copy(id, owner);
             self.settle(id);
@@ -227,18 +226,18 @@ impl Holder {
     /// Deliver messages that their owner has lost.
     async fn rescue(
         self: Arc<Self>,
-        owner: u16,
+        owner: HostId,
         ids: Vec<EntryId>,
         is_possible: bool,
     ) -> Result<CallAnswer, String> {
         let _turn = self.taking_over.lock().await;
-        self.check_not_lost(self.inner.number)?; // others would not find the messages here
+        self.check_not_lost(self.inner.node)?; // others would not find the messages here
         self.deliver(owner, ids.into_iter().map(|id| (id, is_possible)).collect()).await;
         Ok(CallAnswer::Done)
     }
 
     /// Hold copies of `former` for another owner.
-    pub(super) fn assign(&self, former: u16, owner: u16, ids: Vec<EntryId>) {
+    pub(super) fn assign(&self, former: HostId, owner: HostId, ids: Vec<EntryId>) {
         for id in ids {
             if let Some(hold) = self.spool().hold_of(id).filter(|hold| hold.owner() == Some(former))
             {
@@ -262,8 +261,7 @@ impl Holder {
         was_active
     }
 
-    pub(super) fn check_not_lost(&self, host: u16) -> Result<(), String> {
-        let host = u64::from(host);
+    pub(super) fn check_not_lost(&self, host: HostId) -> Result<(), String> {
         match self.inner.cluster.view().losses().epoch(host) {
             Some(_) => Err(format!("the fleet has declared {} lost", self.inner.name_of(host))),
             None => Ok(()),

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use mxfleet_cluster::settings::{self, CopyRule};
-use mxfleet_cluster::{Host, LossCommand, State};
+use mxfleet_cluster::{Host, HostId, LossCommand, State};
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -45,15 +45,10 @@ impl Inner {
     /// Why others may have taken over messages in this spool: this host is lost, or it has the disk
     /// of one that was removed.
     pub(super) fn loss(&self, state: &State) -> Option<Loss> {
-        let own = u16::try_from(self.node).ok();
-        let removed = self
-            .former
-            .iter()
-            .copied()
-            .filter(|host| state.hosts().get(u64::from(*host)).is_none());
-        own.into_iter()
+        let removed = self.former.iter().copied().filter(|host| state.hosts().get(*host).is_none());
+        std::iter::once(self.node)
             .chain(removed)
-            .find_map(|host| state.loss(u64::from(host)).map(|epoch| Loss { host, epoch }))
+            .find_map(|host| state.loss(host).map(|epoch| Loss { host, epoch }))
     }
 }
 
@@ -120,7 +115,7 @@ async fn act(inner: &Arc<Inner>, queue: &QueueManager, contact: Contact) {
         }
         Duty::Ask(loss) => {
             // Others take over only the mail that a removed host left on this disk.
-            if u64::from(loss.host) == inner.node {
+            if loss.host == inner.node {
                 let ids = inner.ledger.lock().held_by(|_| true);
                 suspend(inner, queue, ids).await;
             }
@@ -183,9 +178,10 @@ async fn give_up_taken_over(
             && !has_left(host)
             && state.losses().epoch(host.id).is_none_or(|since| since > epoch)
     };
-    let hosts: Vec<u64> = state.hosts().iter().filter(may_have_taken_over).map(|h| h.id).collect();
+    let hosts: Vec<HostId> =
+        state.hosts().iter().filter(may_have_taken_over).map(|h| h.id).collect();
     let mut is_complete = true;
-    let mut require = |host: u64, answer: Result<(), String>| {
+    let mut require = |host: HostId, answer: Result<(), String>| {
         is_complete &= answer.is_ok();
         let name = inner.name_of(host);
         let why = |why| format!("{name} may have taken over messages, and does not answer: {why}");
@@ -222,9 +218,9 @@ async fn give_up_taken_over(
 /// Return to the fleet, which has taken over `count` messages.
 async fn rejoin(inner: &Inner, loss: Loss, count: usize) {
     let name = inner.name_of(inner.node);
-    let command = match u64::from(loss.host) == inner.node {
+    let command = match loss.host == inner.node {
         true => LossCommand::Return { name, epoch: loss.epoch },
-        false => LossCommand::Succeed { name, removed: u64::from(loss.host) },
+        false => LossCommand::Succeed { name, removed: loss.host },
     };
     match inner.cluster.change(ACTOR, wall_ms(), command).await {
         Ok(Ok(_)) => {

@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::time::{Duration, Instant};
 
+use mxfleet_cluster::HostId;
+
 use crate::spool::EntryId;
 
 /// A message counts as active until it was not delivered for this long. By then the spool has
@@ -13,7 +15,7 @@ pub(super) const SETTLED_AFTER: Duration = Duration::from_secs(1);
 #[derive(Debug, Default)]
 pub(super) struct Ledger {
     /// By the ID of the holder.
-    holders: BTreeMap<u64, AtHolder>,
+    holders: BTreeMap<HostId, AtHolder>,
     /// Messages that are being delivered, or are about to be, and when they last were. If this host
     /// is lost now, a recipient may receive them twice.
     active: HashMap<EntryId, Instant>,
@@ -85,7 +87,7 @@ impl AtHolder {
 
 impl Ledger {
     /// A host has stored a copy. `active`: the time, if it considers the message active.
-    pub(super) fn add(&mut self, holder: u64, id: EntryId, active: Option<Instant>) {
+    pub(super) fn add(&mut self, holder: HostId, id: EntryId, active: Option<Instant>) {
         self.uncopied.remove(&id);
         let Some(now) = active else {
             let at = self.holders.entry(holder).or_default();
@@ -101,7 +103,7 @@ impl Ledger {
     }
 
     /// A host has listed a copy. If it is new to the ledger, its state there is unknown.
-    pub(super) fn add_listed(&mut self, holder: u64, id: EntryId) {
+    pub(super) fn add_listed(&mut self, holder: HostId, id: EntryId) {
         let at = self.holders.entry(holder).or_default();
         if !at.released.contains_key(&id) && at.held.insert(id) {
             let is_active = self.active.contains_key(&id);
@@ -115,12 +117,12 @@ impl Ledger {
     }
 
     /// A host should delete a copy that it has, or may have.
-    pub(super) fn release(&mut self, holder: u64, id: EntryId, why: Release) {
+    pub(super) fn release(&mut self, holder: HostId, id: EntryId, why: Release) {
         self.holders.entry(holder).or_default().release(id, why);
     }
 
     /// A message has ended. The `witness` learns of it if no holder does.
-    pub(super) fn finish(&mut self, id: EntryId, witness: Option<u64>) {
+    pub(super) fn finish(&mut self, id: EntryId, witness: Option<HostId>) {
         self.active.remove(&id);
         self.uncopied.remove(&id);
         let mut is_witnessed = false;
@@ -134,7 +136,7 @@ impl Ledger {
     }
 
     /// A message has left this host without an end. Returns its holders, which are forgotten.
-    pub(super) fn depart(&mut self, id: EntryId) -> Vec<u64> {
+    pub(super) fn depart(&mut self, id: EntryId) -> Vec<HostId> {
         self.active.remove(&id);
         self.uncopied.remove(&id);
         self.holders
@@ -189,7 +191,7 @@ impl Ledger {
     }
 
     /// The same for all copies on a host, which may have restarted.
-    pub(super) fn outdate_all(&mut self, holder: u64) {
+    pub(super) fn outdate_all(&mut self, holder: HostId) {
         if let Some(at) = self.holders.get_mut(&holder) {
             at.outdated.extend(at.held.iter().filter(|id| !self.active.contains_key(id)));
         }
@@ -207,17 +209,17 @@ impl Ledger {
     }
 
     /// The hosts with a copy of a message.
-    pub(super) fn holders(&self, id: EntryId) -> Vec<u64> {
+    pub(super) fn holders(&self, id: EntryId) -> Vec<HostId> {
         self.hosts_where(|at| at.held.contains(&id))
     }
 
     /// Whether a host has a copy of a message, or has not confirmed that it has deleted it.
-    pub(super) fn may_hold(&self, holder: u64, id: EntryId) -> bool {
+    pub(super) fn may_hold(&self, holder: HostId, id: EntryId) -> bool {
         self.holders.get(&holder).is_some_and(|at| at.may_hold(id))
     }
 
     /// The hosts that do not answer.
-    pub(super) fn silent(&self) -> Vec<u64> {
+    pub(super) fn silent(&self) -> Vec<HostId> {
         self.hosts_where(|at| at.is_silent)
     }
 
@@ -227,13 +229,13 @@ impl Ledger {
     }
 
     /// The hosts with copies.
-    pub(super) fn hosts(&self) -> Vec<u64> {
+    pub(super) fn hosts(&self) -> Vec<HostId> {
         self.hosts_where(|at| !at.held.is_empty())
     }
 
     /// The hosts that have something to learn, or may answer again. States count only
     /// `with_states`.
-    pub(super) fn uninformed(&self, with_states: bool) -> Vec<u64> {
+    pub(super) fn uninformed(&self, with_states: bool) -> Vec<HostId> {
         self.hosts_where(|at| {
             !at.unannounced.is_empty()
                 || !at.released.is_empty()
@@ -242,7 +244,7 @@ impl Ledger {
         })
     }
 
-    fn hosts_where(&self, is_meant: impl Fn(&AtHolder) -> bool) -> Vec<u64> {
+    fn hosts_where(&self, is_meant: impl Fn(&AtHolder) -> bool) -> Vec<HostId> {
         self.holders.iter().filter(|(_, at)| is_meant(at)).map(|(holder, _)| *holder).collect()
     }
 
@@ -252,26 +254,31 @@ impl Ledger {
     }
 
     /// Messages whose only copies are on such hosts.
-    pub(super) fn held_by(&self, is_meant: impl Fn(u64) -> bool) -> Vec<EntryId> {
-        let others: HashSet<u64> = self.holders.keys().copied().filter(|h| !is_meant(*h)).collect();
+    pub(super) fn held_by(&self, is_meant: impl Fn(HostId) -> bool) -> Vec<EntryId> {
+        let others: HashSet<HostId> =
+            self.holders.keys().copied().filter(|h| !is_meant(*h)).collect();
         let meant = self.holders.iter().filter(|(holder, _)| is_meant(**holder));
         let ids = meant.flat_map(|(_, at)| at.held.iter().copied());
         ids.filter(|id| !self.is_held(*id, &others)).collect()
     }
 
     /// Those of `ids` that need a copy and have none on these hosts.
-    pub(super) fn missing(&self, ids: &[EntryId], hosts: &HashSet<u64>) -> Vec<EntryId> {
+    pub(super) fn missing(&self, ids: &[EntryId], hosts: &HashSet<HostId>) -> Vec<EntryId> {
         let is_missing = |id: &EntryId| !self.exempt.contains(id) && !self.is_held(*id, hosts);
         ids.iter().copied().filter(is_missing).collect()
     }
 
-    fn is_held(&self, id: EntryId, hosts: &HashSet<u64>) -> bool {
+    fn is_held(&self, id: EntryId, hosts: &HashSet<HostId>) -> bool {
         hosts.iter().any(|host| self.holders.get(host).is_some_and(|at| at.held.contains(&id)))
     }
 
     /// Release copies on other hosts than these, if these have one, too. Copies on a host that
     /// `leaves` and cannot be replaced are released nevertheless.
-    pub(super) fn release_others(&mut self, hosts: &HashSet<u64>, leaves: impl Fn(u64) -> bool) {
+    pub(super) fn release_others(
+        &mut self,
+        hosts: &HashSet<HostId>,
+        leaves: impl Fn(HostId) -> bool,
+    ) {
         for holder in self.hosts().into_iter().filter(|holder| !hosts.contains(holder)) {
             let is_last = leaves(holder);
             for id in self.held_at(holder) {
@@ -284,7 +291,7 @@ impl Ledger {
 
     /// At most `most` messages of which a host must learn that they are active; `None` if it need
     /// not be called. A silent one is called even without any.
-    pub(super) fn unannounced(&self, holder: u64, most: usize) -> Option<Vec<EntryId>> {
+    pub(super) fn unannounced(&self, holder: HostId, most: usize) -> Option<Vec<EntryId>> {
         let at = self.holders.get(&holder).filter(|at| at.is_silent || !at.unannounced.is_empty());
         Some(at?.unannounced.iter().copied().take(most).collect())
     }
@@ -311,12 +318,17 @@ impl Ledger {
     }
 
     /// Whether deliveries may be waiting for a host.
-    pub(super) fn is_awaited(&self, holder: u64) -> bool {
+    pub(super) fn is_awaited(&self, holder: HostId) -> bool {
         self.holders.get(&holder).is_some_and(|at| !at.is_silent && !at.unannounced.is_empty())
     }
 
     /// Note whether a host has answered in time. If not, the `witness` learns of its ends.
-    pub(super) fn note_answer(&mut self, holder: u64, is_in_time: bool, witness: Option<u64>) {
+    pub(super) fn note_answer(
+        &mut self,
+        holder: HostId,
+        is_in_time: bool,
+        witness: Option<HostId>,
+    ) {
         let Some(at) = self.holders.get_mut(&holder) else { return };
         at.is_silent = !is_in_time;
         if let Some(witness) = witness {
@@ -326,7 +338,7 @@ impl Ledger {
     }
 
     /// A host has learned that these messages are active.
-    pub(super) fn announced(&mut self, holder: u64, ids: &[EntryId]) {
+    pub(super) fn announced(&mut self, holder: HostId, ids: &[EntryId]) {
         if let Some(at) = self.holders.get_mut(&holder) {
             for id in ids {
                 at.unannounced.remove(id);
@@ -336,7 +348,7 @@ impl Ledger {
 
     /// At most `most` messages whose state a host lacks. If it does not receive them, call
     /// [`Ledger::outdate`].
-    pub(super) fn take_outdated(&mut self, holder: u64, most: usize) -> Vec<EntryId> {
+    pub(super) fn take_outdated(&mut self, holder: HostId, most: usize) -> Vec<EntryId> {
         let Some(at) = self.holders.get_mut(&holder) else { return Vec::new() };
         let ids = at.outdated.extract_if(|_| true).take(most).collect();
         if at.outdated.is_empty() {
@@ -346,7 +358,7 @@ impl Ledger {
     }
 
     /// At most `most` copies that a host should delete: surplus ones, and those of ended messages.
-    pub(super) fn released(&self, holder: u64, most: usize) -> (Vec<EntryId>, Vec<EntryId>) {
+    pub(super) fn released(&self, holder: HostId, most: usize) -> (Vec<EntryId>, Vec<EntryId>) {
         let released = self.holders.get(&holder).into_iter().flat_map(|at| &at.released);
         let (mut surplus, mut ended) = (Vec::new(), Vec::new());
         for (id, why) in released.take(most) {
@@ -359,12 +371,12 @@ impl Ledger {
     }
 
     /// The copies that a host has.
-    pub(super) fn held_at(&self, holder: u64) -> HashSet<EntryId> {
+    pub(super) fn held_at(&self, holder: HostId) -> HashSet<EntryId> {
         self.holders.get(&holder).map(|at| at.held.clone()).unwrap_or_default()
     }
 
     /// A host has lost these copies.
-    pub(super) fn remove(&mut self, holder: u64, ids: impl Iterator<Item = EntryId>) {
+    pub(super) fn remove(&mut self, holder: HostId, ids: impl Iterator<Item = EntryId>) {
         if let Some(at) = self.holders.get_mut(&holder) {
             for id in ids {
                 at.remove(id);
@@ -373,7 +385,7 @@ impl Ledger {
     }
 
     /// A host has deleted these copies for this reason.
-    pub(super) fn confirm(&mut self, holder: u64, ids: &[EntryId], why: Release) {
+    pub(super) fn confirm(&mut self, holder: HostId, ids: &[EntryId], why: Release) {
         let Some(at) = self.holders.get_mut(&holder) else { return };
         for id in ids {
             match at.released.get(id) {
@@ -387,7 +399,7 @@ impl Ledger {
     }
 
     /// A host has left the fleet with its copies.
-    pub(super) fn forget(&mut self, is_gone: impl Fn(u64) -> bool) {
+    pub(super) fn forget(&mut self, is_gone: impl Fn(HostId) -> bool) {
         self.holders.retain(|holder, _| !is_gone(*holder));
     }
 }

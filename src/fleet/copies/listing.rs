@@ -5,6 +5,7 @@ use std::sync::Arc;
 use super::messages::{Call, CallAnswer, Listed};
 use super::verify::Reports;
 use super::{Inner, orphans};
+use mxfleet_cluster::HostId;
 
 /// The state of a host when its copies were listed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -18,7 +19,7 @@ pub(super) struct Listing {
 /// messages of the last process.
 pub(super) async fn list(
     inner: &Arc<Inner>,
-    holder: u64,
+    holder: HostId,
     mut reports: Option<&mut Reports>,
 ) -> Result<(), String> {
     let (mut after, mut known) = (None, inner.ledger.lock().held_at(holder));

@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use mxfleet_cluster::{Cluster, Topic};
+use mxfleet_cluster::{Cluster, HostId, Topic};
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 
@@ -37,16 +37,16 @@ pub(super) enum Call {
     /// No host has these messages: deliver them. `is_possible`: they may have been delivered.
     Deliver { ids: Vec<EntryId>, is_possible: bool },
     /// These messages belong to another host now: keep the copies for it.
-    Assign { to: u16, ids: Vec<EntryId> },
+    Assign { to: HostId, ids: Vec<EntryId> },
     /// These messages are yours, and the caller has their copies. Which do you lack?
     HandOver { messages: Vec<Waiting> },
     /// Which copies of the caller's messages do you have, after this one?
     List { after: Option<EntryId> },
     /// Take over your copies of `host`, which was lost in this epoch. The caller has the disk of
     /// that host (`is_owner`), or takes over its own copies next.
-    TakeOver { host: u16, epoch: u64, is_owner: bool },
+    TakeOver { host: HostId, epoch: u64, is_owner: bool },
     /// What do you know about these messages of `owner`?
-    Find { owner: u16, ids: Vec<EntryId> },
+    Find { owner: HostId, ids: Vec<EntryId> },
     /// Has a message ended that the caller accepted in this period?
     HasEnded { period_us: Range<u64> },
     /// Which of your messages lack a copy, and what have you taken over recently?
@@ -54,7 +54,7 @@ pub(super) enum Call {
     /// How many messages do only you have?
     Exposure,
     /// Can you reach this host?
-    Reach { host: u64 },
+    Reach { host: HostId },
 }
 
 /// A message to copy.
@@ -95,7 +95,7 @@ pub(super) struct Status {
     /// Changes when it has copies of which their owner does not know.
     pub(super) version: u64,
     /// The hosts whose copies it has compared with its queue, with their `process` at that time.
-    pub(super) listed: Vec<(u64, u64)>,
+    pub(super) listed: Vec<(HostId, u64)>,
     /// Free space for mail.
     pub(super) room_bytes: u64,
     /// The number of its messages that lack a copy.
@@ -147,7 +147,7 @@ impl Call {
     pub(super) async fn send(
         &self,
         cluster: &Cluster,
-        host: u64,
+        host: HostId,
         texts: Option<mpsc::Receiver<Bytes>>,
     ) -> Result<CallAnswer, String> {
         let call = serde_json::to_vec(self).map_err(|error| error.to_string())?;

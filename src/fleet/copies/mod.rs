@@ -53,7 +53,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use mxfleet_cluster::settings::{self, CopyRule};
-use mxfleet_cluster::{Cluster, Host, HostState, Presence, Topic};
+use mxfleet_cluster::{Cluster, Host, HostId, HostState, Presence, Topic};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::timeout;
@@ -102,7 +102,7 @@ pub struct Parts {
     /// This host's messages, and the copies of others. It must not have assigned an ID yet.
     pub spool: Spool,
     /// The ID of this host.
-    pub node: u16,
+    pub node: HostId,
     /// For the records that must survive a restart.
     pub dir: PathBuf,
     /// The limit `ended_bytes_max`.
@@ -112,9 +112,8 @@ pub struct Parts {
 struct Inner {
     cluster: Cluster,
     spool: Spool,
-    /// The ID of this host, as the cluster and as the spool have it.
-    node: u64,
-    number: u16,
+    /// The ID of this host.
+    node: HostId,
     /// A random number, by which other hosts notice a restart. It also changes when this host no
     /// longer knows which of its copies are active.
     process: AtomicU64,
@@ -126,7 +125,7 @@ struct Inner {
     sending: Mutex<Sending>,
     ledger: Mutex<Ledger>,
     /// The hosts whose copies are in the ledger.
-    listed: Mutex<HashMap<u64, Listing>>,
+    listed: Mutex<HashMap<HostId, Listing>>,
     /// The last review has compared the copies of all hosts that answered.
     is_reviewed: AtomicBool,
     /// No host answered in the last review, and this one had no quorum.
@@ -140,13 +139,13 @@ struct Inner {
     /// A holder has learned of deliveries, or has failed to.
     announced: Notify,
     /// Copies that wait for the next call to their holder.
-    outgoing: Mutex<HashMap<u64, Outgoing>>,
+    outgoing: Mutex<HashMap<HostId, Outgoing>>,
     /// Limits the large messages that are sent while they arrive. Raft shares the connection.
     streams: Arc<Semaphore>,
     /// The free space and the latency of other hosts.
     fitness: Mutex<Fitness>,
     /// Hosts that failed or were slow.
-    avoided: Mutex<HashMap<u64, Avoided>>,
+    avoided: Mutex<HashMap<HostId, Avoided>>,
     /// Messages in the spool that another host may deliver.
     waiting: Mutex<HashSet<EntryId>>,
     /// Set after `spool.isolation_wait` without contact to the fleet: the messages marked since.
@@ -157,7 +156,7 @@ struct Inner {
     /// What this host has taken over recently, the newest first.
     takeovers: Mutex<Vec<Takeover>>,
     /// The removed hosts that had this disk before.
-    former: BTreeSet<u16>,
+    former: BTreeSet<HostId>,
 }
 
 impl Copies {
@@ -167,8 +166,8 @@ impl Copies {
     }
 
     /// `newest_us`: the time of the newest message on the disk. `writers`: the hosts that wrote it.
-    fn open(parts: Parts, newest_us: u64, writers: &BTreeSet<u16>) -> Self {
-        let Parts { cluster, spool, node: number, dir, ended_bytes_max } = parts;
+    fn open(parts: Parts, newest_us: u64, writers: &BTreeSet<HostId>) -> Self {
+        let Parts { cluster, spool, node, dir, ended_bytes_max } = parts;
         // An alert needs the value before the first increase.
         METRICS.message_copies_total.with_label_values(&["possible_duplicate"]);
         let records = Records { dir: dir.clone() };
@@ -176,22 +175,21 @@ impl Copies {
             tracing::warn!(%error, "cannot read the list of recent takeovers");
             Vec::new()
         });
-        let (sending, interrupted) = Sending::open(&dir, number);
+        let (sending, interrupted) = Sending::open(&dir, node);
         let gap_us = newest_us..spool.newest_id_time().us + 1;
         let restart = Restart::new(records.clone(), interrupted, gap_us);
         let (ended, last_ends) =
-            (Ended::new(dir.join("ended"), number, ended_bytes_max), spool.take_ended());
+            (Ended::new(dir.join("ended"), node, ended_bytes_max), spool.take_ended());
         if !restart.was_clean() {
             ended.add(|| last_ends);
         }
         let copies = spool.with_hold(Hold::is_copy).into_iter();
         let inner = Arc::new(Inner {
-            former: former_hosts(&cluster, &records, number, writers),
+            former: former_hosts(&cluster, &records, node, writers),
             activity: Mutex::new(copies.map(|(id, _)| (id, Activity::Unreported)).collect()),
             cluster,
             spool,
-            node: u64::from(number),
-            number,
+            node,
             process: AtomicU64::new(random_u64()),
             version: AtomicU64::new(0),
             records,
@@ -294,9 +292,9 @@ impl Copies {
 fn former_hosts(
     cluster: &Cluster,
     records: &Records,
-    node: u16,
-    writers: &BTreeSet<u16>,
-) -> BTreeSet<u16> {
+    node: HostId,
+    writers: &BTreeSet<HostId>,
+) -> BTreeSet<HostId> {
     let state = cluster.view();
     let mut former = records.former().unwrap_or_else(|error| {
         tracing::error!(%error, "cannot read which hosts had this disk before");
@@ -304,9 +302,7 @@ fn former_hosts(
     });
     former.extend(writers);
     // A disk from another fleet may have the number of a host that has not been removed.
-    former.retain(|host| {
-        *host < node && state.hosts().presence(u64::from(*host)) == Presence::RemovedLost
-    });
+    former.retain(|host| *host < node && state.hosts().presence(*host) == Presence::RemovedLost);
     if !former.is_empty()
         && let Err(error) = records.write_former(&former)
     {
@@ -336,7 +332,7 @@ impl Inner {
     }
 
     /// The host that records the ends of which no holder learns. So each end is on two disks.
-    fn witness(&self) -> Option<u64> {
+    fn witness(&self) -> Option<HostId> {
         let silent = self.ledger.lock().silent();
         self.choose_holder(&silent, CopyRule::Prefer)
     }
@@ -356,24 +352,24 @@ impl Inner {
     }
 
     /// List the copies on a host in the next review.
-    fn list_again(&self, holder: u64) {
+    fn list_again(&self, holder: HostId) {
         self.listed.lock().entry(holder).and_modify(|listing| listing.version = None);
     }
 
     /// The other hosts, except those that are lost or may be switched off.
-    fn others(&self) -> Vec<u64> {
+    fn others(&self) -> Vec<HostId> {
         let state = self.cluster.view();
         let ids = state.hosts().iter().filter(|host| !has_left(host)).map(|host| host.id);
         ids.filter(|id| *id != self.node && state.losses().epoch(*id).is_none()).collect()
     }
 
     /// The name of a host, or its ID if it was removed.
-    fn name_of(&self, id: u64) -> String {
+    fn name_of(&self, id: HostId) -> String {
         let name = self.cluster.view().hosts().get(id).map(|host| host.name.clone());
         name.unwrap_or_else(|| format!("host {id}"))
     }
 
-    async fn ask(&self, holder: u64, call: &Call) -> Result<CallAnswer, String> {
+    async fn ask(&self, holder: HostId, call: &Call) -> Result<CallAnswer, String> {
         timeout(TIMEOUT, call.send(&self.cluster, holder, None)).await.map_err(|_| "timeout")?
     }
 }

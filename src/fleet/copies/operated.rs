@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use mxfleet_cluster::HostId;
 use tokio::time::timeout;
 
 use super::evidence::Found;
@@ -30,7 +31,7 @@ impl Copies {
     }
 
     /// `silent`: the hosts that have not answered, and are not called again.
-    async fn confirm_part(&self, ids: &[EntryId], silent: &mut Vec<u64>) -> u64 {
+    async fn confirm_part(&self, ids: &[EntryId], silent: &mut Vec<HostId>) -> u64 {
         let inner = &self.inner;
         let with = |hold| ids.iter().copied().filter(move |id| inner.spool.hold_of(*id) == hold);
         let ended = find::in_record(inner, with(None).collect()).await.into_iter();
@@ -39,7 +40,7 @@ impl Copies {
             released: with(Some(Hold::No)).collect(),
             ended: ended.filter(|(_, found)| *found == Found::End).map(|(id, _)| id).collect(),
         };
-        let may_have = |host: u64, id: EntryId| {
+        let may_have = |host: HostId, id: EntryId| {
             let is_unlisted =
                 inner.restart.is_older(id) && !inner.listed.lock().contains_key(&host);
             is_unlisted || inner.ledger.lock().may_hold(host, id)
@@ -61,7 +62,7 @@ impl Holder {
     /// Answer `Call::Operated`.
     pub(super) async fn operated(
         &self,
-        owner: u16,
+        owner: HostId,
         [held, released, ended]: [Vec<EntryId>; 3],
     ) -> Result<CallAnswer, String> {
         self.check_not_lost(owner)?;

@@ -4,6 +4,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use mxfleet_cluster::HostId;
+
 use super::evidence::{self, Orphan};
 use super::ledger::Release;
 use super::messages::{Call, IDS_MAX};
@@ -13,21 +15,20 @@ use crate::spool::EntryId;
 /// Decide about copies at `holder`. After an error, this must be repeated.
 pub(super) async fn resolve(
     inner: &Arc<Inner>,
-    holder: u64,
+    holder: HostId,
     ids: &[EntryId],
 ) -> Result<(), String> {
-    let number = u16::try_from(holder).map_err(|error| error.to_string())?;
     let others = inner.others();
-    let findings = find::ask(inner, &others, inner.number, ids).await;
+    let findings = find::ask(inner, &others, inner.node, ids).await;
     if let Some(why) = findings.failures.first() {
         return Err(why.clone());
     }
-    let has_answered =
-        |host: u16| others.contains(&u64::from(host)) && !findings.is_missing(u64::from(host));
+    let has_answered = |host: HostId| others.contains(&host) && !findings.is_missing(host);
     let is_complete = findings.is_complete();
-    let (mut assigned, mut lost) = (BTreeMap::<u16, Vec<EntryId>>::new(), [Vec::new(), Vec::new()]);
+    let (mut assigned, mut lost) =
+        (BTreeMap::<HostId, Vec<EntryId>>::new(), [Vec::new(), Vec::new()]);
     for id in ids.iter().copied().filter(|id| !inner.spool.owns(*id)) {
-        match evidence::of_this_host(findings.of(id), number, inner.spool.hold_of(id), has_answered)
+        match evidence::of_this_host(findings.of(id), holder, inner.spool.hold_of(id), has_answered)
         {
             Orphan::Release => inner.ledger.lock().release(holder, id, Release::Ended),
             Orphan::Assign(owner) => assigned.entry(owner).or_default().push(id),
@@ -52,7 +53,7 @@ pub(super) async fn resolve(
 }
 
 /// Log the messages that this host has lost.
-fn report(inner: &Inner, holder: u64, lost: &[EntryId]) {
+fn report(inner: &Inner, holder: HostId, lost: &[EntryId]) {
     if lost.is_empty() {
         return;
     }

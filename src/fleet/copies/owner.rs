@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use futures_util::future::BoxFuture;
+use mxfleet_cluster::HostId;
 use mxfleet_cluster::State;
 use mxfleet_cluster::settings::{self, CopyRule};
 use tokio::sync::mpsc;
@@ -146,7 +147,7 @@ impl Inner {
     /// Store a copy on a host.
     pub(super) async fn copy_to(
         self: &Arc<Self>,
-        holder: u64,
+        holder: HostId,
         message: SentMessage,
         source: Source,
     ) -> Result<(), NotStored> {
@@ -185,7 +186,7 @@ impl Inner {
 /// Releases a copy if the call fails or is cancelled. The holder may have stored it nevertheless.
 struct Unconfirmed<'a> {
     inner: &'a Inner,
-    holder: u64,
+    holder: HostId,
     id: Option<EntryId>,
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use mxfleet_cluster::Presence;
+use mxfleet_cluster::{HostId, Presence};
 
 /// A host without contact waits for this part of `host.lost_after` before it suspends messages, so
 /// that it has done so when others take them over.
@@ -50,7 +50,7 @@ pub(super) enum Duty {
 /// The loss of a host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) struct Loss {
-    pub(super) host: u16,
+    pub(super) host: HostId,
     pub(super) epoch: u64,
 }
 

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use mxfleet_cluster::HostId;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -58,11 +59,11 @@ impl Records {
     }
 
     /// The hosts that had this disk before.
-    pub(super) fn former(&self) -> io::Result<BTreeSet<u16>> {
+    pub(super) fn former(&self) -> io::Result<BTreeSet<HostId>> {
         Ok(read(&self.dir.join(FORMER))?.unwrap_or_default())
     }
 
-    pub(super) fn write_former(&self, hosts: &BTreeSet<u16>) -> io::Result<()> {
+    pub(super) fn write_former(&self, hosts: &BTreeSet<HostId>) -> io::Result<()> {
         self.replace(&self.dir.join(FORMER), hosts)
     }
 

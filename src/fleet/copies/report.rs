@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 use futures_util::StreamExt as _;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
+use mxfleet_cluster::HostId;
 use mxfleet_cluster::settings::CopyRule;
 use tokio::time::{sleep, sleep_until, timeout};
 
@@ -136,7 +137,7 @@ impl Reporter<'_> {
     }
 
     /// Send a host the next part of what it has yet to learn.
-    async fn report(self, holder: u64, with_states: bool) -> Result<(), String> {
+    async fn report(self, holder: HostId, with_states: bool) -> Result<(), String> {
         // A host that refuses announcements, because this one is lost, still deletes copies.
         let announced = self.announce(holder).await;
         self.release(holder).await?;
@@ -150,7 +151,7 @@ impl Reporter<'_> {
     }
 
     /// Report which messages are being delivered.
-    async fn announce(self, holder: u64) -> Result<(), String> {
+    async fn announce(self, holder: HostId) -> Result<(), String> {
         let Some(ids) = self.inner.ledger.lock().unannounced(holder, IDS_MAX) else {
             return Ok(());
         };
@@ -175,7 +176,7 @@ impl Reporter<'_> {
     }
 
     /// Let deliveries go on without a holder.
-    async fn note_failure(self, holder: u64) {
+    async fn note_failure(self, holder: HostId) {
         let inner = self.inner;
         let mut silent = inner.ledger.lock().silent();
         if !silent.contains(&holder) {
@@ -189,7 +190,7 @@ impl Reporter<'_> {
     }
 
     /// Wait after a failed report, unless deliveries wait for the next one.
-    async fn pause(self, holder: u64) {
+    async fn pause(self, holder: HostId) {
         let start = Instant::now();
         sleep(EVERY).await;
         while start.elapsed() < PAUSE && !self.inner.ledger.lock().is_awaited(holder) {
@@ -198,7 +199,7 @@ impl Reporter<'_> {
     }
 
     /// Let a host delete copies that are no longer needed.
-    async fn release(self, holder: u64) -> Result<(), String> {
+    async fn release(self, holder: HostId) -> Result<(), String> {
         let (surplus, ended) = self.inner.ledger.lock().released(holder, IDS_MAX);
         let (ids, departed): (Vec<_>, Vec<_>) =
             surplus.into_iter().partition(|id| self.inner.spool.owns(*id));
@@ -217,7 +218,7 @@ impl Reporter<'_> {
     }
 
     /// Report the state of messages that wait for another attempt.
-    async fn update(self, holder: u64, mut ids: Vec<EntryId>) -> Result<(), String> {
+    async fn update(self, holder: HostId, mut ids: Vec<EntryId>) -> Result<(), String> {
         ids.retain(|id| self.inner.spool.owns(*id));
         let mut messages = read_states(&self.inner.spool, ids).await;
         while !messages.is_empty() {

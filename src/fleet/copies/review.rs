@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 use mxfleet_cluster::settings::{self, CopyRule};
-use mxfleet_cluster::{Host, Presence, State};
+use mxfleet_cluster::{Host, HostId, Presence, State};
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -60,9 +60,9 @@ pub(super) struct Review<'a> {
     queue: &'a QueueManager,
     rules: Rules,
     /// The hosts that were listed since the start.
-    met: HashSet<u64>,
+    met: HashSet<HostId>,
     /// The hosts that could store copies in the last review.
-    hosts: HashSet<u64>,
+    hosts: HashSet<HostId>,
     /// What holders know about the messages of the last process.
     reports: Reports,
     /// Those of these messages that were marked.
@@ -138,7 +138,7 @@ impl<'a> Review<'a> {
 
     /// Check the messages of the last process against hosts that have answered for the first time.
     /// They are not delivered before the first check.
-    async fn check_start(&mut self, new_hosts: &[u64]) {
+    async fn check_start(&mut self, new_hosts: &[HostId]) {
         let inner = self.inner;
         if new_hosts.is_empty() && inner.ledger.lock().is_checked {
             return;
@@ -191,7 +191,7 @@ async fn resolve_departed(inner: &Arc<Inner>) -> Vec<EntryId> {
     let (copied, departed): (Vec<_>, Vec<_>) =
         copied.into_iter().partition(|id| inner.spool.owns(*id));
     inner.collect_ends();
-    let mut by_holder: HashMap<u64, Vec<EntryId>> = HashMap::new();
+    let mut by_holder: HashMap<HostId, Vec<EntryId>> = HashMap::new();
     for id in departed {
         let holders = inner.ledger.lock().depart(id);
         holders.into_iter().for_each(|holder| by_holder.entry(holder).or_default().push(id));
@@ -223,6 +223,6 @@ async fn replace(inner: &Arc<Inner>, missing: &[EntryId]) -> bool {
 }
 
 /// Those of `ids` that need a copy on these hosts. Deliveries need the ledger meanwhile.
-fn without_copy(ledger: &Mutex<Ledger>, ids: &[EntryId], hosts: &HashSet<u64>) -> Vec<EntryId> {
+fn without_copy(ledger: &Mutex<Ledger>, ids: &[EntryId], hosts: &HashSet<HostId>) -> Vec<EntryId> {
     ids.chunks(AT_ONCE).flat_map(|ids| ledger.lock().missing(ids, hosts)).collect()
 }

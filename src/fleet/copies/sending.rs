@@ -12,6 +12,8 @@ use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use mxfleet_cluster::HostId;
+
 use super::entries::{self, BYTES, IdSlot};
 use crate::base::smtp::Destination;
 use crate::spool::EntryId;
@@ -30,7 +32,7 @@ const UNREACHABLE_MAX: usize = 2000;
 #[derive(Debug)]
 pub(super) struct Sending {
     /// The ID of this host.
-    writer: u16,
+    writer: HostId,
     /// The current one first.
     parts: [Part; 2],
     /// When a message was last sent to each destination.
@@ -52,7 +54,7 @@ struct Part {
 
 impl Part {
     /// Returns the messages that the last process has left in it.
-    fn open(&mut self, path: &Path, writer: u16) -> io::Result<Vec<EntryId>> {
+    fn open(&mut self, path: &Path, writer: HostId) -> io::Result<Vec<EntryId>> {
         let file = OpenOptions::new().write(true).create(true).truncate(false).open(path)?;
         let bytes = std::fs::read(path)?;
         let mut ids = Vec::new();
@@ -77,7 +79,7 @@ impl Part {
 impl Sending {
     /// The journal in `dir`, and the messages that the last process may have been sending. They
     /// stay in it until [`Sending::erase_older`] was called twice.
-    pub(super) fn open(dir: &Path, writer: u16) -> (Self, HashSet<EntryId>) {
+    pub(super) fn open(dir: &Path, writer: HostId) -> (Self, HashSet<EntryId>) {
         let (mut parts, mut interrupted) = (<[Part; 2]>::default(), HashSet::new());
         for (part, name) in parts.iter_mut().zip(["sending.0", "sending.1"]) {
             match std::fs::create_dir_all(dir).and_then(|()| part.open(&dir.join(name), writer)) {

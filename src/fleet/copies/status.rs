@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
-use mxfleet_cluster::{Member, MemberState};
+use mxfleet_cluster::{HostId, Member, MemberState};
 use tokio::time::timeout;
 
 use super::messages::{Call, CallAnswer, Status};
@@ -24,7 +24,7 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct CopyStatus {
     /// The number of queued messages that lack a copy, by the ID of their host.
-    pub without_copy: BTreeMap<u64, u64>,
+    pub without_copy: BTreeMap<HostId, u64>,
     /// The takeovers of the last day, the newest first.
     pub takeovers: Vec<Takeover>,
 }
@@ -57,7 +57,7 @@ impl Copies {
 
     /// The number of messages that only this host has: its own without a copy on a host that
     /// answers now, and its copies of hosts that do not. The error states why that is unknown.
-    pub async fn exposure(&self, host: u64) -> Result<u64, String> {
+    pub async fn exposure(&self, host: HostId) -> Result<u64, String> {
         if host == self.inner.node {
             return Ok(exposure(&self.inner).await);
         }
@@ -71,20 +71,20 @@ impl Copies {
 pub(super) async fn exposure(inner: &Inner) -> u64 {
     let answer = async |host| Some((host, inner.status_of(host).await?));
     let answers = join_all(inner.others().into_iter().map(answer)).await;
-    let up: Vec<(u64, Status)> = answers.into_iter().flatten().collect();
+    let up: Vec<(HostId, Status)> = answers.into_iter().flatten().collect();
     // A host that has restarted since it was listed may have lost its copies.
-    let is_listed = |host: u64, process: u64| {
+    let is_listed = |host: HostId, process: u64| {
         inner.listed.lock().get(&host).is_some_and(|l| l.process == process)
     };
-    let holders: HashSet<u64> = up
+    let holders: HashSet<HostId> = up
         .iter()
         .filter(|(host, status)| is_listed(*host, status.process))
         .map(|up| up.0)
         .collect();
     // An owner that has not compared them yet may have lost its messages.
     let this = (inner.node, inner.process.load(Ordering::Relaxed));
-    let is_up = |owner: u16| {
-        up.iter().any(|(host, status)| *host == u64::from(owner) && status.listed.contains(&this))
+    let is_up = |owner: HostId| {
+        up.iter().any(|(host, status)| *host == owner && status.listed.contains(&this))
     };
     let copies =
         inner.spool.with_hold(|hold: Hold| hold.owner().is_some_and(|owner| !is_up(owner)));
@@ -112,7 +112,7 @@ impl Inner {
 
     /// The status of a host; `None` if it does not answer. This also measures its fitness as a
     /// holder.
-    pub(super) async fn status_of(&self, host: u64) -> Option<Status> {
+    pub(super) async fn status_of(&self, host: HostId) -> Option<Status> {
         let start = Instant::now();
         let reply = timeout(detection::TIMEOUT, self.ask(host, &Call::Status)).await;
         let Ok(Ok(CallAnswer::Status(status))) = reply else { return None };

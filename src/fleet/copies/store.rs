@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use mxfleet_cluster::Host;
+use mxfleet_cluster::{Host, HostId};
 use tokio::time::timeout;
 
 use super::evidence::Activity;
@@ -19,9 +19,9 @@ const MESSAGE_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl Holder {
     /// Check that this host can store copies of this owner.
-    pub(super) fn check_ready(&self, owner: u16) -> Result<(), String> {
+    pub(super) fn check_ready(&self, owner: HostId) -> Result<(), String> {
         let state = self.inner.cluster.view();
-        if state.hosts().get(u64::from(owner)).is_none() {
+        if state.hosts().get(owner).is_none() {
             return Err("the owner is not in the fleet".to_owned());
         }
         if !state.hosts().get(self.inner.node).is_some_and(Host::is_in_service) {
@@ -37,7 +37,7 @@ impl Holder {
     /// Store copies. One that fails does not affect the others.
     pub(super) async fn store(
         &self,
-        owner: u16,
+        owner: HostId,
         messages: Vec<Copied>,
         mut texts: Texts,
     ) -> Result<CallAnswer, String> {
@@ -60,7 +60,7 @@ impl Holder {
             match (draft, self.spool().hold_of(id)) {
                 (Ok(draft), None) => stored.push((id, message.store(draft, hold))),
                 (_, Some(Hold::Copy { owner: former, .. } | Hold::Outgoing { to: former, .. }))
-                    if former != owner && state.loss(u64::from(former)).is_some() =>
+                    if former != owner && state.loss(former).is_some() =>
                 {
                     failed.push((id, "this host takes over the message".to_owned()));
                 }
@@ -106,7 +106,7 @@ impl Holder {
     /// Receive the text of a message that is still arriving at its owner.
     pub(super) async fn keep_text(
         &self,
-        owner: u16,
+        owner: HostId,
         id: EntryId,
         mut texts: Texts,
     ) -> Result<(), String> {
@@ -122,7 +122,7 @@ impl Holder {
         Ok(())
     }
 
-    async fn take_text(&self, owner: u16, id: EntryId, bytes: u64) -> Result<Draft, String> {
+    async fn take_text(&self, owner: HostId, id: EntryId, bytes: u64) -> Result<Draft, String> {
         let arrival = async {
             loop {
                 let arrived = self.text_arrived.notified();

@@ -11,7 +11,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use mxfleet_cluster::Presence;
+use mxfleet_cluster::{HostId, Presence};
 use tokio::time::{sleep, timeout};
 
 use super::evidence::{self, Orphan};
@@ -56,7 +56,7 @@ impl Holder {
                 continue; // to look for them takes long in a large queue
             }
             let copies = self.spool().with_hold(Hold::is_copy);
-            let owners: BTreeSet<u16> =
+            let owners: BTreeSet<HostId> =
                 copies.iter().filter_map(|(_, hold)| hold.owner()).collect();
             silent_since.retain(|owner, _| owners.contains(owner));
             for owner in owners {
@@ -66,13 +66,13 @@ impl Holder {
         }
     }
 
-    async fn watch(self: &Arc<Self>, owner: u16) {
-        let (state, id) = (self.inner.cluster.view(), u64::from(owner));
-        let successor = u16::try_from(state.losses().successor(id)).unwrap_or(owner);
-        if successor != owner && successor != self.inner.number {
+    async fn watch(self: &Arc<Self>, owner: HostId) {
+        let state = self.inner.cluster.view();
+        let successor = state.losses().successor(owner);
+        if successor != owner && successor != self.inner.node {
             return self.assign(owner, successor, self.copies_of(owner));
         }
-        let epoch = match fate(state.hosts().presence(id), state.loss(id)) {
+        let epoch = match fate(state.hosts().presence(owner), state.loss(owner)) {
             _ if successor != owner => 0,
             Fate::Keep => return,
             Fate::TakeOver(epoch) => epoch,
@@ -88,13 +88,13 @@ impl Holder {
     /// Answer `Call::TakeOver`.
     pub(super) async fn take_over_for(
         self: &Arc<Self>,
-        (host, epoch): (u16, u64),
+        (host, epoch): (HostId, u64),
         is_owner: bool,
     ) -> Result<(), String> {
-        let (cluster, id) = (&self.inner.cluster, u64::from(host));
+        let cluster = &self.inner.cluster;
         let is_lost = || {
             let state = cluster.view();
-            fate(state.hosts().presence(id), state.loss(id)) == Fate::TakeOver(epoch)
+            fate(state.hosts().presence(host), state.loss(host)) == Fate::TakeOver(epoch)
         };
         let mut changes = cluster.watch();
         let caught_up = async { while !is_lost() && changes.changed().await.is_ok() {} };
@@ -110,7 +110,7 @@ impl Holder {
     /// Take over the copies of a lost host, unless another host has done so or they have ended.
     pub(super) async fn take_over_from(
         self: &Arc<Self>,
-        owner: u16,
+        owner: HostId,
         epoch: u64,
     ) -> Result<(), String> {
         let (inner, _turn) = (&self.inner, self.taking_over.lock().await);
@@ -135,7 +135,7 @@ impl Holder {
         }
         self.failed_takeovers.store(0, Ordering::Relaxed);
         // A host that left with an empty queue has probably delivered them.
-        let presence = inner.cluster.view().hosts().presence(u64::from(owner));
+        let presence = inner.cluster.view().hosts().presence(owner);
         let is_doubtful = !failures.is_empty() || presence == Presence::RemovedEmpty;
         let mut taken = Vec::new();
         for id in ids {
@@ -152,7 +152,7 @@ impl Holder {
 
     /// Make copies of `owner` messages of this host, on stable storage. Returns those for which
     /// that was done. The caller must have locked `taking_over`.
-    pub(super) async fn acquire(&self, owner: u16, mut ids: Vec<EntryId>) -> Vec<EntryId> {
+    pub(super) async fn acquire(&self, owner: HostId, mut ids: Vec<EntryId>) -> Vec<EntryId> {
         ids.retain(|id| {
             let hold = self.spool().hold_of(*id).filter(|hold| hold.owner() == Some(owner));
             let own = hold.map(Hold::after_transfer);
@@ -175,7 +175,7 @@ impl Holder {
 
     /// Deliver copies, each with whether it is a possible duplicate for a reason other than its
     /// activity. The caller must have locked `taking_over`.
-    pub(super) async fn deliver(self: &Arc<Self>, owner: u16, copies: Vec<(EntryId, bool)>) {
+    pub(super) async fn deliver(self: &Arc<Self>, owner: HostId, copies: Vec<(EntryId, bool)>) {
         let possible: BTreeSet<EntryId> =
             copies.iter().filter(|(_, is_possible)| *is_possible).map(|(id, _)| *id).collect();
         let ids = self.acquire(owner, copies.into_iter().map(|(id, _)| id).collect()).await;
@@ -189,8 +189,8 @@ impl Holder {
 
     /// Schedule messages that were taken over. Those that their owner may have delivered already
     /// come last.
-    async fn schedule(&self, owner: u16, at_rest: Vec<EntryId>, active: Vec<EntryId>) {
-        let (host, count) = (self.inner.name_of(u64::from(owner)), at_rest.len() + active.len());
+    async fn schedule(&self, owner: HostId, at_rest: Vec<EntryId>, active: Vec<EntryId>) {
+        let (host, count) = (self.inner.name_of(owner), at_rest.len() + active.len());
         tracing::warn!("taking over {count} messages of {host}");
         let mut last = Postponed::default();
         // They are marked first, since a restart would not know of them.

@@ -1,7 +1,7 @@
 //! Calls that a holder refuses, and what it does with copies.
 
 use bytes::Bytes;
-use mxfleet_cluster::{Command, HostCommand, Request};
+use mxfleet_cluster::{Command, HostCommand, HostId, Request};
 use serde_json::json;
 
 use super::evidence::Found;
@@ -50,7 +50,7 @@ fn message(micros: u64, bytes: u64) -> SentMessage {
 
 async fn call(
     holder: &Arc<Holder>,
-    from: u16,
+    from: HostId,
     call: &Call,
     texts: &[u8],
 ) -> Result<CallAnswer, String> {

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::{StreamExt as _, stream};
-use mxfleet_cluster::Host;
+use mxfleet_cluster::{Host, HostId};
 use tokio::sync::Semaphore;
 use tokio::time::sleep;
 
@@ -41,8 +41,8 @@ pub(super) struct Transfer<'a> {
     inner: &'a Arc<Inner>,
     queue: &'a QueueManager,
     /// Messages in the queues of other hosts, as last reported, plus those chosen for them since.
-    queued: HashMap<u64, u64>,
-    paused_until: HashMap<u64, Instant>,
+    queued: HashMap<HostId, u64>,
+    paused_until: HashMap<HostId, Instant>,
 }
 
 impl<'a> Transfer<'a> {
@@ -101,7 +101,7 @@ impl<'a> Transfer<'a> {
         if let Err(error) = spool.flush().await {
             return tracing::warn!(%error, "cannot record transferred messages yet");
         }
-        let mut by_receiver: HashMap<u16, Vec<EntryId>> = HashMap::new();
+        let mut by_receiver: HashMap<HostId, Vec<EntryId>> = HashMap::new();
         for id in ids {
             if let Some(Hold::Outgoing { to, .. }) = spool.hold_of(id) {
                 by_receiver.entry(to).or_default().push(id);
@@ -109,27 +109,27 @@ impl<'a> Transfer<'a> {
         }
         for (to, ids) in by_receiver {
             let mut messages = read_states(spool, ids).await;
-            while !messages.is_empty() && !self.is_paused(u64::from(to)) {
+            while !messages.is_empty() && !self.is_paused(to) {
                 if let Err(why) = self.call(to, first_part(&mut messages)).await {
-                    self.pause(u64::from(to), &why);
+                    self.pause(to, &why);
                 }
             }
         }
     }
 
-    async fn call(&mut self, owner: u16, mut messages: Vec<Waiting>) -> Result<(), String> {
-        let (inner, host) = (self.inner, u64::from(owner));
+    async fn call(&mut self, owner: HostId, mut messages: Vec<Waiting>) -> Result<(), String> {
+        let inner = self.inner;
         let holds: Vec<(EntryId, bool)> = messages.iter().map(|one| (one.id, one.held)).collect();
         // The receiver of an active one has it. If not, it has lost the result of a delivery.
         messages.retain(|one| inner.activity.lock().get(&one.id) != Some(&Activity::Active));
         let is_complete = messages.len() == holds.len();
-        let reply = inner.ask(host, &Call::HandOver { messages }).await?;
+        let reply = inner.ask(owner, &Call::HandOver { messages }).await?;
         let CallAnswer::Missing { missing, queued } = reply else { return Err(reply.unexpected()) };
-        self.queued.insert(host, queued);
+        self.queued.insert(owner, queued);
         METRICS.messages_transferred_total.with_label_values(&["sent"]).inc_by(holds.len() as u64);
         for (id, held) in holds {
             inner.spool.update_copy(id, Some(owner), &[], Hold::Copy { owner, held });
-            inner.ledger.lock().remove(host, [id].into_iter());
+            inner.ledger.lock().remove(owner, [id].into_iter());
         }
         inner.spool.flush().await.map_err(|error| error.to_string())?;
         if !is_complete || !missing.is_empty() {
@@ -138,19 +138,19 @@ impl<'a> Transfer<'a> {
         Ok(())
     }
 
-    fn pause(&mut self, host: u64, why: &str) {
+    fn pause(&mut self, host: HostId, why: &str) {
         if !self.is_paused(host) {
             tracing::info!("cannot transfer messages to {} now: {why}", self.inner.name_of(host));
         }
         self.paused_until.insert(host, Instant::now() + PAUSE);
     }
 
-    fn is_paused(&self, host: u64) -> bool {
+    fn is_paused(&self, host: HostId) -> bool {
         self.paused_until.get(&host).is_some_and(|until| *until > Instant::now())
     }
 
     /// The host in service with the shortest queue; one with a copy, if possible.
-    fn choose(&mut self, id: EntryId) -> Option<u64> {
+    fn choose(&mut self, id: EntryId) -> Option<HostId> {
         let (state, now_ms) = (self.inner.cluster.view(), wall_ms());
         let (others, holders) = (self.inner.others(), self.inner.ledger.lock().holders(id));
         let serves = |host: &&Host| host.is_in_service() && others.contains(&host.id);
@@ -172,10 +172,9 @@ async fn prepare(
     inner: &Arc<Inner>,
     queue: &QueueManager,
     id: EntryId,
-    host: u64,
+    host: HostId,
     texts: &Semaphore,
 ) -> Result<bool, String> {
-    let to = u16::try_from(host).map_err(|error| error.to_string())?;
     if inner.ledger.lock().unverified.contains(&id) {
         return Ok(false);
     }
@@ -192,7 +191,7 @@ async fn prepare(
             return Err(why.to_string());
         }
     }
-    inner.spool.set_hold(id, Hold::Outgoing { to, held });
+    inner.spool.set_hold(id, Hold::Outgoing { to: host, held });
     Ok(true)
 }
 
@@ -208,7 +207,7 @@ impl Holder {
     /// Deliver the messages that `sender` hands over.
     pub(super) async fn accept(
         &self,
-        sender: u16,
+        sender: HostId,
         messages: Vec<Waiting>,
     ) -> Result<CallAnswer, String> {
         // The sender may delete its copy soon. A damaged one here goes to the quarantine now.
@@ -219,7 +218,7 @@ impl Holder {
         }
         let turn = self.taking_over.lock().await;
         self.check_not_lost(sender)?;
-        self.check_not_lost(self.inner.number)?;
+        self.check_not_lost(self.inner.node)?;
         let ids: Vec<EntryId> = messages.iter().map(|message| message.id).collect();
         let copies = messages.into_iter().filter(|message| self.is_copy_of(sender, message.id));
         copies.for_each(|message| self.update(sender, message));
@@ -229,7 +228,7 @@ impl Holder {
         let received = METRICS.messages_transferred_total.with_label_values(&["received"]);
         received.inc_by(acquired.len() as u64);
         for id in &acquired {
-            self.inner.ledger.lock().add_listed(u64::from(sender), *id);
+            self.inner.ledger.lock().add_listed(sender, *id);
         }
         let known: HashSet<EntryId> = acquired.iter().copied().collect();
         self.adopt(acquired).await;

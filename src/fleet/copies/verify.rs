@@ -5,6 +5,7 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use futures_util::{StreamExt as _, stream};
+use mxfleet_cluster::HostId;
 
 use super::evidence::{self, Activity, Own, Survivor};
 use super::find::Findings;
@@ -81,7 +82,12 @@ pub(super) async fn apply(
 }
 
 /// Delete a message, or keep it as a copy for its `owner`.
-async fn give_up(inner: &Inner, queue: &QueueManager, id: EntryId, owner: Option<u16>) -> GivenUp {
+async fn give_up(
+    inner: &Inner,
+    queue: &QueueManager,
+    id: EntryId,
+    owner: Option<HostId>,
+) -> GivenUp {
     let is_waiting = inner.waiting.lock().remove(&id);
     let own = || inner.spool.hold_of(id).filter(|hold| hold.is_ours());
     if !is_waiting && own().is_some() && queue.take(id).await.is_err() && own().is_some() {
@@ -105,7 +111,7 @@ pub(super) async fn check(inner: &Arc<Inner>, queue: &QueueManager, ids: &[Entry
     if ids.is_empty() || inner.loss(&inner.cluster.view()).is_some() {
         return; // a host that returns checks all its messages
     }
-    let findings = find::ask(inner, &inner.others(), inner.number, ids).await;
+    let findings = find::ask(inner, &inner.others(), inner.node, ids).await;
     for why in &findings.failures {
         tracing::warn!("cannot find out whether messages were delivered already: {why}");
     }
@@ -120,7 +126,7 @@ pub(super) async fn check(inner: &Arc<Inner>, queue: &QueueManager, ids: &[Entry
 }
 
 /// Ask a host whether this one has accepted messages of which its disk knows nothing.
-pub(super) async fn check_gap(inner: &Inner, host: u64) {
+pub(super) async fn check_gap(inner: &Inner, host: HostId) {
     let call = Call::HasEnded { period_us: inner.restart.gap_us() };
     if let Ok(CallAnswer::Answer { yes: true }) = inner.ask(host, &call).await {
         let host = inner.name_of(host);

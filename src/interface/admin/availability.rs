@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use mxfleet_cluster::{Fleet, Member, MemberState, State};
+use mxfleet_cluster::{Fleet, HostId, Member, MemberState, State};
 use tokio::time::{Instant, sleep};
 
 use super::Admin;
@@ -91,6 +91,6 @@ pub(super) fn no_leader() -> ApiError {
 }
 
 /// The name of a host, also if it was removed.
-pub(super) fn host_name(state: &State, id: u64) -> String {
+pub(super) fn host_name(state: &State, id: HostId) -> String {
     state.hosts().get(id).map_or_else(|| format!("removed host {id}"), |host| host.name.clone())
 }

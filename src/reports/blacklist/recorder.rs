@@ -7,7 +7,7 @@ use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use mxfleet_cluster::{
-    BlacklistCommand, Cluster, Command, ProposeError, RecipientEvent, RecipientObservation,
+    BlacklistCommand, Cluster, Command, HostId, ProposeError, RecipientEvent, RecipientObservation,
     Request, State, random_id,
 };
 use parking_lot::Mutex;
@@ -47,7 +47,7 @@ struct Shared {
     backlog: Arc<SharedBacklog>,
     /// Time to wait for more events before a batch is proposed.
     linger: Duration,
-    node: u64,
+    node: HostId,
     incarnation: AtomicU64,
     /// The newest batch of this incarnation.
     sequence: AtomicU64,
@@ -60,7 +60,7 @@ impl EventRecorder {
     /// Without it events may be lost, but mail is still relayed.
     pub fn open(
         dir: &Path,
-        node: u64,
+        node: HostId,
         queued: &[EntryId],
         limits: &Limits,
     ) -> Result<Self, OutboxError> {

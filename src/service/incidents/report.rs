@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, HashMap};
 use std::time::{Duration, Instant};
 
 use mxfleet_cluster::{
-    AgreedTime, Cluster, Finding, Incident, IncidentCommand, OwnReport, ProblemKind, ServerReport,
-    State,
+    AgreedTime, Cluster, Finding, HostId, Incident, IncidentCommand, OwnReport, ProblemKind,
+    ServerReport, State,
 };
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -61,7 +61,7 @@ impl IncidentReporter {
         }
     }
 
-    async fn report(&self, host: u64, state: &State, after: Duration, checks: &mut Checks) {
+    async fn report(&self, host: HostId, state: &State, after: Duration, checks: &mut Checks) {
         let now = self.cluster.clock(wall_ms()).agreed();
         let mut findings = self.queue.findings(state, after);
         let incidents = state.incidents();
@@ -125,7 +125,7 @@ impl Checks {
 /// What the fleet does not know yet, or will forget soon.
 pub(super) fn changes(
     state: &State,
-    host: u64,
+    host: HostId,
     findings: BTreeMap<String, Finding>,
     now: AgreedTime,
 ) -> Vec<ServerReport> {

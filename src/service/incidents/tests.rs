@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use mxfleet_cluster::{
     AgreedTime, ClusterCommand, Command, Customer, CustomerCommand, CustomerStatus, Domain,
-    DomainCommand, HostCommand, IncidentCommand, ProblemKind, RecipientPolicy, Request,
+    DomainCommand, HostCommand, HostId, IncidentCommand, ProblemKind, RecipientPolicy, Request,
     ServerProblem, State, TlsPolicy,
 };
 
@@ -154,7 +154,7 @@ impl World {
         let mut found = self.hosts[host].findings(&BTreeSet::new(), AFTER, self.now_ms);
         add_problems(&mut found, problems.collect(), AFTER, self.now_ms);
         let servers = self.state.incidents().servers(found.keys().map(String::as_str)) as u64;
-        let id = host as u64 + 1;
+        let id = HostId::try_from(host + 1).unwrap();
         let reports = changes(&self.state, id, found, AgreedTime::from_ms(self.now_ms));
         if !reports.is_empty() {
             self.apply(IncidentCommand::Report { host: id, servers, reports });

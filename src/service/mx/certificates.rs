@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 use std::time::Duration;
 
-use mxfleet_cluster::{Certificate, Cluster, State, VaultError};
+use mxfleet_cluster::{Certificate, Cluster, HostId, State, VaultError};
 use tokio::time::sleep;
 
 use crate::base::system::clock::wall_ms;
@@ -18,7 +18,7 @@ const CHECK_EVERY: Duration = Duration::from_secs(1);
 pub(super) struct CertificateLoader {
     pub(super) cluster: Cluster,
     pub(super) tls: Arc<TlsIdentity>,
-    pub(super) node: u64,
+    pub(super) node: HostId,
 }
 
 /// Why a certificate cannot be used.

@@ -14,7 +14,7 @@ mod traffic;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use mxfleet_cluster::Cluster;
+use mxfleet_cluster::{Cluster, HostId};
 use rustls::ClientConfig;
 use tokio_util::sync::CancellationToken;
 
@@ -61,7 +61,7 @@ pub struct Parts {
     /// Whether this host accepts mail.
     pub serving: Serving,
     /// This node's id.
-    pub node: u64,
+    pub node: HostId,
     /// The key that signs DNS updates.
     pub tsig_key_file: Option<PathBuf>,
     /// How to get certificates from an ACME server.

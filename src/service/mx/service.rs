@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use mxfleet_cluster::{Cluster, Command, HostCommand, HostState, Presence, State};
+use mxfleet_cluster::{Cluster, Command, HostCommand, HostId, HostState, Presence, State};
 use tokio::time::interval;
 
 use crate::base::system::clock::wall_ms;
@@ -30,7 +30,7 @@ pub(super) struct Service {
     pub(super) blacklist: EventRecorder,
     pub(super) serving: Serving,
     /// This node's id.
-    pub(super) node: u64,
+    pub(super) node: HostId,
 }
 
 impl Service {

@@ -39,7 +39,8 @@ pub(crate) use self::segments::OpenError;
 pub(crate) use self::space::Space;
 use crate::codec::{self, Kind};
 use crate::events::{Event, Observer};
-use crate::raft::{Entry, LogId, NodeId, StorageError, StorageIOError, Types, Vote};
+use crate::raft::{Entry, LogId, StorageError, StorageIOError, Types, Vote};
+use crate::state::HostId;
 
 /// Bytes of log entries read for one append. An append must arrive within one heartbeat, also on a
 /// slow line.
@@ -69,7 +70,7 @@ pub(crate) struct LogStore {
     space: Arc<Space>,
     observer: Observer,
     /// The node whose own leadership is forgotten, see [`Self::without_leadership_of`].
-    owner: Option<NodeId>,
+    owner: Option<HostId>,
 }
 
 impl LogStore {
@@ -99,7 +100,7 @@ impl LogStore {
     /// Let `node` start as a candidate if it was the leader. openraft would let it go on in the
     /// same term. But its disk may have been reverted to a snapshot, and then it would write other
     /// entries under the IDs of those that it has forgotten.
-    pub(crate) fn without_leadership_of(self, node: NodeId) -> Self {
+    pub(crate) fn without_leadership_of(self, node: HostId) -> Self {
         Self { owner: Some(node), ..self }
     }
 
@@ -352,12 +353,12 @@ impl Debug for LogStore {
 }
 
 /// Record the owner of a new disk, and check that of an old one.
-pub(crate) fn claim(disk: &dyn LogDisk, fleet: u128, node: NodeId) -> io::Result<Claim> {
+pub(crate) fn claim(disk: &dyn LogDisk, fleet: u128, node: HostId) -> io::Result<Claim> {
     let mine = codec::encode(Kind::Meta, &(fleet, node))?;
     match disk.meta(MetaKey::Owner)? {
         Some(bytes) if bytes == mine => Ok(Claim::Known),
         Some(bytes) => {
-            let (_, other): (u128, NodeId) = codec::decode(Kind::Meta, &bytes)?;
+            let (_, other): (u128, HostId) = codec::decode(Kind::Meta, &bytes)?;
             Err(damaged(format!("it belongs to node {other} of this or another fleet")))
         }
         None => {

@@ -1,12 +1,13 @@
-//! openraft's conformance suite on both disks, and tests of durability, bounds and damage.
+//! Tests of durability, bounds and damage.
 
+mod conformance;
 mod full_disk;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::storage::RaftLogStorageExt;
-use openraft::testing::{StoreBuilder, Suite, blank_ent, log_id};
+use openraft::testing::{blank_ent, log_id};
 use openraft::{EntryPayload, RaftLogReader};
 
 use super::*;
@@ -15,9 +16,6 @@ use crate::raft::machine::Machine;
 use crate::raft::snapshot::SnapshotDir;
 use crate::state::{Command, Request, mix};
 
-struct InMemory;
-struct InFiles;
-
 fn machine(dir: &tempfile::TempDir) -> Machine {
     Machine::open(SnapshotDir::open(dir.path().join("snapshots"), 1, None).unwrap()).unwrap()
 }
@@ -25,33 +23,6 @@ fn machine(dir: &tempfile::TempDir) -> Machine {
 fn log_at(dir: &std::path::Path) -> LogStore {
     let disk = Arc::new(FileDisk::open(dir).unwrap());
     LogStore::open(disk, Some(Guard::open(&dir.join("guard")).unwrap())).unwrap()
-}
-
-impl StoreBuilder<Types, LogStore, Machine, tempfile::TempDir> for InMemory {
-    async fn build(&self) -> Result<(tempfile::TempDir, LogStore, Machine), StorageError> {
-        let dir = tempfile::tempdir().unwrap();
-        let machine = machine(&dir);
-        Ok((dir, LogStore::open(Arc::new(MemoryDisk::default()), None).unwrap(), machine))
-    }
-}
-
-impl StoreBuilder<Types, LogStore, Machine, tempfile::TempDir> for InFiles {
-    async fn build(&self) -> Result<(tempfile::TempDir, LogStore, Machine), StorageError> {
-        let dir = tempfile::tempdir().unwrap();
-        let machine = machine(&dir);
-        let log = log_at(&dir.path().join("log"));
-        Ok((dir, log, machine))
-    }
-}
-
-#[test]
-fn the_memory_disk_passes_openrafts_suite() {
-    Suite::test_all(InMemory).unwrap();
-}
-
-#[test]
-fn the_file_disk_passes_openrafts_suite() {
-    Suite::test_all(InFiles).unwrap();
 }
 
 fn entry(index: u64, bytes: usize) -> Entry {

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::{Exemption, RecipientEvent};
-use crate::state::{Outcome, State};
+use crate::state::{HostId, Outcome, State};
 
 /// A change of the blacklist. Addresses have the domain as lowercase A-label, and the local part in
 /// NFC and case-folded.
@@ -14,7 +14,7 @@ pub enum BlacklistCommand {
     /// counted once: a node sends them in order, one at a time.
     Report {
         /// The node that reports.
-        node: u64,
+        node: HostId,
         /// Grows with every start of the node.
         incarnation: u64,
         /// Grows with every report of an incarnation.

@@ -3,7 +3,7 @@
 use super::leaf::{CLOCK_SKEW_MS, History, Times};
 use super::rules::ReportId;
 use super::{Blacklist, MessageKey, Policies, RecipientEvent, is_address, local_of};
-use crate::state::{CommandError, Outcome, domain_of};
+use crate::state::{CommandError, HostId, Outcome, domain_of};
 
 /// Trusted addresses of one domain. A server that accepts any address would have endless ones.
 pub(super) const TRUSTED_MAX: u64 = 200_000;
@@ -49,11 +49,11 @@ impl Blacklist {
     /// Whether another node has already reported this rejection. That happens if a host is lost
     /// before it records that the message failed, or before it reports that: the host with the copy
     /// delivers the message again.
-    fn has_counted(&self, node: u64, address: &str, at_ms: u64, message: MessageKey) -> bool {
+    fn has_counted(&self, node: HostId, address: &str, at_ms: u64, message: MessageKey) -> bool {
         let Some(last_ms) = self.last_rejection(address) else { return false };
         // Searching the replies is slow. If the node has accepted the message itself, only a later
         // rejection can be the same.
-        let is_possible = u64::from(message.node) != node || last_ms > at_ms;
+        let is_possible = message.node != node || last_ms > at_ms;
         is_possible && self.notes.has(address, message)
     }
 

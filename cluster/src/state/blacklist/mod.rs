@@ -38,6 +38,7 @@ pub(super) use rules::RulesPart;
 pub(super) use table::Blacklist;
 
 use super::{CommandError, domain_of};
+use crate::state::HostId;
 
 const ADDRESS_BYTES_MAX: usize = 320;
 
@@ -66,7 +67,7 @@ pub enum RecipientEvent {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct MessageKey {
     /// The ID of the node that accepted it.
-    pub node: u16,
+    pub node: HostId,
     /// When: microseconds since 1970, UTC. No two messages of a node have the same time.
     pub accepted_us: u64,
 }

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::MessageKey;
 use super::leaf::Times;
+use crate::state::HostId;
 use crate::state::collections::Ring;
 use crate::state::text::clip;
 
@@ -21,7 +22,7 @@ pub struct RejectionNote {
     /// When: milliseconds since 1970, UTC.
     pub at_ms: u64,
     /// The ID of the node that received it.
-    pub node: u64,
+    pub node: HostId,
     /// The start of the reply.
     pub reply: String,
 }
@@ -31,7 +32,7 @@ pub struct RejectionNote {
 struct Noted {
     address: Box<str>,
     at_ms: u64,
-    node: u64,
+    node: HostId,
     reply: Box<str>,
     message: MessageKey,
 }
@@ -73,7 +74,7 @@ impl Notes {
         &mut self,
         address: &str,
         is_first: bool,
-        (node, at_ms, reply): (u64, u64, &str),
+        (node, at_ms, reply): (HostId, u64, &str),
         message: MessageKey,
     ) {
         let reply = clip(reply, REPLY_BYTES_MAX).into();

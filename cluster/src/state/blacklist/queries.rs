@@ -8,7 +8,7 @@ use super::{
     Blacklist, BlacklistCounts, BlacklistEntry, Exemption, FrozenDomain, Policies,
     RejectedRecipient,
 };
-use crate::state::domain_of;
+use crate::state::{HostId, domain_of};
 
 /// The blacklist with the settings in force. Addresses have the form that [`super::RecipientEvent`]
 /// describes.
@@ -21,7 +21,7 @@ pub struct BlacklistView<'a> {
 impl<'a> BlacklistView<'a> {
     /// The incarnation and the sequence number of a node's last report. Reports with lower ones are
     /// ignored.
-    pub fn last_report(&self, node: u64) -> Option<(u64, u64)> {
+    pub fn last_report(&self, node: HostId) -> Option<(u64, u64)> {
         self.table.rules.last_report(node)
     }
 

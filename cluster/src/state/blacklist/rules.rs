@@ -8,10 +8,10 @@ use serde::{Deserialize, Serialize};
 use super::guard::{Freeze, Guard, Guarded};
 use super::{Exemption, Policies};
 use crate::state::collections::in_pieces;
-use crate::state::{CommandError, Outcome, domain_of};
+use crate::state::{CommandError, HostId, Outcome, domain_of};
 
 /// Identifies a report: the node, its incarnation, and the sequence number in it.
-pub(super) type ReportId = (u64, u64, u64);
+pub(super) type ReportId = (HostId, u64, u64);
 
 const EXEMPT_MAX: usize = 100_000;
 const REASON_BYTES_MAX: usize = 200;
@@ -27,7 +27,7 @@ pub(crate) struct Report {
 #[derive(Debug, Clone, PartialEq, Default)]
 pub(crate) struct Rules {
     exemptions: Arc<BTreeMap<String, Exemption>>,
-    reports: Arc<BTreeMap<u64, Report>>,
+    reports: Arc<BTreeMap<HostId, Report>>,
     pub(super) guard: Guard,
     /// A secret of the fleet, so that attackers cannot choose the leaf of an address.
     pub(super) seed: u64,
@@ -38,7 +38,7 @@ pub(crate) struct Rules {
 /// A piece of the rules in a snapshot.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) enum RulesPart {
-    Core { reports: Arc<BTreeMap<u64, Report>>, seed: u64, sweep_at: u64, guarded: Guarded },
+    Core { reports: Arc<BTreeMap<HostId, Report>>, seed: u64, sweep_at: u64, guarded: Guarded },
     Exempt(Vec<(String, Exemption)>),
     Frozen(Vec<(String, Freeze)>),
     Suspects(Vec<(String, Vec<u64>)>),
@@ -61,7 +61,7 @@ impl Rules {
         is_new
     }
 
-    pub(super) fn last_report(&self, node: u64) -> Option<(u64, u64)> {
+    pub(super) fn last_report(&self, node: HostId) -> Option<(u64, u64)> {
         self.reports.get(&node).map(|last| (last.incarnation, last.sequence))
     }
 

@@ -196,7 +196,7 @@ fn a_report_counts_once_and_an_old_incarnation_never() {
         let (address, reply) = (NAME.to_owned(), String::new());
         let message = MessageKey { node: id.0, accepted_us: 0 };
         let event = [RecipientEvent::Rejected { address, at_ms: 5, reply, message }];
-        bench.table.report(policies, 10, (id.0.into(), id.1, id.2), &event).unwrap()
+        bench.table.report(policies, 10, (id.0, id.1, id.2), &event).unwrap()
     };
     assert_eq!(report((1, 2, 1)), 1);
     assert_eq!(report((1, 2, 1)), 0, "the same again");

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::{ConnectionsView, HostShare, LEASE_MS, SERVERS_MAX, equal, in_service, limit_of};
-use crate::state::{CommandError, Outcome, State};
+use crate::state::{CommandError, HostId, Outcome, State};
 
 /// Servers in one command.
 pub const CONNECTION_REPORTS_MAX: usize = 500;
@@ -31,7 +31,7 @@ pub struct ConnectionReport {
 pub(in crate::state) fn report(
     state: &mut State,
     at: u64,
-    host: u64,
+    host: HostId,
     reports: &[ConnectionReport],
 ) -> Outcome {
     if reports.len() > CONNECTION_REPORTS_MAX {
@@ -40,7 +40,7 @@ pub(in crate::state) fn report(
     if state.hosts.get(host).is_none() {
         return Err(CommandError::not_found(format!("no host has the ID {host}")));
     }
-    let in_service: Vec<u64> = in_service(state).collect();
+    let in_service: Vec<HostId> = in_service(state).collect();
     for report in reports {
         let row = state.connections.rows.get(&report.server).cloned();
         let is_new = row.is_none();
@@ -65,7 +65,7 @@ pub(in crate::state) fn report(
     Ok(reports.len() as u64)
 }
 
-fn apply(shares: &mut [HostShare], host: u64, report: &ConnectionReport, at: u64, now_ms: u64) {
+fn apply(shares: &mut [HostShare], host: HostId, report: &ConnectionReport, at: u64, now_ms: u64) {
     for share in shares.iter_mut() {
         if share.host != host {
             if now_ms >= share.seen_ms.saturating_add(LEASE_MS) && share.held + share.wanted > 0 {

@@ -24,6 +24,7 @@ pub use commands::{CONNECTION_REPORTS_MAX, ConnectionReport};
 use split::{equal_share, targets};
 
 use super::State;
+use crate::state::HostId;
 
 /// Servers with a row.
 const SERVERS_MAX: usize = 10_000;
@@ -35,7 +36,7 @@ const LEASE_MS: u64 = 180_000;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HostShare {
     /// The ID of the host.
-    pub host: u64,
+    pub host: HostId,
     /// The limit that it last reported.
     pub limit: u32,
     /// Connections that it may have.
@@ -50,7 +51,7 @@ pub struct HostShare {
 }
 
 impl HostShare {
-    fn new(host: u64, limit: u32) -> Self {
+    fn new(host: HostId, limit: u32) -> Self {
         Self { host, limit, held: 0, wanted: 0, since: 0, seen_ms: 0 }
     }
 }
@@ -98,7 +99,7 @@ impl ConnectionsView<'_> {
 
     /// The share of a host. `limit` applies to the whole fleet, unless hosts with a backlog
     /// reported another one.
-    pub fn share(&self, server: SocketAddr, host: u64, limit: u32) -> ConnectionShare {
+    pub fn share(&self, server: SocketAddr, host: HostId, limit: u32) -> ConnectionShare {
         let equal = equal_share(server, limit, host, in_service(self.state));
         let Some(shares) = self.state.connections.rows.get(&server) else {
             let current = HostShare { held: equal, ..HostShare::new(host, limit) };
@@ -112,12 +113,12 @@ impl ConnectionsView<'_> {
     }
 
     fn targets(&self, server: SocketAddr, shares: &[HostShare]) -> Vec<u32> {
-        let in_service: Vec<u64> = in_service(self.state).collect();
+        let in_service: Vec<HostId> = in_service(self.state).collect();
         targets(server, limit_of(shares), shares, &in_service, self.state.clock_ms)
     }
 }
 
-fn in_service(state: &State) -> impl Iterator<Item = u64> {
+fn in_service(state: &State) -> impl Iterator<Item = HostId> {
     state.hosts.iter().filter(|host| host.is_in_service()).map(|host| host.id)
 }
 

@@ -3,6 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 
 use super::HostShare;
+use crate::state::HostId;
 use crate::state::collections::hash;
 
 /// If more hosts need connections than there are, they take turns of this length.
@@ -33,22 +34,22 @@ fn split(total: u32, needs: &[u32]) -> Vec<u32> {
 
 /// The order in which hosts receive indivisible connections. It differs between servers, so that no
 /// host receives all of them.
-fn rank(server: SocketAddr, host: u64) -> (u64, u64) {
+fn rank(server: SocketAddr, host: HostId) -> (u64, HostId) {
     let mut bytes = [0; 18];
     match server.ip() {
         IpAddr::V4(ip) => bytes[..4].copy_from_slice(&ip.octets()),
         IpAddr::V6(ip) => bytes[..16].copy_from_slice(&ip.octets()),
     }
     bytes[16..].copy_from_slice(&server.port().to_le_bytes());
-    (hash(host, &bytes), host)
+    (hash(host.into(), &bytes), host)
 }
 
 /// The connections of a host while none needs more than the others.
 pub(super) fn equal_share(
     server: SocketAddr,
     limit: u32,
-    host: u64,
-    in_service: impl Iterator<Item = u64>,
+    host: HostId,
+    in_service: impl Iterator<Item = HostId>,
 ) -> u32 {
     let own = rank(server, host);
     let (mut hosts, mut before, mut is_in_service) = (0, 0, false);
@@ -69,7 +70,7 @@ pub(super) fn targets(
     server: SocketAddr,
     limit: u32,
     shares: &[HostShare],
-    in_service: &[u64],
+    in_service: &[HostId],
     now_ms: u64,
 ) -> Vec<u32> {
     let mut order: Vec<usize> = (0..shares.len()).collect();
@@ -127,7 +128,7 @@ mod tests {
             .zip(wanted)
             .map(|(host, wanted)| HostShare { wanted: *wanted, ..HostShare::new(host, limit) })
             .collect();
-        let in_service: Vec<u64> = shares.iter().map(|share| share.host).collect();
+        let in_service: Vec<HostId> = shares.iter().map(|share| share.host).collect();
         targets(SERVER, limit, &shares, &in_service, now_ms)
     }
 

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use super::{Host, Hosts};
 use crate::state::names::ADDRESSES_MAX;
-use crate::state::{CommandError, MxName};
+use crate::state::{CommandError, HostId, MxName};
 
 impl Hosts {
     /// The host of a name, if DNS does not answer the host's current addresses yet.
@@ -16,7 +16,7 @@ impl Hosts {
     /// Check the addresses that DNS is to publish for the host `id`.
     pub(super) fn check_addresses(
         &self,
-        id: u64,
+        id: HostId,
         addresses: &[IpAddr],
     ) -> Result<(), CommandError> {
         if addresses.len() > ADDRESSES_MAX {

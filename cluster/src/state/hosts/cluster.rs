@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::{Host, HostState, NewHost, Presence};
-use crate::state::{CommandError, Outcome, State};
+use crate::state::{CommandError, HostId, Outcome, State};
 
 /// A change of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -35,7 +35,7 @@ pub enum ClusterCommand {
     /// Update a host's address and version, which it reports at its start.
     Announce {
         /// The host's ID.
-        id: u64,
+        id: HostId,
         /// Where other nodes reach it.
         address: String,
         /// The version of its program.
@@ -107,7 +107,7 @@ impl ClusterCommand {
                 state.blacklist.set_seed(*seed);
                 state.answers.set_seed(*seed);
                 state.hosts.version = Some(host.protocol_version);
-                Ok(id)
+                Ok(id.into())
             }
             Self::IssueToken { hash, name, expires_ms } => {
                 state.hosts.issue_token(*hash, name, *expires_ms, now_ms)
@@ -118,7 +118,7 @@ impl ClusterCommand {
                 if state.domains().iter().next().is_none() {
                     state.hosts.exempt_from_notice(id)?;
                 }
-                Ok(id)
+                Ok(id.into())
             }
             Self::Announce { id, address, version, protocol_version } => {
                 state.hosts.check_program(version, *protocol_version)?;

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::drain::{move_names, resume};
 use super::{Drain, Host, HostState, Hosts, MovedName};
-use crate::state::{CommandError, MxName, Outcome, State};
+use crate::state::{CommandError, HostId, MxName, Outcome, State};
 
 const ZONE_BYTES_MAX: usize = 64;
 
@@ -38,7 +38,7 @@ pub enum HostCommand {
     /// What a host has found out about the connections that it opens.
     ReportOutbound {
         /// The host's ID.
-        id: u64,
+        id: HostId,
         /// The name that it sends in EHLO.
         hostname: String,
         /// The public addresses that it uses.
@@ -61,7 +61,7 @@ pub enum HostCommand {
     /// The number of messages in the queue of a host that is being drained.
     QueueRemaining {
         /// The host's ID.
-        id: u64,
+        id: HostId,
         /// The number of messages.
         messages: u64,
         /// The log index up to which the host had applied changes when it counted.
@@ -215,7 +215,7 @@ fn retire_by_force(state: &mut State, name: &str, moves: &[(String, String)]) ->
     set_retired(state, id, moved, false)
 }
 
-fn set_retired(state: &mut State, id: u64, moved: Vec<MovedName>, empty: bool) -> Outcome {
+fn set_retired(state: &mut State, id: HostId, moved: Vec<MovedName>, empty: bool) -> Outcome {
     let (at_ms, since_index) = (state.clock_ms, state.applied_index);
     let retired = HostState::Retired { at_ms, moved, empty, since_index };
     state.hosts.edit(id, |host| host.state = retired)
@@ -236,7 +236,7 @@ impl Hosts {
     }
 
     /// Change the deadline of a drain.
-    fn set_deadline(&mut self, id: u64, name: &str, deadline_ms: Option<u64>) -> Outcome {
+    fn set_deadline(&mut self, id: HostId, name: &str, deadline_ms: Option<u64>) -> Outcome {
         if deadline_ms.is_none() {
             return Err(CommandError::conflict(format!(
                 "host {name} is being drained already; --watch shows the progress, --deadline \
@@ -252,7 +252,7 @@ impl Hosts {
 
     /// Record the size of a host's queue. A report may be late, after the host resumed and accepted
     /// mail again: it counts only if the host knew its current state when it counted.
-    fn record_queue(&mut self, id: u64, messages: u64, applied: u64) -> Outcome {
+    fn record_queue(&mut self, id: HostId, messages: u64, applied: u64) -> Outcome {
         let mut changed = 0;
         self.edit(id, |host| match &mut host.state {
             HostState::Draining(drain) if applied >= drain.since_index => {
@@ -272,7 +272,7 @@ impl Hosts {
 }
 
 /// The last host in service cannot leave it.
-fn require_another(hosts: &Hosts, id: u64, name: &str) -> Result<(), CommandError> {
+fn require_another(hosts: &Hosts, id: HostId, name: &str) -> Result<(), CommandError> {
     if hosts.iter().any(|host| host.id != id && host.is_in_service()) {
         return Ok(());
     }

@@ -2,12 +2,12 @@
 
 use super::{Drain, Host, HostState, MovedName};
 use crate::state::names::edit;
-use crate::state::{CommandError, MxName, NameStage, Outcome, PendingMove, State};
+use crate::state::{CommandError, HostId, MxName, NameStage, Outcome, PendingMove, State};
 
 /// Move all names away from a host. `moves` must have a new host for each of them.
 pub(super) fn move_names(
     state: &mut State,
-    id: u64,
+    id: HostId,
     host: &str,
     moves: &[(String, String)],
 ) -> Result<Vec<MovedName>, CommandError> {
@@ -46,7 +46,7 @@ pub(super) fn move_names(
 }
 
 /// Names that were to leave the host at a later date leave it now.
-fn advance_moves(state: &mut State, id: u64) -> Result<Vec<MovedName>, CommandError> {
+fn advance_moves(state: &mut State, id: HostId) -> Result<Vec<MovedName>, CommandError> {
     let now_ms = state.clock_ms;
     let leaves_later = |row: &MxName| {
         let pending = row.pending.as_ref().filter(|pending| pending.from_ms > now_ms)?;
@@ -82,7 +82,7 @@ pub(super) fn resume(state: &mut State, name: &str) -> Outcome {
 }
 
 /// Return a name that pointed to the host, or was to, unless it was moved on in the meantime.
-fn return_name(state: &mut State, id: u64, host: &str, moved: MovedName) -> Outcome {
+fn return_name(state: &mut State, id: HostId, host: &str, moved: MovedName) -> Outcome {
     let MovedName { name, was_here, before, home, to } = moved;
     let now_ms = state.clock_ms;
     let Some(row) = state.names.get(&name) else { return Ok(0) };

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Hash, Host, HostState, Hosts, ID_MAX, NewHost, NodeAddress, Outbound};
-use crate::state::{CommandError, Outcome};
+use super::{Hash, Host, HostState, Hosts, NewHost, NodeAddress, Outbound};
+use crate::state::{CommandError, HostId, Outcome};
 
 const NAME_BYTES_MAX: usize = 63;
 const VERSION_BYTES_MAX: usize = 64;
@@ -27,7 +27,7 @@ pub(super) struct Token {
 struct Used {
     /// SHA-256 of the host's public key.
     key: Hash,
-    id: u64,
+    id: HostId,
 }
 
 impl Hosts {
@@ -37,7 +37,7 @@ impl Hosts {
     }
 
     /// Add the first host of a new fleet, or the only one of a restored fleet.
-    pub(super) fn add_first(&mut self, new: &NewHost, now_ms: u64) -> Outcome {
+    pub(super) fn add_first(&mut self, new: &NewHost, now_ms: u64) -> Result<HostId, CommandError> {
         check(new)?;
         if !self.rows.is_empty() {
             return Err(CommandError::conflict("the fleet already has a host"));
@@ -79,7 +79,12 @@ impl Hosts {
     }
 
     /// Add a host that has a token. The outcome is its ID, also when it asks again.
-    pub(super) fn join(&mut self, token: &Hash, new: &NewHost, now_ms: u64) -> Outcome {
+    pub(super) fn join(
+        &mut self,
+        token: &Hash,
+        new: &NewHost,
+        now_ms: u64,
+    ) -> Result<HostId, CommandError> {
         let bad =
             || CommandError::invalid("the token is unknown, used, expired or for another name");
         let found = self.tokens.get(token).ok_or_else(bad)?;
@@ -101,8 +106,8 @@ impl Hosts {
         Ok(id)
     }
 
-    fn add(&mut self, new: &NewHost, now_ms: u64) -> Outcome {
-        if self.rows.len() >= HOSTS_MAX || self.last_id >= ID_MAX {
+    fn add(&mut self, new: &NewHost, now_ms: u64) -> Result<HostId, CommandError> {
+        if self.rows.len() >= HOSTS_MAX || self.last_id == HostId::MAX {
             return Err(CommandError::conflict("the fleet has no room for another host"));
         }
         self.last_id += 1;
@@ -127,7 +132,7 @@ impl Hosts {
     /// Update what a host reports about itself.
     pub(super) fn announce(
         &mut self,
-        id: u64,
+        id: HostId,
         address: &str,
         version: &str,
         protocol_version: u16,

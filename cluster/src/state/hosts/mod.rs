@@ -34,12 +34,14 @@ pub use version::CLUSTER_VERSION;
 
 use super::{CommandError, Outcome, State};
 
-/// Queue IDs carry the host's ID in 16 bits.
-const ID_MAX: u64 = u16::MAX as u64;
+/// The number of a host: in the tables, in Raft, and in queue IDs, which have 16 bits for it. It is
+/// never used again.
+pub type HostId = u16;
+
 const AUTHORITY_BYTES_MAX: usize = 4096;
 /// IDs that a recovered or restored fleet skips: hosts that joined after the backup was made may
 /// have used them.
-const IDS_SKIPPED: u64 = 100;
+const IDS_SKIPPED: HostId = 100;
 
 /// SHA-256 of a secret or a key.
 pub(crate) type Hash = [u8; 32];
@@ -48,7 +50,7 @@ pub(crate) type Hash = [u8; 32];
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Host {
     /// Assigned when it joined, never reused.
-    pub id: u64,
+    pub id: HostId,
     /// The name that operators use, for example `mx1`.
     pub name: String,
     /// Where other nodes reach it: `address:port`.
@@ -127,11 +129,11 @@ impl Host {
 /// The hosts, and tokens for new ones.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Hosts {
-    rows: Arc<BTreeMap<u64, Host>>,
+    rows: Arc<BTreeMap<HostId, Host>>,
     tokens: Arc<BTreeMap<Hash, Token>>,
-    last_id: u64,
+    last_id: HostId,
     /// IDs of hosts that were removed with an empty queue.
-    removed_empty: Arc<BTreeSet<u64>>,
+    removed_empty: Arc<BTreeSet<HostId>>,
     /// The certificate of the fleet's CA (DER), once the first one was replaced.
     authority: Option<Arc<Vec<u8>>>,
     /// The cluster version, once there is a host.
@@ -150,7 +152,7 @@ impl Hosts {
     }
 
     /// The host with this ID.
-    pub fn get(&self, id: u64) -> Option<&Host> {
+    pub fn get(&self, id: HostId) -> Option<&Host> {
         self.rows.get(&id)
     }
 
@@ -160,7 +162,7 @@ impl Hosts {
     }
 
     /// Whether a host with this ID is in the fleet, and if not, how it left.
-    pub fn presence(&self, id: u64) -> Presence {
+    pub fn presence(&self, id: HostId) -> Presence {
         if self.rows.contains_key(&id) {
             Presence::Member
         } else if id > self.last_id {
@@ -197,19 +199,19 @@ impl Hosts {
     }
 
     /// The name of a host, for messages.
-    pub(super) fn name_of(&self, id: u64) -> String {
+    pub(super) fn name_of(&self, id: HostId) -> String {
         self.get(id).map_or_else(|| format!("host {id}"), |host| host.name.clone())
     }
 
-    pub(crate) fn was_removed(&self, id: u64) -> bool {
+    pub(crate) fn was_removed(&self, id: HostId) -> bool {
         id <= self.last_id && !self.rows.contains_key(&id)
     }
 
-    pub(crate) fn last_id(&self) -> u64 {
+    pub(crate) fn last_id(&self) -> HostId {
         self.last_id
     }
 
-    pub(crate) fn standing(&self, id: u64, key: &Hash) -> Standing {
+    pub(crate) fn standing(&self, id: HostId, key: &Hash) -> Standing {
         match self.get(id) {
             Some(host) if host.key == *key => Standing::Member,
             Some(_) => Standing::OtherKey,
@@ -233,7 +235,7 @@ impl Hosts {
         Ok(1)
     }
 
-    fn edit(&mut self, id: u64, change: impl FnOnce(&mut Host)) -> Outcome {
+    fn edit(&mut self, id: HostId, change: impl FnOnce(&mut Host)) -> Outcome {
         let host = Arc::make_mut(&mut self.rows).get_mut(&id);
         change(host.ok_or_else(|| CommandError::not_found(format!("no host has the ID {id}")))?);
         Ok(1)
@@ -253,17 +255,18 @@ impl Hosts {
     }
 
     /// Remove all hosts but one: the others are lost for good.
-    fn keep_only(&mut self, id: u64) {
+    fn keep_only(&mut self, id: HostId) {
         Arc::make_mut(&mut self.rows).retain(|row, _| *row == id);
         self.tokens = Arc::default();
-        self.last_id = self.last_id.max((self.last_id + IDS_SKIPPED).min(ID_MAX - IDS_SKIPPED));
+        let skipped = self.last_id.saturating_add(IDS_SKIPPED).min(HostId::MAX - IDS_SKIPPED);
+        self.last_id = self.last_id.max(skipped);
     }
 }
 
 impl State {
     /// Whether the host accepts mail: it is in service, or names that leave it may still lead to
     /// it.
-    pub fn accepts_mail(&self, host: u64, now_ms: u64) -> bool {
+    pub fn accepts_mail(&self, host: HostId, now_ms: u64) -> bool {
         self.hosts.get(host).is_some_and(|row| match row.state {
             HostState::InService => true,
             HostState::Draining(_) => self.names().leading_to(host, now_ms).next().is_some(),
@@ -272,12 +275,12 @@ impl State {
     }
 
     /// Recover a fleet of which only host `id` is left; outside of the log.
-    pub(crate) fn keep_only(&mut self, id: u64) {
+    pub(crate) fn keep_only(&mut self, id: HostId) {
         self.hosts.keep_only(id);
     }
 
     /// Restore a fleet of which no host is left, with a new one; outside of the log.
-    pub(crate) fn restore_with(&mut self, host: &NewHost) -> Outcome {
+    pub(crate) fn restore_with(&mut self, host: &NewHost) -> Result<HostId, CommandError> {
         self.hosts.keep_only(0);
         self.hosts.add_first(host, self.clock_ms)
     }

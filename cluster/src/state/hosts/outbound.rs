@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::{Host, HostState, Hosts};
 use crate::state::names::ADDRESSES_MAX;
 use crate::state::text::is_host_name;
-use crate::state::{CommandError, Outcome, State, settings};
+use crate::state::{CommandError, HostId, Outcome, State, settings};
 
 /// Addresses that are remembered, also of former hosts.
 const PUBLISHED_MAX: usize = 1000;
@@ -62,7 +62,7 @@ impl Hosts {
     }
 
     /// Record which addresses customers can see from now on.
-    fn publish(&mut self, delivering: &[(u64, Vec<IpAddr>)], now_ms: u64) {
+    fn publish(&mut self, delivering: &[(HostId, Vec<IpAddr>)], now_ms: u64) {
         self.delivery_changed_ms = now_ms;
         let published = Arc::make_mut(&mut self.published);
         if published.len() >= PUBLISHED_MAX {
@@ -77,21 +77,21 @@ impl Hosts {
     }
 
     /// Customers need no notice of this host.
-    pub(super) fn exempt_from_notice(&mut self, id: u64) -> Outcome {
+    pub(super) fn exempt_from_notice(&mut self, id: HostId) -> Outcome {
         self.edit(id, |host| host.outbound.is_exempt = true)
     }
 
     /// Without MX names no mail comes from customers' MX records, so the first names may point to
     /// all hosts.
     pub(in crate::state) fn exempt_all_from_notice(&mut self) -> Outcome {
-        let ids: Vec<u64> = self.rows.keys().copied().collect();
+        let ids: Vec<HostId> = self.rows.keys().copied().collect();
         ids.into_iter().try_fold(0, |changed, id| Ok(changed + self.exempt_from_notice(id)?))
     }
 
     /// Record what the host `id` reports about its connections.
     pub(super) fn report_outbound(
         &mut self,
-        id: u64,
+        id: HostId,
         hostname: &str,
         addresses: &[IpAddr],
     ) -> Outcome {
@@ -226,7 +226,7 @@ mod tests {
         state
     }
 
-    fn report(id: u64, address: &str) -> HostCommand {
+    fn report(id: HostId, address: &str) -> HostCommand {
         let hostname = format!("mx{id}.relay.test");
         HostCommand::ReportOutbound { id, hostname, addresses: vec![address.parse().unwrap()] }
     }

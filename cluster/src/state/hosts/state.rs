@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::state::PendingMove;
+use crate::state::{HostId, PendingMove};
 
 /// Whether a host is in service.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -69,7 +69,7 @@ pub struct MovedName {
     /// The change that was pending.
     pub before: Option<PendingMove>,
     /// The ID of its home.
-    pub home: u64,
+    pub home: HostId,
     /// The ID of the host that it moved to.
-    pub to: u64,
+    pub to: HostId,
 }

@@ -95,6 +95,7 @@ fn outdated(hosts: &Hosts, version: u16) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::state::HostId;
     use crate::state::{ClusterCommand, Command, NewHost, Request, SettingCommand, State};
 
     fn host(name: &str, protocol_version: u16) -> NewHost {
@@ -138,7 +139,7 @@ mod tests {
             }))
         }
 
-        fn announce(&mut self, id: u64, protocol_version: u16) -> Outcome {
+        fn announce(&mut self, id: HostId, protocol_version: u16) -> Outcome {
             let host = host("", protocol_version);
             let (address, version) = (host.address, host.version);
             self.apply(Command::Cluster(ClusterCommand::Announce {

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Finding, Incidents, Reported, ServerReport, WaitingChange};
 use crate::state::text::clip;
-use crate::state::{CommandError, Outcome, State};
+use crate::state::{CommandError, HostId, Outcome, State};
 
 /// Reports in one command.
 const REPORTS_MAX: usize = 500;
@@ -21,7 +21,7 @@ pub enum IncidentCommand {
     /// A host reports what has changed, or repeats a report before it expires.
     Report {
         /// The host's ID.
-        host: u64,
+        host: HostId,
         /// The number of customers' servers that it delivers to.
         servers: u64,
         /// At most 500.
@@ -94,7 +94,7 @@ pub(in crate::state) fn set_waiting(
 }
 
 impl Incidents {
-    fn report(&mut self, host: u64, report: &ServerReport, now_ms: u64) {
+    fn report(&mut self, host: HostId, report: &ServerReport, now_ms: u64) {
         let ServerReport { domain, finding } = report;
         let is_known = self.domains.contains_key(domain);
         let is_problem = matches!(finding, Finding::Fails(_));

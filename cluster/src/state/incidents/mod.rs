@@ -13,6 +13,8 @@ mod queries;
 mod tests;
 mod waiting;
 
+use crate::state::HostId;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -124,7 +126,7 @@ pub(crate) struct DomainReports {
     /// When the first problem began.
     since_ms: u64,
     /// By the host's ID.
-    hosts: BTreeMap<u64, Reported>,
+    hosts: BTreeMap<HostId, Reported>,
 }
 
 /// The reports of all hosts, letters to customers, and how long mail waits.
@@ -132,7 +134,7 @@ pub(crate) struct DomainReports {
 pub(super) struct Incidents {
     domains: Arc<BTreeMap<String, DomainReports>>,
     /// The number of customers' servers that each host delivers to.
-    servers: Arc<BTreeMap<u64, u64>>,
+    servers: Arc<BTreeMap<HostId, u64>>,
     letters: Letters,
     waiting: Waiting,
 }
@@ -141,7 +143,7 @@ pub(super) struct Incidents {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum IncidentsPart {
     Domains(Vec<(String, DomainReports)>),
-    Servers(Vec<(u64, u64)>),
+    Servers(Vec<(HostId, u64)>),
     Letters(Vec<(String, IncidentLetters)>),
     Waiting(Vec<(String, WaitingRules)>),
 }

@@ -17,7 +17,7 @@ use super::{
 };
 use crate::clocks::AgreedTime;
 use crate::state::settings::queue;
-use crate::state::{HostState, Route, State};
+use crate::state::{HostId, HostState, Route, State};
 
 /// Servers that only this host has problems with, from which on the host is the cause.
 const OWN_PROBLEMS_MIN: usize = 3;
@@ -96,7 +96,7 @@ impl<'a> IncidentsView<'a> {
     }
 
     /// The domains about which any host reports a problem, with this host's own reports.
-    pub fn reported(self, host: u64) -> BTreeMap<&'a str, OwnReport<'a>> {
+    pub fn reported(self, host: HostId) -> BTreeMap<&'a str, OwnReport<'a>> {
         let rows = self.state.incidents.domains.iter();
         let own = |row: &'a DomainReports| {
             let own = row.hosts.get(&host).map(|own| (own.at_ms, &own.finding));
@@ -138,7 +138,7 @@ impl<'a> IncidentsView<'a> {
         self,
         domain: &'a str,
         row: &'a DomainReports,
-        faulty: &BTreeSet<u64>,
+        faulty: &BTreeSet<HostId>,
         now: AgreedTime,
     ) -> Option<Incident<'a>> {
         let customer = &self.state.domains.get(domain)?.customer;
@@ -147,12 +147,12 @@ impl<'a> IncidentsView<'a> {
         }
         let reports = || self.current(row, now);
         let problems = || reports().filter_map(|(host, one)| Some((host, one.problem()?)));
-        let is_sound = |host: &u64| !faulty.contains(host);
+        let is_sound = |host: &HostId| !faulty.contains(host);
         let first = |only_sound: bool| {
             let of_hosts = problems().filter(|(host, _)| !only_sound || is_sound(host));
             of_hosts.map(|(_, problem)| problem).min_by_key(|problem| problem.since_ms)
         };
-        let names = |hosts: &mut dyn Iterator<Item = u64>| -> Vec<&'a str> {
+        let names = |hosts: &mut dyn Iterator<Item = HostId>| -> Vec<&'a str> {
             let hosts = hosts.filter_map(|id| self.state.hosts.get(id));
             hosts.map(|host| host.name.as_str()).collect()
         };
@@ -180,8 +180,8 @@ impl<'a> IncidentsView<'a> {
         self,
         row: &'a DomainReports,
         now: AgreedTime,
-    ) -> impl Iterator<Item = (u64, &'a Reported)> {
-        let is_current = move |(host, reported): &(&u64, &Reported)| {
+    ) -> impl Iterator<Item = (HostId, &'a Reported)> {
+        let is_current = move |(host, reported): &(&HostId, &Reported)| {
             let host = self.state.hosts.get(**host);
             let is_in_fleet = host.is_some_and(|h| !matches!(h.state, HostState::Retired { .. }));
             is_in_fleet && reported.is_current(now.ms())
@@ -191,14 +191,14 @@ impl<'a> IncidentsView<'a> {
 
     /// Hosts that have problems with many servers. A slow server or a broken directory is never a
     /// host's fault.
-    fn faulty_hosts(self, now: AgreedTime) -> BTreeSet<u64> {
+    fn faulty_hosts(self, now: AgreedTime) -> BTreeSet<HostId> {
         /// Servers, by whether another host reaches them.
         #[derive(Default)]
         struct Problems {
             all: BTreeSet<String>,
             own: BTreeSet<String>,
         }
-        let mut hosts: BTreeMap<u64, Problems> = BTreeMap::new();
+        let mut hosts: BTreeMap<HostId, Problems> = BTreeMap::new();
         for (domain, row) in self.state.incidents.domains.iter() {
             let Some(server) = self.server_of(domain) else { continue };
             let is_relevant = |problem: &ServerProblem| {
@@ -215,7 +215,7 @@ impl<'a> IncidentsView<'a> {
                 }
             }
         }
-        let is_faulty = |(host, problems): &(u64, Problems)| {
+        let is_faulty = |(host, problems): &(HostId, Problems)| {
             let servers = self.state.incidents.servers.get(host).copied().unwrap_or_default();
             let (all, own) = (problems.all.len(), problems.own.len());
             (own >= OWN_PROBLEMS_MIN && own * 2 > all)

@@ -6,7 +6,7 @@ use super::*;
 use crate::clocks::AgreedTime;
 use crate::state::{
     ClusterCommand, Command, Customer, CustomerCommand, CustomerStatus, Domain, DomainCommand,
-    NewHost, RecipientPolicy, Request, State, TlsPolicy,
+    HostId, NewHost, RecipientPolicy, Request, State, TlsPolicy,
 };
 
 const MINUTE: u64 = 60_000;
@@ -63,7 +63,7 @@ impl Fleet {
         self.state.apply(self.index, &request).unwrap();
     }
 
-    fn report(&mut self, host: u64, customers: impl Iterator<Item = u64>, finding: &Finding) {
+    fn report(&mut self, host: HostId, customers: impl Iterator<Item = u64>, finding: &Finding) {
         let report = |n| ServerReport { domain: format!("c{n}.test"), finding: finding.clone() };
         let reports = customers.map(report).collect();
         self.apply(IncidentCommand::Report { host, servers: 400, reports });

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Chooser, MxName, NameStage, NamesView};
 use crate::state::settings::mx;
-use crate::state::{CommandError, Outcome, State};
+use crate::state::{CommandError, HostId, Outcome, State};
 
 const NAMES_OF_CUSTOMER_MAX: usize = 8;
 /// The weight of a customer's first name while there is no traffic to compare: so high that every
@@ -17,7 +17,7 @@ pub(in crate::state) fn assign(state: &mut State, customer: &str, names: &[Strin
     if names.is_empty() || names.len() > NAMES_OF_CUSTOMER_MAX {
         return Err(CommandError::invalid("a customer has 1 to 8 names"));
     }
-    let mut hosts: Vec<(u64, &str)> = Vec::new();
+    let mut hosts: Vec<(HostId, &str)> = Vec::new();
     for name in names {
         let row = state.names.require(name)?;
         let host = row.desired_host().filter(|_| !row.is_removed());
@@ -66,9 +66,9 @@ pub(super) fn assign_missing(state: &mut State) -> Outcome {
 impl<'a> NamesView<'a> {
     /// Customers that have fewer names than they should, although there are more.
     pub fn customers_with_too_few(self) -> impl Iterator<Item = &'a str> {
-        let offered: BTreeMap<&str, u64> =
+        let offered: BTreeMap<&str, HostId> =
             self.offered().map(|(row, host)| (row.name.as_str(), host)).collect();
-        let hosts: BTreeSet<u64> = offered.values().copied().collect();
+        let hosts: BTreeSet<HostId> = offered.values().copied().collect();
         let count = self.count_per_customer().min(hosts.len());
         // A migration plans the names of all customers.
         let is_migrating = self.state.migrations.open().is_some();
@@ -87,7 +87,7 @@ impl<'a> NamesView<'a> {
     }
 
     /// Names that customers may get, with their hosts.
-    pub(in crate::state) fn offered(self) -> impl Iterator<Item = (&'a MxName, u64)> {
+    pub(in crate::state) fn offered(self) -> impl Iterator<Item = (&'a MxName, HostId)> {
         self.iter().filter_map(move |name| {
             let host = name.desired_host()?;
             let is_in_service = self.state.hosts.get(host)?.is_in_service();

@@ -1,5 +1,7 @@
 //! Chooses the MX names of a customer: those of the least busy hosts, each on another host.
 
+use crate::state::HostId;
+
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
@@ -14,14 +16,14 @@ const TOLERANCE_PERCENT: u64 = 110;
 pub(in crate::state) struct Chooser {
     names: BTreeMap<String, Offer>,
     /// The load of each host.
-    hosts: BTreeMap<u64, u64>,
+    hosts: BTreeMap<HostId, u64>,
     /// The weight of a customer's first name; all others have weight 1.
     first_weight: u64,
 }
 
 #[derive(Debug)]
 struct Offer {
-    host: u64,
+    host: HostId,
     load: u64,
 }
 
@@ -35,7 +37,7 @@ pub(in crate::state) struct Assignment {
 impl Chooser {
     /// From names with their host and load.
     pub(in crate::state) fn new(
-        names: impl Iterator<Item = (String, u64, u64)>,
+        names: impl Iterator<Item = (String, HostId, u64)>,
         first_weight: u64,
     ) -> Self {
         let mut chooser = Self { names: BTreeMap::new(), hosts: BTreeMap::new(), first_weight };
@@ -118,7 +120,7 @@ impl Chooser {
         load_max: u64,
     ) -> Option<String> {
         let host = |name: &&str| self.names.get(*name).map(|offer| offer.host);
-        let used: Vec<u64> = used.iter().filter_map(host).collect();
+        let used: Vec<HostId> = used.iter().filter_map(host).collect();
         let offers = names.filter_map(|name| {
             let offer = self.names.get(name).filter(|offer| !used.contains(&offer.host))?;
             Some((self.load_beside(name), offer.load, name))
@@ -155,7 +157,7 @@ pub(in crate::state) fn weighted(first: u64, position: usize, load: u64) -> u64 
 mod tests {
     use super::*;
 
-    fn chooser(names: &[(&str, u64)]) -> Chooser {
+    fn chooser(names: &[(&str, HostId)]) -> Chooser {
         Chooser::new(names.iter().map(|(name, host)| ((*name).to_owned(), *host, 0)), 3)
     }
 

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::{MxName, NameStage, assign};
 use crate::state::settings::mx;
 use crate::state::text::{counted, is_host_name, some_of};
-use crate::state::{CommandError, Outcome, State};
+use crate::state::{CommandError, HostId, Outcome, State};
 
 const NAMES_MAX: usize = 1000;
 /// Addresses of a host.
@@ -58,7 +58,7 @@ pub enum NameCommand {
     Observed {
         name: String,
         /// The ID of the host; `None` if the name is not in DNS.
-        host: Option<u64>,
+        host: Option<HostId>,
         /// The TTL, in seconds.
         ttl_s: u32,
         addresses: Vec<IpAddr>,
@@ -150,7 +150,7 @@ pub(in crate::state) fn check_new_name(
     state: &State,
     name: &str,
     host: &str,
-) -> Result<u64, CommandError> {
+) -> Result<HostId, CommandError> {
     let Some(zone) = state.settings.get(mx::ZONE) else {
         return Err(CommandError::conflict(
             "there is no zone for MX names; run `mxfleet settings set mx.zone ZONE` first",
@@ -356,7 +356,7 @@ pub(in crate::state) fn remove_from_dns(state: &mut State, name: &str) -> Outcom
 fn observe(
     state: &mut State,
     name: &str,
-    host: Option<u64>,
+    host: Option<HostId>,
     ttl_s: u32,
     addresses: &[IpAddr],
 ) -> Outcome {

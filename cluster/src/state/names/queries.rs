@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::{MxName, NameStage, Ttl};
 use crate::state::settings::{Key, mx};
-use crate::state::{Fault, State};
+use crate::state::{Fault, HostId, State};
 
 /// The MX names.
 #[derive(Debug, Clone, Copy)]
@@ -53,12 +53,12 @@ impl<'a> NamesView<'a> {
     }
 
     /// Names that point to the host after all pending changes.
-    pub fn pointing_to(self, host: u64) -> impl Iterator<Item = &'a MxName> {
+    pub fn pointing_to(self, host: HostId) -> impl Iterator<Item = &'a MxName> {
         self.iter().filter(move |name| name.desired_host() == Some(host))
     }
 
     /// Names by which mail may arrive at the host.
-    pub fn leading_to(self, host: u64, now_ms: u64) -> impl Iterator<Item = &'a MxName> {
+    pub fn leading_to(self, host: HostId, now_ms: u64) -> impl Iterator<Item = &'a MxName> {
         self.iter().filter(move |name| name.possible_hosts(now_ms).any(|id| id == host))
     }
 
@@ -73,7 +73,7 @@ impl<'a> NamesView<'a> {
     /// example after a recovery from a backup.
     pub fn lacks_host(self, row: &MxName, now_ms: u64) -> bool {
         let hosts = &self.state.hosts;
-        let has_address = |id: u64| hosts.get(id).is_some_and(|host| !host.addresses.is_empty());
+        let has_address = |id: HostId| hosts.get(id).is_some_and(|host| !host.addresses.is_empty());
         row.desired_host_at(now_ms).is_some_and(|id| !has_address(id))
     }
 

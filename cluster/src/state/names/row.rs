@@ -9,7 +9,7 @@ use std::net::IpAddr;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::state::Fault;
+use crate::state::{Fault, HostId};
 
 /// A hostname that customers put in their MX records.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -17,10 +17,10 @@ pub struct MxName {
     /// Lowercase A-label without a trailing dot, below the service's zone.
     pub name: String,
     /// The ID of the host that it normally points to.
-    pub home: u64,
+    pub home: HostId,
     /// The ID of the host that DNS points it to, as last observed; `None` while DNS does not have
     /// the name.
-    pub observed_host: Option<u64>,
+    pub observed_host: Option<HostId>,
     /// Its place in the life cycle of a name.
     pub stage: NameStage,
     /// A change that DNS has not been observed to answer yet.
@@ -48,7 +48,7 @@ pub struct MxName {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CachedHost {
     /// The ID of the host.
-    pub host: u64,
+    pub host: HostId,
     /// Until when resolvers may have it: milliseconds since 1970, UTC. `u64::MAX` while a server
     /// may still answer it.
     pub until_ms: u64,
@@ -77,13 +77,13 @@ pub enum NameStage {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PendingMove {
     /// The ID of the new host; `None` removes the name from DNS.
-    pub to: Option<u64>,
+    pub to: Option<HostId>,
     /// The earliest time for it: milliseconds since 1970, UTC.
     pub from_ms: u64,
     /// Whether the new host becomes the name's home.
     pub rehome: bool,
     /// The ID of the host that the name points to until `from_ms`, if that is a pending change too.
-    pub meanwhile: Option<u64>,
+    pub meanwhile: Option<HostId>,
 }
 
 /// The state of a name in one word.
@@ -112,7 +112,7 @@ pub struct Ttl {
 }
 
 impl MxName {
-    pub(in crate::state) fn new(name: &str, home: u64) -> Self {
+    pub(in crate::state) fn new(name: &str, home: HostId) -> Self {
         Self {
             name: name.to_owned(),
             home,
@@ -147,12 +147,12 @@ impl MxName {
     }
 
     /// The host that it points to after all pending changes.
-    pub fn desired_host(&self) -> Option<u64> {
+    pub fn desired_host(&self) -> Option<HostId> {
         self.pending.as_ref().map_or(self.observed_host, |pending| pending.to)
     }
 
     /// The host that DNS should answer at `now_ms`; `None` if it should not have the name.
-    pub(in crate::state) fn desired_host_at(&self, now_ms: u64) -> Option<u64> {
+    pub(in crate::state) fn desired_host_at(&self, now_ms: u64) -> Option<HostId> {
         match &self.pending {
             Some(pending) if pending.from_ms <= now_ms => pending.to,
             Some(pending) => pending.meanwhile.or(self.observed_host),
@@ -161,7 +161,7 @@ impl MxName {
     }
 
     /// The host that it points to if the pending change is cancelled at `now_ms`.
-    pub fn host_after_cancel(&self, now_ms: u64) -> Option<u64> {
+    pub fn host_after_cancel(&self, now_ms: u64) -> Option<HostId> {
         match &self.pending {
             Some(pending) if pending.from_ms > now_ms => pending.meanwhile.or(self.observed_host),
             _ => self.observed_host,
@@ -177,7 +177,7 @@ impl MxName {
 
     /// The hosts that may receive mail for this name at `now_ms`: the observed, pending and cached
     /// ones.
-    pub fn possible_hosts(&self, now_ms: u64) -> impl Iterator<Item = u64> {
+    pub fn possible_hosts(&self, now_ms: u64) -> impl Iterator<Item = HostId> {
         let pending = self.pending.iter().flat_map(|pending| [pending.to, pending.meanwhile]);
         let cached = self.cached_hosts(now_ms).map(|cached| cached.host);
         self.observed_host.into_iter().chain(pending.flatten()).chain(cached)
@@ -205,7 +205,7 @@ impl MxName {
 
     /// The host and TTL that DNS should answer at `now_ms`. The TTL is lowered before a planned
     /// move, early enough for the answer with the long TTL to leave all caches.
-    pub fn desired_record(&self, now_ms: u64, ttl: Ttl) -> Option<(u64, u32)> {
+    pub fn desired_record(&self, now_ms: u64, ttl: Ttl) -> Option<(HostId, u32)> {
         let host = self.desired_host_at(now_ms)?;
         let ahead_ms = 2 * 1000 * u64::from(ttl.normal_s);
         let is_low = match &self.pending {
@@ -220,7 +220,7 @@ impl MxName {
     /// Point the name to another host from `from_ms` on. Until then a change that is due goes on.
     pub(in crate::state) fn point(
         &mut self,
-        to: Option<u64>,
+        to: Option<HostId>,
         from_ms: u64,
         rehome: bool,
         now_ms: u64,
@@ -239,7 +239,7 @@ impl MxName {
     /// Point the name to `host` until the date of `later`, and then do that.
     pub(in crate::state) fn point_until(
         &mut self,
-        host: Option<u64>,
+        host: Option<HostId>,
         later: &PendingMove,
         now_ms: u64,
     ) {
@@ -285,7 +285,7 @@ impl MxName {
     }
 
     /// All servers answer `host` with this TTL at `now_ms`.
-    pub(in crate::state) fn observe(&mut self, host: Option<u64>, ttl_s: u32, now_ms: u64) {
+    pub(in crate::state) fn observe(&mut self, host: Option<HostId>, ttl_s: u32, now_ms: u64) {
         self.cached.retain(|cached| now_ms < cached.until_ms);
         let done = self.pending.take_if(|p| p.from_ms <= now_ms && p.to == host);
         let ahead = self.pending.as_mut().filter(|p| p.from_ms > now_ms);
@@ -320,7 +320,7 @@ impl MxName {
     }
 
     /// A server may answer this host.
-    fn add_cached(&mut self, host: u64) {
+    fn add_cached(&mut self, host: HostId) {
         self.cached.retain(|cached| cached.host != host);
         self.cached.push(CachedHost { host, until_ms: u64::MAX });
     }

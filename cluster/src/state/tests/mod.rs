@@ -184,7 +184,7 @@ fn requests_of_a_removed_host_are_refused_and_audited() {
         protocol_version: CLUSTER_VERSION,
     };
     let (token, expires_ms) = ([7; 32], 1_000_000);
-    let mut change = |index: u64, from: u64, command: Command| {
+    let mut change = |index: u64, from: HostId, command: Command| {
         let request = Request::new(index.into(), "alice at mx1", 1, command);
         state.apply(index, &Request { host: Some(from), ..request })
     };

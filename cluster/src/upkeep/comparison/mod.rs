@@ -20,8 +20,8 @@ use crate::handle::Cluster;
 use crate::membership::leadership;
 use crate::node::Node;
 use crate::node::differences::{self, Findings};
-use crate::raft::NodeId;
 use crate::raft::replica::Difference;
+use crate::state::HostId;
 use crate::transport::wire::{Answer, Ask, StateReport};
 
 /// The pause between two comparisons of small states.
@@ -64,9 +64,9 @@ fn is_due(findings: &Findings) -> bool {
 }
 
 /// The report of each member, if it answers. Empty if there is nobody to compare with.
-async fn ask_all(node: &Node) -> BTreeMap<NodeId, Option<StateReport>> {
+async fn ask_all(node: &Node) -> BTreeMap<HostId, Option<StateReport>> {
     let metrics = node.raft.metrics().borrow().clone();
-    let members: Vec<NodeId> = metrics.membership_config.nodes().map(|(id, _)| *id).collect();
+    let members: Vec<HostId> = metrics.membership_config.nodes().map(|(id, _)| *id).collect();
     if members.len() < 2 {
         return BTreeMap::new();
     }
@@ -88,9 +88,9 @@ async fn ask_all(node: &Node) -> BTreeMap<NodeId, Option<StateReport>> {
 }
 
 /// Record who differs, and correct that. Returns whether there was something to correct.
-async fn act(node: &Node, reports: &BTreeMap<NodeId, Option<StateReport>>) -> bool {
-    let voters: Vec<NodeId> = node.raft.metrics().borrow().membership_config.voter_ids().collect();
-    let compared = |(id, report): (&NodeId, &Option<StateReport>)| Compared {
+async fn act(node: &Node, reports: &BTreeMap<HostId, Option<StateReport>>) -> bool {
+    let voters: Vec<HostId> = node.raft.metrics().borrow().membership_config.voter_ids().collect();
+    let compared = |(id, report): (&HostId, &Option<StateReport>)| Compared {
         id: *id,
         votes: voters.contains(id),
         found: report.as_ref().map_or(Found::Unknown, |report| found(report, &node.config.version)),
@@ -137,9 +137,9 @@ fn found(report: &StateReport, version: &str) -> Found {
 /// Keep the result for `cluster status` and the metrics, and log hosts that differ.
 fn record(
     node: &Node,
-    reports: &BTreeMap<NodeId, Option<StateReport>>,
+    reports: &BTreeMap<HostId, Option<StateReport>>,
     members: &[Compared],
-    differing: &[NodeId],
+    differing: &[HostId],
 ) {
     let mut findings = node.forwarder.network.comparisons.lock();
     let before = std::mem::take(&mut findings.differences);
@@ -156,6 +156,6 @@ fn record(
     }
 }
 
-fn name(node: &Node, id: NodeId) -> String {
+fn name(node: &Node, id: HostId) -> String {
     node.forwarder.view.state().hosts().get(id).map_or_else(|| id.to_string(), |h| h.name.clone())
 }

@@ -9,8 +9,8 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 use crate::node::Node;
-use crate::raft::{Batch, NodeId, SNAPSHOT_MS};
-use crate::state::Request;
+use crate::raft::{Batch, SNAPSHOT_MS};
+use crate::state::{HostId, Request};
 use crate::transport::Tail;
 use crate::transport::wire::{Answer, Ask};
 
@@ -20,7 +20,7 @@ const ENTRIES_MAX: u64 = 256;
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// Give `host` the state of this node, which leads. The error is a text for the log.
-pub(super) async fn replace(node: &Node, host: NodeId) -> Result<(), String> {
+pub(super) async fn replace(node: &Node, host: HostId) -> Result<(), String> {
     let steps = async {
         let committed_index = match node.forwarder.ask(host, Ask::Differs).await.map_err(text)? {
             Answer::Differs { committed_index } => committed_index,
@@ -51,7 +51,7 @@ async fn extend_log(node: &Node, beyond: u64) -> Result<u64, String> {
     }
 }
 
-async fn send_snapshot(node: &Node, host: NodeId) -> Result<(), String> {
+async fn send_snapshot(node: &Node, host: HostId) -> Result<(), String> {
     let snapshot = node.raft.get_snapshot().await.map_err(text)?.ok_or("there is no snapshot")?;
     let vote = node.raft.metrics().borrow().vote;
     if !vote.committed || vote.leader_id.node_id != node.id() {

@@ -2,8 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::raft::NodeId;
-use crate::state::Hash;
+use crate::state::{Hash, HostId};
 
 /// What the leader knows about the state of a member at the compared index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -18,7 +17,7 @@ pub(super) enum Found {
 /// A member of the fleet.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Compared {
-    pub(super) id: NodeId,
+    pub(super) id: HostId,
     pub(super) votes: bool,
     pub(super) found: Found,
 }
@@ -31,9 +30,9 @@ pub(super) enum Verdict {
     /// The leader's state counts as that of the fleet.
     Others {
         /// These hosts get the leader's state.
-        replace: Vec<NodeId>,
+        replace: Vec<HostId>,
         /// These differ, but could be the majority together with voters that are unknown.
-        undecided: Vec<NodeId>,
+        undecided: Vec<HostId>,
     },
 }
 
@@ -73,13 +72,13 @@ mod tests {
     /// A letter for each member: its digest, `?` or `!`. Learners follow a space. The first leads.
     fn judged(members: &str) -> Verdict {
         let voters = members.find(' ').unwrap_or(members.len());
-        let member = |(id, letter): (u64, u8)| {
+        let member = |(id, letter): (HostId, u8)| {
             let found = match letter {
                 b'?' => Found::Unknown,
                 b'!' => Found::Waiting,
                 digest => Found::Digest([digest; 32]),
             };
-            Compared { id, votes: id <= voters as u64, found }
+            Compared { id, votes: usize::from(id) <= voters, found }
         };
         let members: Vec<_> =
             (1..).zip(members.bytes().filter(|b| *b != b' ')).map(member).collect();

@@ -9,7 +9,7 @@ use std::net::IpAddr;
 
 use clap::Subcommand;
 use futures_util::future::OptionFuture;
-use mxfleet_cluster::{Fleet, HostCommand, MemberState, parse_duration_ms};
+use mxfleet_cluster::{Fleet, HostCommand, HostId, MemberState, parse_duration_ms};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -119,7 +119,7 @@ pub struct HostRow {
     /// Its name.
     pub name: String,
     /// Its ID.
-    pub id: u64,
+    pub id: HostId,
     pub state: ServiceState,
     pub answers: MemberState,
     /// Its failure zone.

@@ -1,6 +1,6 @@
 //! Hosts and their drains as rows.
 
-use mxfleet_cluster::{Drain, Fleet, Host, HostState, Member, MemberState, MxName, State};
+use mxfleet_cluster::{Drain, Fleet, Host, HostId, HostState, Member, MemberState, MxName, State};
 
 use super::super::availability::Availability;
 use super::super::names::waits_for;
@@ -119,7 +119,7 @@ fn drain_row(
 }
 
 /// When DNS caches of a name that pointed to the host expire, if the name no longer points there.
-fn cache_expires_ms(row: &MxName, host: u64, now_ms: u64) -> Option<u64> {
+fn cache_expires_ms(row: &MxName, host: HostId, now_ms: u64) -> Option<u64> {
     let known = row.cached_hosts(now_ms).find(|former| former.host == host)?;
     let leads = row.possible_hosts(now_ms).filter(|known| *known == host).count() > 1;
     Some(known.until_ms).filter(|until_ms| !leads && *until_ms < u64::MAX)

@@ -1,6 +1,6 @@
 //! Whether a host can be stopped without endangering the quorum or a message.
 
-use mxfleet_cluster::{Member, MemberRole, MemberState};
+use mxfleet_cluster::{HostId, Member, MemberRole, MemberState};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -37,7 +37,7 @@ pub(super) async fn check(admin: &Admin, name: String) -> Result<StopRow, ApiErr
 
 /// Why the present voters have no quorum without a host. Unlike a drain, a stop gives no other host
 /// the time to become a voter.
-fn quorum_objection(members: &[Member], host: u64) -> Option<String> {
+fn quorum_objection(members: &[Member], host: HostId) -> Option<String> {
     if members.iter().any(|member| member.state == MemberState::Unknown) {
         return Some("the fleet has no leader".to_owned());
     }

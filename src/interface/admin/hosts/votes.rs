@@ -1,7 +1,7 @@
 //! Whether the fleet keeps its quorum without the vote of a host.
 
 use mxfleet_cluster::{
-    Host, HostState, Member, MemberRole, MemberState, State, settings, votes_missing,
+    Host, HostId, HostState, Member, MemberRole, MemberState, State, settings, votes_missing,
 };
 
 /// Why a host cannot leave now: too few of the hosts in service would answer. Hosts that are being
@@ -45,7 +45,7 @@ pub(super) fn vote_waits_for(state: &State, members: &[Member], host: &Host) -> 
 fn missing<'a>(
     state: &State,
     members: &'a [Member],
-    leaves: u64,
+    leaves: HostId,
     stays: &dyn Fn(&Host) -> bool,
 ) -> Vec<&'a str> {
     let stays =
@@ -87,14 +87,14 @@ mod tests {
         change(state, drain);
     }
 
-    fn empty(state: &mut State, id: u64) {
+    fn empty(state: &mut State, id: HostId) {
         let applied = state.applied_index();
         change(state, HostCommand::QueueRemaining { id, messages: 0, applied });
     }
 
     /// Role and state of mx1, mx2 and so on.
     fn members(hosts: &[(MemberRole, MemberState)]) -> Vec<Member> {
-        let member = |(id, (role, state)): (u64, &(MemberRole, MemberState))| Member {
+        let member = |(id, &(role, state)): (HostId, &(MemberRole, MemberState))| Member {
             name: format!("mx{id}"),
             id,
             address: String::new(),

@@ -226,7 +226,7 @@ impl TraceHandler {
     /// The host that accepted a message. Its queue ID has the ID of that host.
     fn accepted_by(&self, id: EntryId) -> String {
         let view = self.cluster.view();
-        let host = view.losses().successor(u64::from(id.node()));
+        let host = view.losses().successor(id.node());
         view.hosts().get(host).map_or_else(|| format!("host {host}"), |host| host.name.clone())
     }
 

@@ -37,7 +37,7 @@ async fn login(commands: Vec<Command>) -> Login {
         Command::Host(HostCommand::Set { name: format!("mx{n}"), addresses })
     };
     let named = |name: &str, n: u8| {
-        let (name, host) = (format!("{name}.relay.test"), Some(u64::from(n)));
+        let (name, host) = (format!("{name}.relay.test"), Some(n.into()));
         let add = NameCommand::Add { name: name.clone(), host: format!("mx{n}"), from_ms: None };
         let addresses = vec![[192, 0, 2, n].into()];
         [add, NameCommand::Observed { name, host, ttl_s: 60, addresses }].map(Command::Name)

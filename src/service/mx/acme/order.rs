@@ -67,6 +67,7 @@ fn renew_ms(row: &Certificate) -> u64 {
 
 #[cfg(test)]
 mod tests {
+    use mxfleet_cluster::HostId;
     use mxfleet_cluster::{
         CertificateCommand, ClusterCommand, Command, HostCommand, NameCommand, Request,
         SettingCommand,
@@ -103,7 +104,7 @@ mod tests {
             Command::Host(HostCommand::Set { name, addresses }),
             Command::Setting(SettingCommand::Set { name: setting, value: zone }),
         ];
-        let seen = |name: &str, host: Option<u64>| {
+        let seen = |name: &str, host: Option<HostId>| {
             let name = name.to_owned();
             let addresses = Vec::new();
             Command::Name(NameCommand::Observed { name, host, ttl_s: 60, addresses })

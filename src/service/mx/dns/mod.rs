@@ -20,7 +20,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hickory_proto::rr::RecordType;
-use mxfleet_cluster::{Cluster, Command, MxName, NameCommand, State, settings};
+use mxfleet_cluster::{Cluster, Command, HostId, MxName, NameCommand, State, settings};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
@@ -344,6 +344,6 @@ fn servers(state: &State) -> Vec<SocketAddr> {
 }
 
 /// Whether the state does not have yet that the desired host and time to live are in DNS.
-fn is_new(row: &MxName, desired: Option<(u64, u32)>, now_ms: u64) -> bool {
+fn is_new(row: &MxName, desired: Option<(HostId, u32)>, now_ms: u64) -> bool {
     row.is_moving(now_ms) || desired.is_some_and(|(_, ttl_s)| !row.has_ttl(ttl_s))
 }

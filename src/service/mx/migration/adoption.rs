@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use mxfleet_cluster::{Migration, MxName, NameStage, State, Survey};
+use mxfleet_cluster::{HostId, Migration, MxName, NameStage, State, Survey};
 
 /// The MX names of the fleet, and the addresses of their hosts.
 #[derive(Debug)]
@@ -24,7 +24,8 @@ impl Names {
         let (retired, staying): (Vec<&MxName>, Vec<&MxName>) =
             state.names().iter().filter(is_ours).partition(is_retired);
         let at = |names: &[&MxName]| -> BTreeSet<IpAddr> {
-            let hosts: BTreeSet<u64> = names.iter().filter_map(|row| row.desired_host()).collect();
+            let hosts: BTreeSet<HostId> =
+                names.iter().filter_map(|row| row.desired_host()).collect();
             let hosts = hosts.into_iter().filter_map(|host| state.hosts().get(host));
             hosts.flat_map(|host| host.addresses.iter().copied()).collect()
         };

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use mxfleet_cluster::{
     Cluster, ClusterCommand, Command, Customer, CustomerCommand, CustomerStatus, HostCommand,
-    MigrationCommand, NameCommand, Request, SettingCommand, Survey, SurveyRow, random_id,
+    HostId, MigrationCommand, NameCommand, Request, SettingCommand, Survey, SurveyRow, random_id,
 };
 
 use super::due;
@@ -108,7 +108,7 @@ impl Bench {
         self.must(Command::Customer(CustomerCommand::Add(customer))).await;
     }
 
-    async fn published(&self, name: &str, host: u64) {
+    async fn published(&self, name: &str, host: HostId) {
         let (name, host, addresses) = (name.to_owned(), Some(host), Vec::new());
         let published = NameCommand::Observed { name, host, ttl_s: 60, addresses };
         self.must(Command::Name(published)).await;

@@ -2,12 +2,12 @@
 
 use super::*;
 
-fn left(id: u64, messages: u64) -> Command {
+fn left(id: HostId, messages: u64) -> Command {
     counted(id, messages, u64::MAX)
 }
 
 /// A host counted its queue after it had applied the log up to `applied`.
-fn counted(id: u64, messages: u64, applied: u64) -> Command {
+fn counted(id: HostId, messages: u64, applied: u64) -> Command {
     Command::Host(HostCommand::QueueRemaining { id, messages, applied })
 }
 
@@ -273,5 +273,5 @@ fn a_planned_move_does_not_keep_a_name_at_a_drained_host() {
     assert!(!bench.state.accepts_mail(1, bench.now_ms));
     bench.now_ms = date;
     bench.settle();
-    assert_eq!(row(&bench, 1).observed_host, u64::try_from(other).ok());
+    assert_eq!(row(&bench, 1).observed_host, HostId::try_from(other).ok());
 }

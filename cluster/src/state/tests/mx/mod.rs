@@ -14,6 +14,7 @@ use proptest::prelude::*;
 use self::letters::notified;
 use super::super::*;
 use super::rebuilt;
+use crate::state::HostId;
 
 const DAY_MS: u64 = 86_400_000;
 
@@ -173,7 +174,7 @@ fn remove_host(n: usize, force: bool) -> Command {
     Command::Cluster(ClusterCommand::Remove { name: host(n), force })
 }
 
-fn published(name: &str, host: Option<u64>, ttl_s: u32) -> Command {
+fn published(name: &str, host: Option<HostId>, ttl_s: u32) -> Command {
     let addresses = host.map(|n| std::net::IpAddr::from([192, 0, 2, u8::try_from(n).unwrap()]));
     let (name, addresses) = (name.to_owned(), addresses.into_iter().collect());
     Command::Name(NameCommand::Observed { name, host, ttl_s, addresses })

@@ -88,7 +88,7 @@ impl Bench {
             Op::Drain(h) => Some(self.drain(*h)),
             Op::Resume(h) => service(HostCommand::Resume { name: host(*h) }),
             Op::MailLeft(h, messages) => {
-                let (id, applied) = (*h as u64, self.state.applied_index());
+                let (id, applied) = (HostId::try_from(*h).unwrap(), self.state.applied_index());
                 service(HostCommand::QueueRemaining { id, messages: *messages, applied })
             }
             Op::RetireHost(h) => {

@@ -15,8 +15,8 @@ const OPTIONS_INTRODUCTION: &str = "\
 Each host has its own file, usually `/etc/mxfleet/mxfleet.toml`. What the whole fleet shares is not
 in it: see [Settings](settings.md). The section `[limits]` has [a page of its own](limits.md).
 
-`mxfleet check-config FILE` prints all problems of a file. `systemctl reload mxfleet` applies changes
-of `[[smtp.certificates]]` and `[dns] servers`; all others need a restart.
+`mxfleet check-config FILE` prints all problems of a file. `systemctl reload mxfleet` applies
+changes of `[[smtp.certificates]]` and `[dns] servers`; all others need a restart.
 
 Options behind a `#` show their default, or an example if the comment names the default.
 ";

@@ -146,6 +146,7 @@ fn server(domain: &DomainRow) -> String {
             ProblemKind::RejectsRecipients => "rejects all recipients",
             ProblemKind::Loop => "mail loop",
             ProblemKind::Slow => "slow",
+            ProblemKind::Incompatible => "lacks TLS or XCLIENT",
         };
         let cause = match incident.cause {
             Cause::Path => format!(" for {}", incident.failing_hosts.join(", ")),

@@ -134,7 +134,8 @@ fn refusal(seen: &Observation<'_>) -> Option<ProblemKind> {
     let Some(reply) = &failure.reply else {
         // After garbage to the final dot, the message has probably arrived.
         let has_arrived = failure.kind().is_unconfirmed() && failure.cause == Cause::Garbled;
-        return (failure.cause.is_broken() && !has_arrived).then_some(ProblemKind::Down);
+        let is_broken = failure.cause.is_broken() && !has_arrived;
+        return (is_broken || failure.cause == Cause::Tls).then(|| problem_kind(failure));
     };
     // Unless the mail system or the network fails, a deferral may be greylisting.
     let Enhanced(_, subject, detail) = failure.status;
@@ -158,6 +159,9 @@ fn refusal(seen: &Observation<'_>) -> Option<ProblemKind> {
 pub fn problem_kind(failure: &Failure) -> ProblemKind {
     match &failure.reply {
         None if failure.cause == Cause::Loop => ProblemKind::Loop,
+        None if matches!(failure.cause, Cause::Tls | Cause::Unsupported) => {
+            ProblemKind::Incompatible
+        }
         Some(reply)
             if reply.is_permanent() || classify_deferral(reply).class == Class::RelayRejected =>
         {

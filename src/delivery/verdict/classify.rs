@@ -95,7 +95,12 @@ pub fn classify(stage: Stage, reply: &Reply) -> Classification {
 /// same words.
 pub fn classify_deferral(reply: &Reply) -> Classification {
     let enhanced = reply.enhanced.map(|Enhanced(_, subject, detail)| Enhanced(5, subject, detail));
-    interpret(Stage::Rcpt, Some(550), enhanced, &reply.text())
+    let text = reply.text();
+    let found = classify_mailbox(Stage::Rcpt, Some(550), enhanced, &text);
+    match found.class {
+        Class::OtherPermanent => find_grounds(Stage::Rcpt, reply.code, enhanced, &text, found),
+        Class::UnknownUser | Class::RelayRejected | Class::Temporary => found,
+    }
 }
 
 /// Whether a reply gives greylisting as its reason.
@@ -162,6 +167,17 @@ fn interpret(
         let why = format!("a rejection at {stage} comes before any message");
         return Classification::based_on(Grounds::Client, why);
     }
+    find_grounds(stage, code, enhanced, text, classification)
+}
+
+/// Add what a reply is based on that is not about an unknown mailbox.
+fn find_grounds(
+    stage: Stage,
+    code: u16,
+    enhanced: Option<Enhanced>,
+    text: &str,
+    classification: Classification,
+) -> Classification {
     let Some(words) = normalize(text) else {
         return Classification::based_on(Grounds::Unclear, classification.why);
     };

@@ -13,7 +13,7 @@
 //! 6. At RCPT TO, a text about an unknown domain: unclear, since the server should know
 //!    its customer's domain, but may speak of another one.
 //! 7. Text about the recipient: the message.
-//! 8. A blocklist, or access denied, without a word about whom: the client.
+//! 8. A blocklist, access denied, or no service for good, without a word about whom: the client.
 //! 9. The subject of the enhanced code, if it is the mailbox or the content.
 //!
 //! The phrases are in `patterns.txt`.
@@ -78,7 +78,8 @@ pub(super) fn grounds(
     if let Some(phrase) = PATTERNS.recipient.find(words) {
         return (Message, contains(phrase));
     }
-    if let Some(phrase) = PATTERNS.denied.find(words) {
+    let unavailable = || PATTERNS.unavailable.find(words).filter(|_| code >= 500);
+    if let Some(phrase) = PATTERNS.denied.find(words).or_else(unavailable) {
         return (Client, contains(phrase));
     }
     match enhanced {

@@ -51,10 +51,12 @@ pub(crate) struct Patterns {
     pub(crate) recipient: List,
     /// Phrases that deny access without naming a reason.
     pub(crate) denied: List,
+    /// Phrases for a server that offers no service.
+    pub(crate) unavailable: List,
 }
 
 /// The sections that are lists. All others are sets that phrases refer to.
-const LISTS: [&str; 13] = [
+const LISTS: [&str; 14] = [
     "harmless",
     "veto",
     "addressed",
@@ -68,6 +70,7 @@ const LISTS: [&str; 13] = [
     "domain",
     "recipient",
     "denied",
+    "unavailable",
 ];
 
 /// Phrases, by the first letter of their first word.
@@ -136,6 +139,7 @@ impl Patterns {
             domain: take("domain"),
             recipient: take("recipient"),
             denied: take("denied"),
+            unavailable: take("unavailable"),
         })
     }
 }

@@ -3,13 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use mxfleet_cluster::{Finding, ProblemKind, ServerProblem};
+use mxfleet_cluster::{Finding, ServerProblem};
 use tokio::time::timeout;
 
-use crate::base::smtp::Cause;
+use crate::base::smtp::{Cause, Failure, Stage};
 use crate::base::system::clock::wall_ms;
 use crate::delivery::client::Client;
-use crate::delivery::route::Router;
+use crate::delivery::memory::problem_kind;
+use crate::delivery::route::{RouteFailure, Router};
 
 /// Time for the connection, the greeting and EHLO. A delivery waits longer.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -25,26 +26,31 @@ impl ServerCheck {
     /// Whether a server of the domain greets this host.
     pub(super) async fn check(&self, domain: &str) -> Finding {
         let since_ms = wall_ms();
-        let fails =
-            |reply| Finding::Fails(ServerProblem { kind: ProblemKind::Down, since_ms, reply });
+        let fails = |failure: &Failure, reply| {
+            Finding::Fails(ServerProblem { kind: problem_kind(failure), since_ms, reply })
+        };
         let hops = match self.router.hops(&domain.into()).await {
             Ok(hops) => hops,
-            Err(failure) => return fails(failure.to_string()),
+            Err(failure) => return fails(&Failure::from(&failure), failure.to_string()),
         };
-        let mut error = String::new();
+        let mut last = None;
         for hop in hops {
-            let why = match timeout(TIMEOUT, self.client.connect(&hop)).await {
+            let failure = match timeout(TIMEOUT, self.client.connect(&hop)).await {
                 Ok(Ok(connection)) => {
                     connection.quit().await;
                     return Finding::Works { at_ms: since_ms };
                 }
                 // The servers before it are the cause, and those after it get no mail.
-                Ok(Err(failure)) if failure.cause == Cause::Loop && !error.is_empty() => break,
-                Ok(Err(failure)) => failure.to_string(),
-                Err(_) => format!("no greeting within {} seconds", TIMEOUT.as_secs()),
+                Ok(Err(failure)) if failure.cause == Cause::Loop && last.is_some() => break,
+                Ok(Err(failure)) => failure,
+                Err(_) => {
+                    let text = format!("no greeting within {} seconds", TIMEOUT.as_secs());
+                    Failure::broken(Stage::Banner, Cause::Timeout, text)
+                }
             };
-            error = format!("{}: {why}", hop.relay());
+            last = Some(fails(&failure, format!("{}: {failure}", hop.relay())));
         }
-        fails(error)
+        let no_server = || Failure::from(&RouteFailure::NoAddress(domain.to_owned()));
+        last.unwrap_or_else(|| fails(&no_server(), no_server().text))
     }
 }

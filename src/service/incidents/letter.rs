@@ -84,6 +84,9 @@ fn subject(kinds: &BTreeSet<ProblemKind>) -> &'static str {
         Some(ProblemKind::RejectsRecipients) => {
             "Action required: your mail server rejects all recipients"
         }
+        Some(ProblemKind::Incompatible) => {
+            "Action required: your mail server lacks a required feature"
+        }
         Some(ProblemKind::Slow) => "Your mail server is very slow",
         Some(ProblemKind::Loop) => "Action required: your mail is routed back to us",
         Some(ProblemKind::Down) | None => "Action required: we cannot reach your mail server",
@@ -97,6 +100,7 @@ pub fn words(kind: ProblemKind) -> &'static str {
         ProblemKind::RejectsRelay => "the server rejects mail from us",
         ProblemKind::RejectsRecipients => "the server rejects all recipients",
         ProblemKind::Slow => "the server is very slow",
+        ProblemKind::Incompatible => "the server lacks a required feature",
         ProblemKind::Loop => "the mail is routed back to us",
     }
 }
@@ -120,6 +124,12 @@ fn advice(kind: ProblemKind) -> &'static str {
             "Your mail server takes a very long time to accept a message. Please check its load, \
              its DNS servers and its mail filter, and exempt our addresses from delays \
              (tarpitting)."
+        }
+        ProblemKind::Incompatible => {
+            "Your mail server answers, but we cannot deliver to it in the required way: with TLS \
+             and a valid certificate, or with XCLIENT. The details above state what is missing. \
+             Please check its certificate and its settings, or let us know if the requirement \
+             should change."
         }
         ProblemKind::Loop => {
             "The name or address at which we look for your mail server leads back to us. If we are \

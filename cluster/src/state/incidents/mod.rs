@@ -48,6 +48,8 @@ pub enum ProblemKind {
     Slow,
     /// The route or the MX records lead back to the fleet instead of to it.
     Loop,
+    /// It answers, but lacks what its domain requires: TLS with a valid certificate, or XCLIENT.
+    Incompatible,
 }
 
 impl ProblemKind {
@@ -59,6 +61,7 @@ impl ProblemKind {
             Self::RejectsRecipients => "rejects_recipients",
             Self::Slow => "slow",
             Self::Loop => "loop",
+            Self::Incompatible => "incompatible",
         }
     }
 }

@@ -14,7 +14,8 @@ thread_local! {
 
 /// Begin the simulation on this thread. tokio's clock must be paused.
 pub fn start() {
-    START.set(Some((real_wall_us(), Instant::now())));
+    // At a whole second, because the spool rounds the times of retries.
+    START.set(Some((real_wall_us() / 1_000_000 * 1_000_000, Instant::now())));
 }
 
 /// Microseconds since 1970; `None` if this thread has real time.

@@ -53,6 +53,7 @@ pub struct Connection {
 impl Client {
     /// Connect to a hop. An `Err` is the failure of every recipient of the message.
     pub async fn connect(&self, hop: &Hop) -> Result<Connection, Failure> {
+        self.memory.recall().await;
         // In a box: this future is large, and most messages are sent over an open connection.
         let opening = Box::pin(self.open_any(hop, self.known_workarounds(hop), None, IGNORE));
         let connection = Connection::new(self.clone(), hop.clone(), opening.await?);

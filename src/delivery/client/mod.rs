@@ -36,6 +36,7 @@ use crate::base::config::Limits;
 use crate::base::resolver::Dns;
 use crate::base::smtp::Envelope;
 
+use crate::base::store::Store;
 use crate::base::system::clock;
 use crate::base::telemetry::metrics::METRICS;
 use crate::delivery::memory::{ServerMemory, ServerName, Workarounds};
@@ -140,6 +141,12 @@ impl Client {
         Self { certificate: Some(certificate), ..self }
     }
 
+    /// Keep what is learned about servers in this store.
+    #[must_use]
+    pub fn with_store(self, store: Store) -> Self {
+        Self { memory: Arc::new(ServerMemory::with_store(store)), ..self }
+    }
+
     /// End connections at the greeting if `loops` recognizes it.
     #[must_use]
     pub fn with_loop_detector(self, loops: impl LoopDetector + 'static) -> Self {
@@ -153,7 +160,7 @@ impl Client {
     }
 
     /// What this client and its clones have learned about servers.
-    pub fn memory(&self) -> &ServerMemory {
+    pub fn memory(&self) -> &Arc<ServerMemory> {
         &self.memory
     }
 

@@ -8,17 +8,20 @@
 //! | `addresses.rs` | address | Failed connections | Another address is tried first |
 //! | `workarounds.rs` | name and address | What helped | The next dialog begins with it |
 //!
-//! These files are pure. This one has the locks.
+//! These files are pure. This one has the locks, and `saved.rs` keeps some facts across a restart.
 
 mod addresses;
 mod recipients;
+mod saved;
 mod senders;
 mod streak;
 mod workarounds;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use self::saved::{Saved, Subject};
 use mxfleet_cluster::{Finding, ServerProblem};
 use parking_lot::{Mutex, MutexGuard};
 
@@ -43,6 +46,7 @@ pub struct ServerMemory {
     domains: Mutex<HashMap<String, DomainHistory>>,
     addresses: Mutex<FailedAddresses>,
     workarounds: Mutex<Known>,
+    saved: Option<Saved>,
 }
 
 #[derive(Debug, Default)]
@@ -63,8 +67,22 @@ impl ServerMemory {
     }
 
     /// Record the verdicts of one transaction. Returns what they mean for other mail of the domain.
-    pub fn record(&self, domain: &str, sender: &str, verdicts: &[&Verdict], now_ms: u64) -> Effect {
-        self.change(domain, now_ms, |row| row.senders.record(sender, verdicts, now_ms))
+    pub fn record(
+        self: &Arc<Self>,
+        domain: &str,
+        sender: &str,
+        verdicts: &[&Verdict],
+        now_ms: u64,
+    ) -> Effect {
+        let (effect, has_changed) = self.change(domain, now_ms, |row| {
+            let before = row.senders.rejects_everybody_since();
+            let effect = row.senders.record(sender, verdicts, now_ms);
+            (effect, row.senders.rejects_everybody_since() != before)
+        });
+        if has_changed {
+            self.save(Subject::Domain(domain.to_owned()));
+        }
+        effect
     }
 
     /// The server rejected an authentic message because SPF or DMARC fails for mail from a relay.
@@ -107,10 +125,14 @@ impl ServerMemory {
     }
 
     /// Forget what is too old to mean anything.
-    pub fn expire(&self, now_ms: u64) {
+    pub fn expire(self: &Arc<Self>, now_ms: u64) {
         let oldest_ms = now_ms.saturating_sub(FORGET_AFTER_MS);
-        self.domains.lock().retain(|_, row| {
+        self.domains.lock().retain(|domain, row| {
+            let before = row.senders.rejects_everybody_since();
             row.senders.forget_before(oldest_ms);
+            if row.senders.rejects_everybody_since() != before {
+                self.save(Subject::Domain(domain.clone()));
+            }
             row.last_ms > oldest_ms
         });
     }
@@ -141,8 +163,9 @@ impl ServerMemory {
     }
 
     /// Remember what has helped with a server.
-    pub(super) fn learn(&self, server: &ServerName, helped: Workarounds, now: Instant) {
+    pub(super) fn learn(self: &Arc<Self>, server: &ServerName, helped: Workarounds, now: Instant) {
         self.workarounds.lock().learn(server, helped, now);
+        self.save(Subject::Server(server.clone()));
     }
 
     /// Remember what may help, for the next attempt.
@@ -151,7 +174,9 @@ impl ServerMemory {
     }
 
     /// Use the usual dialog with a server again.
-    pub(super) fn forget_workarounds(&self, server: &ServerName) {
-        self.workarounds.lock().forget(server);
+    pub(super) fn forget_workarounds(self: &Arc<Self>, server: &ServerName) {
+        if self.workarounds.lock().forget(server) {
+            self.save(Subject::Server(server.clone()));
+        }
     }
 }

@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use mxfleet_cluster::{Extension, Extensions};
+use serde::{Deserialize, Serialize};
 
 /// The servers that are remembered.
 const SERVERS_MAX: usize = 10_000;
@@ -18,7 +19,7 @@ const LIFETIME: Duration = Duration::from_hours(24);
 const UNTRIED_LIFETIME: Duration = Duration::from_mins(10);
 
 /// Deviations from the usual dialog that a server needs.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Workarounds {
     /// Extensions that are not used.
     pub without: Extensions,
@@ -33,6 +34,11 @@ pub struct Workarounds {
 }
 
 impl Workarounds {
+    fn lifetime_max(self) -> Duration {
+        let allows_tls = !self.lacks(Extension::StartTls) && !self.lacks(Extension::Ehlo);
+        if allows_tls { LIFETIME } else { FIRST_LIFETIME }
+    }
+
     pub(crate) fn lacks(self, extension: Extension) -> bool {
         self.without.contains(extension)
     }
@@ -76,13 +82,23 @@ impl Known {
 
     pub(super) fn learn(&mut self, server: &ServerName, helped: Workarounds, now: Instant) {
         let before = self.0.get(server).map(|(before, _)| *before);
-        let allows_tls = !helped.lacks(Extension::StartTls) && !helped.lacks(Extension::Ehlo);
-        let is_long = before == Some(helped) && allows_tls;
-        self.keep(server, helped, now, if is_long { LIFETIME } else { FIRST_LIFETIME });
+        let lifetime = if before == Some(helped) { helped.lifetime_max() } else { FIRST_LIFETIME };
+        self.keep(server, helped, now, lifetime);
     }
 
     pub(super) fn suppose(&mut self, server: &ServerName, untried: Workarounds, now: Instant) {
         self.keep(server, untried, now, UNTRIED_LIFETIME);
+    }
+
+    /// Use what was saved for the time that is `left`. A wall clock that went back makes it too long.
+    pub(super) fn restore(
+        &mut self,
+        server: &ServerName,
+        saved: Workarounds,
+        now: Instant,
+        left: Duration,
+    ) {
+        self.keep(server, saved, now, left.min(saved.lifetime_max()));
     }
 
     fn keep(
@@ -104,8 +120,9 @@ impl Known {
         self.0.insert(server.clone(), (workarounds, now + lifetime));
     }
 
-    pub(super) fn forget(&mut self, server: &ServerName) {
-        self.0.remove(server);
+    /// Returns whether something was known.
+    pub(super) fn forget(&mut self, server: &ServerName) -> bool {
+        self.0.remove(server).is_some()
     }
 }
 

@@ -283,7 +283,7 @@ impl Engine {
         }
     }
 
-    fn memory(&self) -> &ServerMemory {
+    fn memory(&self) -> &Arc<ServerMemory> {
         self.parts.client.memory()
     }
 

@@ -87,6 +87,7 @@ pub(crate) struct World {
     pub(crate) blacklist: EventRecorder,
     trace: Trace,
     verp_records: VerpRecords,
+    store: Store,
     lines: Lines,
     log: DeliveryLog,
     stop: CancellationToken,
@@ -131,7 +132,7 @@ impl World {
 
     async fn with(domains: &[(&str, String)], limits: Limits) -> Self {
         let dir = Arc::new(tempfile::tempdir().unwrap());
-        let mut world = Self::open(dir, Cluster::detached(), limits);
+        let mut world = Self::on(Arc::new(OsFs), dir, Cluster::detached(), limits);
         let customer = Customer {
             id: "acme".into(),
             name: "Acme".into(),
@@ -146,17 +147,24 @@ impl World {
         world
     }
 
-    /// What a start of the node does.
-    fn open(dir: Arc<tempfile::TempDir>, cluster: Cluster, limits: Limits) -> Self {
-        Self::on(Arc::new(OsFs), dir, cluster, limits)
-    }
-
-    /// The same with the spool on another file system.
+    /// A new node with its spool on this file system.
     pub(crate) fn on(
         fs: Arc<dyn SpoolFs>,
         dir: Arc<tempfile::TempDir>,
         cluster: Cluster,
         limits: Limits,
+    ) -> Self {
+        let store = Store::temporary(Arc::new(wall_ms), &limits);
+        Self::start(fs, dir, cluster, limits, store)
+    }
+
+    /// What a start of the node does.
+    fn start(
+        fs: Arc<dyn SpoolFs>,
+        dir: Arc<tempfile::TempDir>,
+        cluster: Cluster,
+        limits: Limits,
+        store: Store,
     ) -> Self {
         let limits = Arc::new(limits);
         let (spool, recovered) = open_spool(fs, &dir.path().join("spool"), &limits);
@@ -180,14 +188,14 @@ impl World {
         let delivery = Delivery::new(delivery::Parts {
             spool: spool.clone(),
             router: Router::new(cluster.clone(), dns, own, 25, &limits).with_verification(false),
-            client,
+            client: client.with_store(store.clone()),
             authenticator,
             hostname: "mx1.relay.test".into(),
             cluster: cluster.clone(),
             blacklist: blacklist.clone(),
             trace: trace.clone(),
             webhook: Webhook::open(&dir.path().join(WEBHOOK_FILE), &Roots::System).ok(),
-            store: Store::temporary(Arc::new(wall_ms), &limits),
+            store: store.clone(),
             verp_records: verp_records.clone(),
             holders: Arc::new(NoHolders),
             clock: Arc::new(QueueClock::open(&dir.path().join("time"), spool.newest_id_time())),
@@ -211,6 +219,7 @@ impl World {
             blacklist,
             trace,
             verp_records,
+            store,
             lines,
             log,
             stop,
@@ -254,9 +263,10 @@ impl World {
         self.stop().await;
         assert!(self.trace.flush(Duration::from_secs(20)));
         self.spool.close().await.unwrap();
-        let (dir, cluster) = (Arc::clone(&self.dir), self.cluster.clone());
+        let (dir, cluster, store) =
+            (Arc::clone(&self.dir), self.cluster.clone(), self.store.clone());
         drop(self);
-        Self::open(dir, cluster, limits)
+        Self::start(Arc::new(OsFs), dir, cluster, limits, store)
     }
 
     /// Wait until nothing is queued.

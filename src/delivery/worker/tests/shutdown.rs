@@ -16,7 +16,7 @@ async fn queued_mail_is_delivered_after_a_restart() {
     let (dir, cluster) = (Arc::clone(&world.dir), world.cluster.clone());
     drop(world);
     let server = CustomerServer::start_at(address, Manners::default()).await;
-    let world = World::open(dir, cluster, limits());
+    let world = World::on(Arc::new(OsFs), dir, cluster, limits());
     world.empty().await;
     let expected: Vec<String> = (0..100).map(|n| format!("u{n:02}@acme.test")).collect();
     assert_eq!(server.recipients(), expected);

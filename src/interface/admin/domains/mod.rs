@@ -374,6 +374,7 @@ async fn workarounds(admin: &Admin, domain: &str) -> Vec<WorkaroundRow> {
     let destination = Destination::Relayed(domain.into());
     // Without a route there is nothing to show.
     let hops = admin.router.hops(&destination).await.unwrap_or_default();
+    admin.client.memory().recall().await;
     let row = |hop: &Hop| {
         let (known, left) = admin.client.known(hop)?;
         let (server, workaround) = (hop.relay(), known.to_string());

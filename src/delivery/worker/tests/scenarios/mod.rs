@@ -12,6 +12,7 @@
 //! | `SERVER STAGE [WORD]: ACTION` | What a server does from now on: see `server.rs` |
 //! | `SERVER offers EXTENSION`, `SERVER down`, `SERVER works` | The last one ends all faults |
 //! | `wait DURATION` | Let time pass |
+//! | `restart` | Stop the node and start it again |
 
 mod output;
 mod server;
@@ -48,7 +49,7 @@ impl Scenario {
         Self { world, servers, activity, output: Output::new() }
     }
 
-    async fn run(&mut self, line: &str) {
+    async fn run(mut self, line: &str) -> Self {
         match line.split(' ').collect::<Vec<_>>()[..] {
             ["domain", name, servers, ref options @ ..] => self.add(name, servers, options).await,
             ["set", name, value] => self.world.set(name, value).await,
@@ -56,10 +57,16 @@ impl Scenario {
             ["wait", time] => {
                 self.wait(Duration::from_millis(parse_duration_ms(time).unwrap())).await
             }
+            ["restart"] => {
+                let limits = self.world.deliveries.limits().clone();
+                self.world = self.world.restart(limits).await;
+                self.output.begin_new_log();
+            }
             [name, ..] => self.servers.get_mut(name).unwrap().change(&line[name.len() + 1..]),
             [] => {}
         }
         self.settle().await;
+        self
     }
 
     async fn add(&mut self, name: &str, servers: &str, options: &[&str]) {
@@ -145,7 +152,7 @@ fn play(text: &str) -> String {
         for line in text.lines().filter(|line| !line.starts_with(' ')) {
             played.extend([line, "\n"]);
             if !line.is_empty() && !line.starts_with('#') {
-                scenario.run(line).await;
+                scenario = scenario.run(line).await;
                 played.push_str(&scenario.output.take());
             }
         }

@@ -36,6 +36,10 @@ impl Output {
         self.messages
     }
 
+    pub(super) fn begin_new_log(&mut self) {
+        self.log_bytes = 0;
+    }
+
     pub(super) fn take(&mut self) -> String {
         std::mem::take(&mut self.lines)
     }

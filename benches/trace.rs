@@ -114,6 +114,7 @@ fn deliver(trace: &Trace, number: u64, messages: u64) {
     let id = EntryId::new(START_US + DAY_US / messages * number, 1).unwrap().to_string();
     trace.accepted(&Acceptance { id: &id, envelope: &envelope, bytes: 4096 });
     trace.attempted(&Attempt {
+        failure: None,
         id: &id,
         envelope: &envelope,
         recipient: 0,

@@ -26,7 +26,7 @@ use self::postfix::PostfixFormat;
 use super::line_writer::LineWriter;
 pub use super::line_writer::Target;
 use super::metrics::METRICS;
-use crate::base::smtp::{Address, Enhanced, Envelope, RejectionKind, is_unprintable};
+use crate::base::smtp::{Address, Enhanced, Envelope, FailureKind, RejectionKind, is_unprintable};
 use crate::base::system::clock::wall_us;
 
 /// Maximum length of a server's reply.
@@ -109,6 +109,8 @@ pub struct Attempt<'a> {
     pub status: Status,
     /// The reply of the server, or a description of the failure.
     pub reply: &'a str,
+    /// Where and why it failed; `None` if it succeeded, or if this is no attempt.
+    pub failure: Option<FailureKind>,
 }
 
 impl Attempt<'_> {

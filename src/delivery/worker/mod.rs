@@ -390,6 +390,7 @@ impl Engine {
             dsn,
             status,
             reply: text,
+            failure: None,
         });
     }
 

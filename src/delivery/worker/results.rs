@@ -343,6 +343,7 @@ impl Engine {
             dsn: verdict.dsn(),
             status,
             reply: &reply,
+            failure: verdict.failure().map(Failure::kind),
         });
     }
 }

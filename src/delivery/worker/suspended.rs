@@ -60,6 +60,7 @@ pub(super) fn log_suspended(
             dsn: Enhanced(4, 4, 1),
             status: Status::Deferred,
             reply: &format!("delivery temporarily suspended: {error}"),
+            failure: None,
         });
     }
 }

@@ -124,7 +124,8 @@ pub(super) fn mark(
     let (id, delays) = (&id.to_string(), Delays { due_us, ..Delays::default() });
     for recipient in recipients.iter().copied() {
         let (relay, dsn, status) = (None, MAIL_SYSTEM, Status::Deferred);
-        let mark = Attempt { id, envelope, recipient, relay, delays, dsn, status, reply };
+        let mark =
+            Attempt { id, envelope, recipient, relay, delays, dsn, status, reply, failure: None };
         engine.parts.log.attempt(&mark);
     }
     METRICS.message_copies_total.with_label_values(&["possible_duplicate"]).inc();

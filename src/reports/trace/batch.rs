@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::record::{Notification, Outcome};
 use super::rejections::RejectionRow;
-use crate::base::smtp::{Enhanced, Envelope};
+use crate::base::smtp::{Enhanced, Envelope, FailureKind};
 use crate::spool::EntryId;
 
 /// A message was accepted, here or by another host.
@@ -32,6 +32,7 @@ pub(super) struct AttemptResult {
     pub(super) at_us: u64,
     pub(super) outcome: Outcome,
     pub(super) dsn: Enhanced,
+    pub(super) failure: Option<FailureKind>,
     pub(super) server: Option<String>,
     pub(super) reply: String,
 }

@@ -14,10 +14,10 @@ const MESSAGE: &str = "SELECT s.value, m.client, h.value, t.value, m.bytes, m.me
     m.authentication, u.value, m.author_name FROM message m JOIN address s ON s.id = m.sender \
     LEFT JOIN address u ON u.id = m.author LEFT JOIN word h ON h.id = m.helo \
     LEFT JOIN word t ON t.id = m.tls WHERE m.id = ?";
-const RECIPIENTS: &str = "SELECT r.first, r.last, r.count, r.status, w.value, r.reply, r.number, \
-    a.value, r.address FROM recipient r JOIN address a ON a.id = r.address \
+const RECIPIENTS: &str = "SELECT r.first, r.last, r.count, r.status, w.value, r.reply, r.dsn, \
+    r.number, a.value, r.address FROM recipient r JOIN address a ON a.id = r.address \
     LEFT JOIN word w ON w.id = r.server WHERE r.message = ? ORDER BY r.number";
-const ATTEMPTS: &str = "SELECT e.first, e.last, e.count, e.status, w.value, e.reply \
+const ATTEMPTS: &str = "SELECT e.first, e.last, e.count, e.status, w.value, e.reply, e.dsn \
     FROM attempt e LEFT JOIN word w ON w.id = e.server \
     WHERE e.message = ? AND e.number = ? ORDER BY e.first";
 
@@ -65,17 +65,17 @@ fn read(db: &Connection, start_us: u64, id: EntryId) -> rusqlite::Result<Option<
     let (mut recipients, mut attempts) = (db.prepare(RECIPIENTS)?, db.prepare(ATTEMPTS)?);
     let mut found = recipients.query([row])?;
     while let Some(recipient) = found.next()? {
-        let number: i64 = recipient.get(6)?;
+        let number: i64 = recipient.get(7)?;
         let earlier = attempts.query_map(params![row, number], |row| attempt(row, start_us))?;
         let mut attempts = earlier.collect::<rusqlite::Result<Vec<_>>>()?;
         if recipient.get::<_, Option<i64>>(0)?.is_some() {
             attempts.push(attempt(recipient, start_us)?);
         }
         history.recipients.push(RecipientHistory {
-            address: recipient.get(7)?,
+            address: recipient.get(8)?,
             status: outcome(recipient)?,
             attempts,
-            notifications: notifications::find(db, start_us, row, recipient.get(8)?)?,
+            notifications: notifications::find(db, start_us, row, recipient.get(9)?)?,
         });
     }
     Ok(Some(history))
@@ -105,6 +105,7 @@ fn attempt(row: &Row<'_>, start_us: u64) -> rusqlite::Result<PastAttempt> {
         status: outcome(row)?,
         server: row.get(4)?,
         reply: row.get::<_, Option<String>>(5)?.unwrap_or_default(),
+        failure: row.get::<_, Option<i64>>(6)?.and_then(value::failure_of),
     })
 }
 

@@ -188,6 +188,7 @@ impl Observer for Trace {
             at_us: result.at_us,
             outcome: result.status.into(),
             dsn: result.dsn,
+            failure: None,
             server: None,
             reply: record::cut(result.reply).to_owned(),
         });
@@ -210,6 +211,7 @@ impl Observer for Trace {
                 at_us: wall_us(),
                 outcome: attempt.status.into(),
                 dsn: attempt.dsn,
+                failure: attempt.failure,
                 server: attempt.relay.map(str::to_owned),
                 reply: record::cut(attempt.reply).to_owned(),
             },

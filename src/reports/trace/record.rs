@@ -6,7 +6,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::value;
-use crate::base::smtp::DsnKind;
+use crate::base::smtp::{DsnKind, FailureKind};
 use crate::base::telemetry::delivery_log::Status;
 
 /// Maximum length of a stored reply.
@@ -290,6 +290,9 @@ pub struct PastAttempt {
     pub server: Option<String>,
     /// Its reply, or a description of the failure.
     pub reply: String,
+    /// Where and why it failed; `None` if it succeeded, or if that is not known.
+    #[serde(default)]
+    pub failure: Option<FailureKind>,
 }
 
 /// The part of a reply that is stored.

@@ -56,6 +56,7 @@ impl World {
         reply: &str,
     ) {
         self.trace.attempted(&Attempt {
+            failure: None,
             id: &id.to_string(),
             envelope,
             recipient,

@@ -3,8 +3,8 @@
 use std::borrow::Cow;
 use std::net::IpAddr;
 
-use crate::base::smtp::DsnKind;
 use crate::base::smtp::address::domain_to_ascii;
+use crate::base::smtp::{Cause, DsnKind, Enhanced, FailureKind, Stage};
 
 /// An address as its 4 or 16 bytes.
 pub(super) fn client_bytes(ip: IpAddr) -> Vec<u8> {
@@ -97,6 +97,21 @@ pub(super) fn dsn_code(kind: DsnKind) -> i64 {
 pub(super) fn dsn_kind(code: i64) -> DsnKind {
     let index = usize::try_from(code).ok();
     index.and_then(|index| DSN_KINDS.get(index)).copied().unwrap_or(DsnKind::Failed)
+}
+
+/// The column `dsn` of a result. Its last seven digits are the status code: 5.1.1 is 5001001. The
+/// four before them are stage and cause of a failure, with the first stage as 1.
+pub(super) fn result_code(status: Enhanced, failure: Option<FailureKind>) -> i64 {
+    let Enhanced(class, subject, detail) = status;
+    let kind = failure.map_or(0, |kind| (kind.stage as i64 + 1) * 100 + kind.cause as i64);
+    kind * 10_000_000 + i64::from(class) * 1_000_000 + i64::from(subject) * 1000 + i64::from(detail)
+}
+
+/// The failure in a [`result_code`].
+pub(super) fn failure_of(code: i64) -> Option<FailureKind> {
+    let kind = code / 10_000_000;
+    let stage = Stage::from_number(u8::try_from(kind / 100 - 1).ok()?)?;
+    Some(FailureKind { stage, cause: Cause::from_number(u8::try_from(kind % 100).ok()?)? })
 }
 
 #[cfg(test)]

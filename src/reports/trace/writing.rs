@@ -9,7 +9,7 @@ use super::batch::{AttemptResult, Change, DayRecords, Notified};
 use super::record::Outcome;
 use super::rejections::RejectionRow;
 use super::{days, value};
-use crate::base::smtp::{Address, DsnKind, Enhanced, Envelope};
+use crate::base::smtp::{Address, DsnKind, Envelope};
 
 /// Results that did not change are counted, so that days of retries take little space.
 const REPEAT: &str = "UPDATE recipient \
@@ -201,7 +201,7 @@ impl<'a> Writing<'a> {
                 at,
                 at,
                 i64::from(first.is_some()),
-                first.map(|(first, _)| dsn(first.dsn)),
+                first.map(|(first, _)| value::result_code(first.dsn, first.failure)),
                 first.and_then(|(_, server)| server),
                 first.map(|(first, _)| first.reply.as_str()),
             ])?;
@@ -223,7 +223,7 @@ impl<'a> Writing<'a> {
         let AttemptResult { recipient, at_us, outcome, reply, .. } = result;
         let (at, server) = (self.ms(*at_us), self.word(result.server.as_deref())?);
         self.db.prepare_cached(KEEP_EARLIER)?.execute(params![row, recipient])?;
-        let (status, dsn) = (outcome.code(), dsn(result.dsn));
+        let (status, dsn) = (outcome.code(), value::result_code(result.dsn, result.failure));
         let result = params![row, recipient, status, at, dsn, server, reply, count];
         Ok(self.db.prepare_cached(RECORD)?.execute(result)? > 0)
     }
@@ -257,6 +257,7 @@ impl<'a> Writing<'a> {
                     at_us: notification.at_us,
                     outcome: if is_bounced { Outcome::Bounced } else { Outcome::Failed },
                     dsn: *dsn,
+                    failure: None,
                     server: None,
                     reply: format!("returned later by the server: {}", notification.reply),
                 },
@@ -283,8 +284,4 @@ impl<'a> Writing<'a> {
         ])?;
         Ok(())
     }
-}
-
-fn dsn(Enhanced(class, subject, detail): Enhanced) -> i64 {
-    i64::from(class) * 1_000_000 + i64::from(subject) * 1000 + i64::from(detail)
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde::Serialize;
 
 use super::{Acceptance, Attempt, Delays, Rejection, Status, Time, cut};
-use crate::base::smtp::RejectionKind;
+use crate::base::smtp::{FailureKind, RejectionKind};
 
 #[derive(Serialize)]
 struct Line<'a, T> {
@@ -59,6 +59,8 @@ pub(super) fn attempt(attempt: &Attempt<'_>, time: Time) -> String {
         dsn: String,
         status: Status,
         reply: &'a str,
+        #[serde(flatten)]
+        failure: Option<FailureKind>,
     }
     let Delays { due_us, queued_us, connect_us, transmit_us } = attempt.delays;
     let seconds = |us: u64| Duration::from_micros(us).as_secs_f64();
@@ -70,6 +72,7 @@ pub(super) fn attempt(attempt: &Attempt<'_>, time: Time) -> String {
         dsn: attempt.dsn.to_string(),
         status: attempt.status,
         reply: cut(attempt.reply),
+        failure: attempt.failure,
     };
     line(time, Some(attempt.id), "attempt", content)
 }

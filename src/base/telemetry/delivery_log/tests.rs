@@ -6,7 +6,7 @@ use std::sync::LazyLock;
 use parking_lot::Mutex;
 
 use super::*;
-use crate::base::smtp::Origin;
+use crate::base::smtp::{Cause, Origin, Stage};
 
 #[derive(Clone, Default)]
 struct Shared(Arc<Mutex<Vec<u8>>>);
@@ -36,6 +36,7 @@ static ENVELOPE: LazyLock<Arc<Envelope>> = LazyLock::new(|| {
 });
 
 static ATTEMPT: LazyLock<Attempt<'static>> = LazyLock::new(|| Attempt {
+    failure: None,
     id: "0bVxK2pqzr001",
     envelope: &ENVELOPE,
     recipient: 0,
@@ -116,7 +117,10 @@ fn json_lines_have_the_same_content() {
     assert_eq!(line["time"], "2026-11-24T10:00:00.123456Z");
     assert_eq!((&line["to"], &line["status"]), (&"a@acme.test".into(), &"sent".into()));
     assert_eq!(line["delays"], serde_json::json!([0.104, 0.0, 0.4, 0.7]));
-    assert_eq!(line["dsn"], "2.0.0");
+    assert_eq!((&line["dsn"], line.get("cause")), (&"2.0.0".into(), None));
+    let failure = Some(FailureKind { stage: Stage::FinalDot, cause: Cause::Timeout });
+    let line = parsed(&json::attempt(&Attempt { failure, ..*ATTEMPT }, TIME));
+    assert_eq!((&line["stage"], &line["cause"]), (&"final-dot".into(), &"timeout".into()));
     let line = parsed(&json::rejected(&REJECTION, TIME));
     assert_eq!((&line["event"], &line["to"]), (&"rejected".into(), &"x@acme.test".into()));
     assert_eq!((&line["check"], &line["tls"]), (&"recipient_list".into(), &true.into()));

@@ -2,7 +2,9 @@
 
 use super::*;
 use crate::base::smtp::authentication::{Checked, Finding, Signature};
-use crate::base::smtp::{Authentication, DsnKind, Generated, GeneratedKind, Notify, Ret};
+use crate::base::smtp::{
+    Authentication, Cause, DsnKind, FailureKind, Generated, GeneratedKind, Notify, Ret, Stage,
+};
 use crate::delivery::verdict::{Class, classify_dsn};
 use crate::reports::trace::{Filter, Notification};
 use crate::spool::Outcome;
@@ -130,6 +132,19 @@ async fn the_trace_has_the_reason_for_a_missing_bounce() {
         assert_eq!(two.suppressed(envelope).await.as_deref(), Some(because));
     }
     assert_eq!(two.writer.taken(), 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_spool_and_the_trace_have_the_stage_and_cause_of_a_failure() {
+    let two = Two::new().await;
+    let id = two.world.send(&["busy@bravo.test", "good@bravo.test"], TEXT).await;
+    wait_until("it is deferred twice", || two.world.log_lines("status=deferred") > 1).await;
+    let world = two.world.restart(limits()).await;
+    let expected = [Some(FailureKind { stage: Stage::Rcpt, cause: Cause::Reply }), None];
+    let states = world.deliveries.read(id).await.unwrap().unwrap().states;
+    assert_eq!([states[0].failure, states[1].failure], expected);
+    let recipients = world.trace.history(id).unwrap().unwrap().recipients;
+    assert_eq!([0, 1].map(|at| recipients[at].attempts[0].failure), expected);
 }
 
 #[tokio::test(flavor = "multi_thread")]

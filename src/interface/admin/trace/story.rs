@@ -6,7 +6,7 @@ use mxfleet_cluster::round_duration;
 
 use super::super::protocol::OnHost;
 use super::{FleetTrace, KnownMessage, NextAttempt};
-use crate::base::smtp::DsnKind;
+use crate::base::smtp::{Cause, DsnKind, FailureKind, Stage};
 use crate::base::system::clock::timestamp;
 use crate::reports::trace::{MessageHistory, Notification, Outcome, PastAttempt};
 
@@ -116,7 +116,8 @@ fn accepted(host: &str, message: &MessageHistory) -> Vec<String> {
 }
 
 fn attempted(host: &str, attempt: &PastAttempt) -> String {
-    let PastAttempt { first_us, last_us, count, status, server, reply } = attempt;
+    let PastAttempt { first_us, last_us, count, status, server, reply, failure } = attempt;
+    let reply = format!("{reply}{}", failure.map_or("", in_reply_to));
     let when = match count {
         0 | 1 => format!("On {}", time(*first_us)),
         count => format!("{count} times from {} to {}", time(*first_us), time(*last_us)),
@@ -145,6 +146,21 @@ fn attempted(host: &str, attempt: &PastAttempt) -> String {
         }
         Outcome::Removed => format!("{when}, it was {reply}."),
         Outcome::Rejected | Outcome::Unknown => format!("{when}, it was rejected: {reply}"),
+    }
+}
+
+/// What a server has replied to. Other failures name their stage themselves.
+fn in_reply_to(failure: FailureKind) -> &'static str {
+    match failure.stage {
+        _ if failure.cause != Cause::Reply => "",
+        Stage::Queue | Stage::Connect => "",
+        Stage::Banner => " (as its greeting)",
+        Stage::Helo => " (in reply to EHLO)",
+        Stage::StartTls => " (in reply to STARTTLS)",
+        Stage::Mail => " (in reply to MAIL)",
+        Stage::Rcpt => " (in reply to RCPT)",
+        Stage::Data => " (in reply to DATA)",
+        Stage::FinalDot => " (in reply to the final dot)",
     }
 }
 
@@ -194,6 +210,7 @@ mod tests {
             status,
             server: Some("mail.acme.test[192.0.2.7]:25".to_owned()),
             reply: reply.to_owned(),
+            failure: None,
         }
     }
 

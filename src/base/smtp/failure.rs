@@ -1,7 +1,7 @@
 //! Why a recipient did not get a message, as data: the stage, the cause, and the server's reply.
 //!
-//! The client creates a [`Failure`], and the verdict, the schedule, the spool, the incidents and the
-//! trace all use that same value.
+//! The client creates a [`Failure`], and the verdict, the schedule, the spool, the incidents and
+//! the trace all use that same value.
 //!
 //! **Invariant:** its text is only for people. No decision may depend on it.
 

@@ -87,8 +87,8 @@ impl RecipientResult {
         })
     }
 
-    /// The server closed the connection at this recipient, and may accept others on a new one. After
-    /// a timeout they wait for the next attempt instead, since each could take as long.
+    /// The server closed the connection at this recipient, and may accept others on a new one.
+    /// After a timeout they wait for the next attempt instead, since each could take as long.
     fn is_hang_up(&self) -> bool {
         self.verdict.failure().is_some_and(|failure| {
             failure.stage == Stage::Rcpt

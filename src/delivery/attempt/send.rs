@@ -27,8 +27,9 @@ pub trait ReturnPaths: Send + Sync + 'static {
 /// Send a message to several recipients. Returns the response for each, with those that were not
 /// tried at the end.
 ///
-/// A server that accepts fewer in one transaction receives the others in the next one. The loop ends
-/// after a delivery, so that it is recorded before the next transaction and a crash repeats nothing.
+/// A server that accepts fewer in one transaction receives the others in the next one. The loop
+/// ends after a delivery, so that it is recorded before the next transaction and a crash repeats
+/// nothing.
 pub async fn send(
     connection: &mut Connection,
     return_paths: &dyn ReturnPaths,

@@ -7,8 +7,8 @@ use crate::base::smtp::Failure;
 /// No rule needs more different senders or recipients.
 const WITNESSES_MAX: usize = 5;
 
-/// Failures without a success in between. One sender or recipient may be the reason for all of them,
-/// so only different ones count.
+/// Failures without a success in between. One sender or recipient may be the reason for all of
+/// them, so only different ones count.
 #[derive(Debug, Clone)]
 pub(super) struct Streak {
     /// The first failure: milliseconds since 1970, UTC.

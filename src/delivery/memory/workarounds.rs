@@ -90,7 +90,8 @@ impl Known {
         self.keep(server, untried, now, UNTRIED_LIFETIME);
     }
 
-    /// Use what was saved for the time that is `left`. A wall clock that went back makes it too long.
+    /// Use what was saved for the time that is `left`. A wall clock that went back makes it too
+    /// long.
     pub(super) fn restore(
         &mut self,
         server: &ServerName,

@@ -1,5 +1,5 @@
-//! The customers' servers that this host has problems with, from the schedule and from the memory of
-//! servers.
+//! The customers' servers that this host has problems with, from the schedule and from the memory
+//! of servers.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::time::{Duration, Instant};

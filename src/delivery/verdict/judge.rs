@@ -19,8 +19,8 @@
 //! | 15 | A failure whose bounce cannot be stored | waits | is sent |
 //!
 //! A recipient that waits is first offered to the next server of the route, except by rules 3 and
-//! 4. The senders of the last column are counted in `memory/senders.rs`. The same table is explained
-//! in `ops/docs/design/delivery.md`.
+//! 4. The senders of the last column are counted in `memory/senders.rs`. The same table is
+//! explained in `ops/docs/design/delivery.md`.
 
 use std::time::Duration;
 
@@ -139,7 +139,8 @@ fn rejection(reply: &Reply, found: &Classification, facts: &Facts) -> Ruling {
 }
 
 /// Rule 2: whether a failure to connect is the same for every domain at this address, so that they
-/// wait together. From STARTTLS on, it depends on a domain's name for the server and its TLS policy.
+/// wait together. From STARTTLS on, it depends on a domain's name for the server and its TLS
+/// policy.
 pub fn is_server_down(failure: &Failure, uses_ehlo: bool) -> bool {
     match failure.stage {
         Stage::Connect | Stage::Banner => true,
@@ -192,8 +193,8 @@ pub fn revise(verdict: &mut Verdict, later: Later<'_>) {
     };
 }
 
-/// Whether the server lacks what the message needs. It may reject SMTPUTF8 although it has announced
-/// it: with X.6.7 or X.6.9 (RFC 6531 section 3.7), or as an unknown parameter.
+/// Whether the server lacks what the message needs. It may reject SMTPUTF8 although it has
+/// announced it: with X.6.7 or X.6.9 (RFC 6531 section 3.7), or as an unknown parameter.
 fn lacks_extension(failure: &Failure) -> bool {
     let names_smtputf8 = |reply: &Reply| {
         matches!(reply.enhanced, Some(Enhanced(_, 6, 7 | 9)))

@@ -1,7 +1,7 @@
 //! What a server's response means for one recipient. Pure.
 //!
-//! `judge.rs` has all the rules, as a table and as one function. [`classify()`] reads the words of a
-//! rejection for it, and [`dsn`] those of a bounce.
+//! `judge.rs` has all the rules, as a table and as one function. [`classify()`] reads the words of
+//! a rejection for it, and [`dsn`] those of a bounce.
 
 pub mod classify;
 pub mod dsn;

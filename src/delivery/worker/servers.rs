@@ -194,7 +194,8 @@ impl Servers {
         self.close().await;
     }
 
-    /// Whether the route has a server besides the current one that was not asked, or did not answer.
+    /// Whether the route has a server besides the current one that was not asked, or did not
+    /// answer.
     pub(super) fn has_unasked(&self, tried: &Tried) -> bool {
         tried.servers.len() + 1 < self.hops.len()
             || tried.has_skipped

@@ -50,8 +50,8 @@ impl Engine {
         is_spf_rejection(result) || self.parts.reporter.must_report(attempt, result)
     }
 
-    /// Notify the sender and the fleet, and revise the verdicts by what that brings to light. Returns
-    /// the messages to queue once the results are recorded.
+    /// Notify the sender and the fleet, and revise the verdicts by what that brings to light.
+    /// Returns the messages to queue once the results are recorded.
     pub(super) async fn report(
         &self,
         attempt: &Attempt,

@@ -2,8 +2,8 @@
 //!
 //! When a customer's server rejects a recipient as unknown, that is an *event*. When it accepts
 //! mail for a recipient that has rejections, that is another one, which clears them.
-//! `src/reports/bounce/results.rs` passes events to [`EventRecorder::record`], and [`EventRecorder::run`]
-//! proposes them to the fleet, many in one command.
+//! `src/reports/bounce/results.rs` passes events to [`EventRecorder::record`], and
+//! [`EventRecorder::run`] proposes them to the fleet, many in one command.
 //!
 //! # Every event counts exactly once
 //!

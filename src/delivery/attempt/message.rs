@@ -110,12 +110,6 @@ impl LoadedMessage {
         self.state(recipient)?.failure
     }
 
-    /// The address of a recipient; empty if the index is invalid.
-    pub fn address(&self, recipient: u32) -> &str {
-        let recipient = self.envelope.recipients.get(recipient as usize);
-        recipient.map_or("", |recipient| recipient.address.as_str())
-    }
-
     /// The envelope without the label SMTPUTF8 if the message does not need it. Some clients set it
     /// always, but only addresses and header fields need it (RFC 6531 section 3.4), and servers
     /// without SMTPUTF8 accept the message without the label.

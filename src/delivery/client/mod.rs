@@ -1,4 +1,4 @@
-//! Stage 7: delivers messages to customers' servers.
+//! Delivers messages to customers' servers.
 //!
 //! [`Client::connect`] opens a connection to one hop. [`Connection::deliver`] runs one transaction
 //! on it and returns a `Response` for each recipient. `verdict` decides what that means. The

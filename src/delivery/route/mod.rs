@@ -1,4 +1,4 @@
-//! Stage 6: finds the servers of a domain, in the order in which to try them.
+//! Finds the servers of a domain, in the order in which to try them.
 //!
 //! A fixed route is part of the domain's configuration. An `mx` route uses the domain's MX records
 //! that are better than our own. `plan` sorts and filters the results. It is pure.
@@ -90,11 +90,6 @@ impl RouteFailure {
     /// Whether the mail would come back to the fleet.
     pub fn is_loop(&self) -> bool {
         self.dsn() == Enhanced::LOOP
-    }
-
-    /// Whether the failure is permanent.
-    pub fn is_permanent(&self) -> bool {
-        self.dsn().0 == 5
     }
 }
 

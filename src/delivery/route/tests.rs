@@ -161,7 +161,6 @@ async fn permanent_failures_are_distinguished() {
     ] {
         let failure = hops("mx", zones).await.unwrap_err();
         assert_eq!(failure.dsn(), dsn, "{failure}");
-        assert_eq!(failure.is_permanent(), dsn.0 == 5);
     }
 }
 
@@ -176,7 +175,7 @@ async fn only_operators_can_lead_mail_into_a_private_network() {
     {
         let failure = hops(route, &zones(host, private())).await.unwrap_err();
         assert!(failure.to_string().contains("delivery.allowed_networks"), "{failure}");
-        assert!(!failure.is_permanent());
+        assert_eq!(failure.dsn().0, 4);
     }
     let mixed = zones("mail.acme.test.", vec![a("10.0.0.5"), a("10.1.0.5")]);
     assert_eq!(hops("mx", &mixed).await.unwrap(), ["mail.acme.test[10.1.0.5]:25"]);
@@ -199,7 +198,7 @@ async fn a_fixed_route_has_an_order_and_ports() {
 async fn a_fixed_route_to_the_fleet_is_a_temporary_failure() {
     let failure = hops("192.0.2.2:25", &[]).await.unwrap_err();
     assert_eq!(failure, RouteFailure::RouteLoopsBack("acme.test".to_owned()));
-    assert!(!failure.is_permanent());
+    assert_eq!(failure.dsn().0, 4);
     assert_eq!(hops("192.0.2.2:25,198.51.100.1:25", &[]).await.unwrap().len(), 1);
 }
 

@@ -1,4 +1,4 @@
-//! Stage 5: decides which messages are delivered next. Pure.
+//! Decides which messages are delivered next. Pure.
 //!
 //! A *job* is one message for one destination. The worker adds jobs, asks [`Schedule::next`] what
 //! to start, and reports the results. The schedule limits the connections to each server, and

@@ -1,7 +1,7 @@
 //! The path of a delivery, from top to bottom.
 //!
 //! [`Engine::deliver`] runs once for each connection. It finds the servers of the destination, and
-//! sends messages to the first one that answers until none is due. [`Engine::attempt`] offers a
+//! sends messages to the first one that answers until none is due. [`Engine::offer`] offers a
 //! message to the next server if the first one does not accept it. Then [`Engine::finish`] records
 //! the results and selects the next message.
 

@@ -60,7 +60,7 @@ pub use domains::{
 pub use error::{CommandError, Outcome};
 pub use fault::Fault;
 pub use hosts::{
-    CLUSTER_VERSION, ClusterCommand, Drain, Host, HostCommand, HostId, HostState, Hosts, MovedName,
+    CLUSTER_VERSION, ClusterCommand, Drain, Host, HostCommand, HostState, Hosts, MovedName,
     NewHost, NodeAddress, NodeAddressError, Outbound, Presence, Resealed,
 };
 pub(crate) use hosts::{Hash, Standing, TOKEN_LIFE_MS_MAX};
@@ -92,6 +92,10 @@ use settings::ConfiguredFilters;
 use settings::callout;
 pub use settings::{SettingCommand, Settings};
 pub use text::{domain_of, some_of};
+
+/// The number of a host: in the tables, in Raft, and in queue IDs, which have 16 bits for it. It is
+/// never used again.
+pub type HostId = u16;
 
 /// All replicated tables. Clones are cheap: they share what did not change.
 #[derive(Debug, Clone, Default)]

@@ -4,23 +4,10 @@
 //! a row whose function returns another type. The OpenAPI description is made of the same rows,
 //! and a debug build checks each client against them.
 
-use std::any::{TypeId, type_name};
-
 use serde::Serialize;
 use serde_json::Value;
 
-use super::call::Call;
-use super::forget::ForgetRow;
-use super::probe::ProbeRow;
-use super::protocol::{ApiError, CallOptions};
-use super::queue::QueuesCall;
-use super::queue::fleet::Hosts;
-use super::top::FleetLoad;
-use super::trace::FleetTrace;
-use super::{
-    Admin, blacklist, cluster, customers, domains, explain, forget, hosts, migrations, names,
-    notices, operators, probe, queue, settings, top, trace,
-};
+use super::protocol::ApiError;
 
 /// The result of a call.
 pub(crate) type Answer<T> = Result<T, ApiError>;
@@ -78,35 +65,6 @@ macro_rules! answers {
 }
 pub(super) use answers;
 
-answers! {
-    Call(admin: &Admin, options: &CallOptions);
-    Forget(call) => ForgetRow = forget::forget(admin, &call, options).await?;
-    Probe(call) => Vec<ProbeRow> = probe::probe(admin, &call).await?;
-    Top => FleetLoad = top::load(admin).await;
-    Trace(call) => FleetTrace = trace::search(&admin.trace, &call, None).await?;
-    ..Blacklist(call) => blacklist::answers(call, admin, options);
-    ..Cluster(call) => cluster(call, admin, options);
-    ..Customer(call) => customers(call, admin, options);
-    ..Domain(call) => domains(call, admin, options);
-    ..Explain(call) => explain(call, admin);
-    ..Host(call) => hosts(call, admin, options);
-    ..Migration(call) => migrations(call, admin, options);
-    ..Name(call) => names(call, admin, options);
-    ..Notice(call) => notices(call, admin, options);
-    ..Operator(call) => operators(call, admin, options);
-    ..Queue(call) => queue::local(call, &admin.deliveries, &admin.copies, &options.actor);
-    ..Queues(QueuesCall { host, call }) =>
-        queue::fleet(call, &Hosts { admin, host: host.as_deref(), actor: &options.actor });
-    ..Settings(call) => settings(call, admin, options);
-}
-
-/// In a debug build, check that a client reads the answer to a call as the type of its row. JSON
-/// would hide a mistake for as long as the fields happen to fit, or a list is empty.
-pub(in crate::interface) fn check_answer_type<T: 'static>(call: &Call) {
-    let is_right = answer_type(call) == TypeId::of::<T>();
-    debug_assert!(is_right, "the answer to {call:?} is not {}", type_name::<T>());
-}
-
 pub(super) fn to_json(answer: &impl Serialize) -> Answer<Value> {
     serde_json::to_value(answer).map_err(|error| ApiError::unavailable(error.to_string()))
 }
@@ -114,17 +72,4 @@ pub(super) fn to_json(answer: &impl Serialize) -> Answer<Value> {
 /// Whether the first word, such as `ok-to-stop`, names this variant. No word names all.
 pub(super) fn begins_with(words: &[&str], variant: &str) -> bool {
     words.first().is_none_or(|word| word.replace('-', "").eq_ignore_ascii_case(variant))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::interface::admin::customers::CustomerCall;
-
-    #[test]
-    #[cfg(debug_assertions)]
-    #[should_panic(expected = "the answer to Customer(List) is not")]
-    fn a_client_that_expects_another_type_fails_even_if_the_json_would_fit() {
-        check_answer_type::<Value>(&Call::Customer(CustomerCall::List));
-    }
 }

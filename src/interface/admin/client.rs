@@ -9,8 +9,8 @@ use hyper::{Request, StatusCode};
 use serde::de::DeserializeOwned;
 use tokio::net::UnixStream;
 
-use super::answer::check_answer_type;
 use super::call::Call;
+use super::dispatch::check_answer_type;
 use super::protocol::{
     ACTOR_HEADER, ApiError, BODY_BYTES_MAX, CALL_PATH, CallOptions, EXPECTED_VERSION_HEADER,
     REQUEST_ID_HEADER,

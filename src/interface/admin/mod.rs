@@ -5,13 +5,14 @@
 
 pub mod access;
 mod actor;
-pub(super) mod answer;
+mod answer;
 mod availability;
 pub mod blacklist;
 pub mod call;
 pub mod client;
 pub mod cluster;
 pub mod customers;
+pub(super) mod dispatch;
 pub mod domains;
 pub mod explain;
 pub mod forget;
@@ -98,7 +99,7 @@ pub struct Admin {
 impl Admin {
     /// Boxed, because the compiler would otherwise examine every operation again for each caller.
     fn answer<'a>(&'a self, call: Call, options: &'a CallOptions) -> BoxFuture<'a, Answer<Value>> {
-        Box::pin(answer::answer(call, self, options))
+        Box::pin(dispatch::answer(call, self, options))
     }
 
     /// The last applied state.

@@ -7,10 +7,10 @@ use schemars::generate::SchemaSettings;
 use schemars::{JsonSchema, SchemaGenerator};
 use serde_json::{Map, Value, json};
 
-use crate::interface::admin::answer::add_schemas;
 use crate::interface::admin::blacklist::BlacklistCall;
 use crate::interface::admin::cluster::ClusterCall;
 use crate::interface::admin::customers::CustomerCall;
+use crate::interface::admin::dispatch::add_schemas;
 use crate::interface::admin::domains::DomainCall;
 use crate::interface::admin::explain::ExplainCall;
 use crate::interface::admin::forget::ForgetCall;

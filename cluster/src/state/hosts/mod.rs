@@ -32,11 +32,7 @@ pub use outbound::Outbound;
 pub use state::{Drain, HostState, MovedName};
 pub use version::CLUSTER_VERSION;
 
-use super::{CommandError, Outcome, State};
-
-/// The number of a host: in the tables, in Raft, and in queue IDs, which have 16 bits for it. It is
-/// never used again.
-pub type HostId = u16;
+use super::{CommandError, HostId, Outcome, State};
 
 const AUTHORITY_BYTES_MAX: usize = 4096;
 /// IDs that a recovered or restored fleet skips: hosts that joined after the backup was made may

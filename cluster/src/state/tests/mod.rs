@@ -211,7 +211,7 @@ fn requests_of_a_removed_host_are_refused_and_audited() {
     change(5, 1, Command::Cluster(ClusterCommand::Remove { name: "mx2".to_owned(), force: true }))
         .unwrap();
     let refused = change(6, 2, set("4d"));
-    assert!(matches!(refused, Err(CommandError::Conflict(_))), "{refused:?}");
+    assert!(matches!(refused, Err(CommandError::HostRemoved)), "{refused:?}");
     assert_eq!(state.settings().ms(settings::queue::LIFETIME), 3 * 86_400_000);
     let hosts: Vec<_> = state.audit().take(3).map(|record| record.host.as_deref()).collect();
     assert_eq!(hosts, [None, Some("mx1"), Some("mx2")]);

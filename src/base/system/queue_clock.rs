@@ -22,7 +22,7 @@ const DIFFERENCE_MAX: Duration = Duration::from_mins(1);
 /// Number of jumps that are remembered. Beyond that, the time between the oldest two is skipped.
 const JUMPS_MAX: usize = 100;
 
-/// A time on the [`QueueClock`], such as that in a queue ID. Only a [`Timeline`] can tell how long
+/// A time on the [`QueueClock`], such as that in a queue ID. Only a [`Timeline`] knows how long
 /// ago it was.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct QueueTime {

@@ -232,9 +232,3 @@ impl<H: QueryHandler> PeerHandler for Inner<H> {
         })
     }
 }
-
-impl<H> std::fmt::Debug for QueryAll<H> {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("QueryAll").field("name", &self.inner.name).finish_non_exhaustive()
-    }
-}

@@ -32,12 +32,6 @@ pub struct Retention {
     pub clock: Clock,
 }
 
-impl std::fmt::Debug for Retention {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Retention").finish_non_exhaustive()
-    }
-}
-
 /// A request to forget somebody.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Forget {

@@ -200,12 +200,6 @@ impl Authenticator {
     }
 }
 
-impl std::fmt::Debug for Authenticator {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Authenticator").field("hostname", &self.hostname).finish_non_exhaustive()
-    }
-}
-
 /// Only customers' servers read the result.
 fn is_for_customer(view: &State, recipients: &[Recipient]) -> bool {
     recipients.iter().any(|to| view.domains().get(to.address.domain()).is_some())

@@ -194,12 +194,6 @@ pub struct DeliveryLog {
     observers: Vec<Arc<dyn Observer>>,
 }
 
-impl fmt::Debug for DeliveryLog {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("DeliveryLog").finish_non_exhaustive()
-    }
-}
-
 impl DeliveryLog {
     /// Start the log of `host` with room for `lines_max` lines that wait for a slow target.
     pub fn start(format: Format, host: &str, target: Target, lines_max: usize) -> io::Result<Self> {

@@ -245,12 +245,6 @@ impl QueueManager {
     }
 }
 
-impl std::fmt::Debug for QueueManager {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("QueueManager").finish_non_exhaustive()
-    }
-}
-
 impl Engine {
     fn accept(self: &Arc<Self>, queued: Queued) {
         let envelope = Arc::clone(&queued.envelope);

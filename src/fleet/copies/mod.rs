@@ -378,9 +378,3 @@ impl Inner {
 fn has_left(host: &Host) -> bool {
     matches!(host.state, HostState::Retired { empty: true, .. })
 }
-
-impl std::fmt::Debug for Copies {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Copies").finish_non_exhaustive()
-    }
-}

@@ -159,9 +159,3 @@ impl Callout {
 }
 
 impl Inner {}
-
-impl std::fmt::Debug for Callout {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Callout").finish_non_exhaustive()
-    }
-}

@@ -16,7 +16,6 @@ mod serving;
 mod tls;
 mod wire;
 
-use std::fmt;
 use std::io::Write as _;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -225,12 +224,6 @@ impl<I: Intake> Inbound<I> {
 
     fn limits(&self) -> &Limits {
         self.server.limits()
-    }
-}
-
-impl<I: Intake> fmt::Debug for Inbound<I> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Inbound").field("server", &self.server).finish_non_exhaustive()
     }
 }
 

@@ -190,9 +190,3 @@ impl Chain<'_> {
         Err(Refusal { reply, check })
     }
 }
-
-impl std::fmt::Debug for Arrived<'_> {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Arrived").field("id", &self.id).finish_non_exhaustive()
-    }
-}

@@ -154,9 +154,3 @@ fn has_domain(view: &State, to: &Recipient) -> bool {
 fn reply_text(text: &str) -> String {
     text[..text.floor_char_boundary(REPLY_BYTES_MAX)].to_owned()
 }
-
-impl std::fmt::Debug for Filters {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Filters").finish_non_exhaustive()
-    }
-}

@@ -167,9 +167,3 @@ impl Filters {
         named.filter(|_| is_authentic).or_else(|| domain.filter.client_rule(client.ip))
     }
 }
-
-impl std::fmt::Debug for Screening {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Screening").field("rules", &self.rules).finish_non_exhaustive()
-    }
-}

@@ -260,9 +260,3 @@ impl EventRecorder {
         }
     }
 }
-
-impl std::fmt::Debug for EventRecorder {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("EventRecorder").finish_non_exhaustive()
-    }
-}

@@ -93,12 +93,6 @@ enum Request {
     Expire(String),
 }
 
-impl std::fmt::Debug for Trace {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Trace").field("dir", &self.dir).finish_non_exhaustive()
-    }
-}
-
 impl Trace {
     /// Open the trace in `dir`.
     pub fn start(dir: &Path, limits: TraceLimits) -> io::Result<Self> {

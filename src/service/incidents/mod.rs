@@ -72,12 +72,6 @@ impl Incidents {
     }
 }
 
-impl std::fmt::Debug for Incidents {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Incidents").finish_non_exhaustive()
-    }
-}
-
 /// The setting `incident.after`, and the time between two checks.
 fn pace(state: &State) -> (Duration, Duration) {
     let after = state.settings().get(settings::incident::AFTER);

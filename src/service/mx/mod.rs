@@ -127,9 +127,3 @@ impl MxControllers {
         );
     }
 }
-
-impl std::fmt::Debug for MxControllers {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("MxControllers").finish_non_exhaustive()
-    }
-}

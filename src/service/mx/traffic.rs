@@ -43,12 +43,6 @@ struct Tally {
     reports: u64,
 }
 
-impl std::fmt::Debug for TrafficMeter {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("TrafficMeter").finish_non_exhaustive()
-    }
-}
-
 /// Messages for one customer, without and with an MX name.
 #[derive(Debug, Default)]
 struct Counts {

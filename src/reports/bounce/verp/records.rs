@@ -57,12 +57,6 @@ pub struct VerpRecords {
     shared: Arc<Shared>,
 }
 
-impl std::fmt::Debug for VerpRecords {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("VerpRecords").finish_non_exhaustive()
-    }
-}
-
 struct Shared {
     files: Mutex<Files>,
     awaited: Mutex<Deliveries>,

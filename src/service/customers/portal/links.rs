@@ -37,12 +37,6 @@ pub struct Links {
     mailer: Mailer,
 }
 
-impl std::fmt::Debug for Links {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Links").finish_non_exhaustive()
-    }
-}
-
 impl Links {
     /// Letters go into this host's queue.
     pub fn new(cluster: Cluster, mailer: Mailer) -> Self {

@@ -21,7 +21,7 @@ use crate::service::customers::mail::{MailError, Mailer};
 const DELIVER_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// What customer pages are made of. Clones share it.
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub struct Portal {
     /// Login links.
     pub links: Links,

@@ -120,12 +120,6 @@ impl SummaryHandler {
     }
 }
 
-impl std::fmt::Debug for SummaryHandler {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("SummaryHandler").finish_non_exhaustive()
-    }
-}
-
 impl QueryHandler for SummaryHandler {
     const TOPIC: Topic = Topic::CUSTOMER;
     type Query = SummaryQuery;

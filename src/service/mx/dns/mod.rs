@@ -309,12 +309,6 @@ impl DnsController {
     }
 }
 
-impl std::fmt::Debug for DnsController {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("DnsController").finish_non_exhaustive()
-    }
-}
-
 /// The first difference at any server.
 async fn first_difference(servers: &[SocketAddr], desired: &Sets) -> Option<SyncError> {
     for server in servers {

@@ -117,7 +117,7 @@ impl DelaySearch {
         let id = job.ticket.id;
         let attempt = Attempt::without_server(id, message, engine.parts.clock.age(id.time()));
         let wait = job.ticket.due.saturating_duration_since(clock::now());
-        let due_us = wall_us().saturating_add(u64::try_from(wait.as_micros()).unwrap_or(u64::MAX));
+        let due_us = wall_us().saturating_add(clock::micros(wait));
         let late = Delayed { recipients: job.ticket.recipients.as_slice(), due_us, error };
         let report = engine.parts.reporter.report_delay(&attempt, late).await;
         if let Some(DelayReport { updates, .. }) = &report {

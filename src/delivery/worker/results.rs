@@ -300,8 +300,7 @@ impl Engine {
         let max = view.settings().get(settings::queue::RETRY_MAX);
         let pause = retry::pause(attempts, min, max, attempt.id.micros() ^ u64::from(attempts));
         let pause = unconfirmed_pause(&attempt.message, results, pause);
-        let pause_us = u64::try_from(pause.as_micros()).unwrap_or(u64::MAX);
-        let due_us = wall_us().saturating_add(pause_us);
+        let due_us = wall_us().saturating_add(clock::micros(pause));
         Retry { deferred_by: DeferredBy::Message, attempts, due: clock::now() + pause, due_us }
     }
 

@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::board::{Board, Snapshot};
 use super::{api, badge, delivery, feed, home};
-use crate::base::system::clock::wall_ms;
+use crate::base::system::clock::{millis, wall_ms};
 use crate::fleet::copies::{Copies, CopyStatus};
 use crate::service::customers::onboarding::DeliveryHosts;
 
@@ -126,7 +126,7 @@ impl Renderer {
         // Only in tests is there a state without members.
         let members = self.cluster.members().await.unwrap_or_default();
         let agreed = self.cluster.gauges().ok().and_then(|gauges| gauges.state_age);
-        let agreed_ms_ago = agreed.map(|ago| u64::try_from(ago.as_millis()).unwrap_or(u64::MAX));
+        let agreed_ms_ago = agreed.map(millis);
         let state = self.cluster.view();
         let snapshot = Snapshot { state, members, copies, from, agreed_ms_ago, now_ms: wall_ms() };
         self.last.store(Arc::new(Documents::render(snapshot)));

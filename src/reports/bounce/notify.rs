@@ -28,7 +28,7 @@ use crate::base::authentication::{Authenticator, Client};
 use crate::base::smtp::{
     Address, Authentication, DsnKind, Enhanced, Envelope, Generated, GeneratedKind,
 };
-use crate::base::system::clock::{wall_ms, wall_us};
+use crate::base::system::clock::{micros, wall_ms, wall_us};
 use crate::base::telemetry::metrics::METRICS;
 use crate::delivery::attempt::LoadedMessage;
 use crate::delivery::worker::excerpt;
@@ -298,7 +298,6 @@ impl Notifier {
         }
         let kind = reports.first().map_or(DsnKind::Failed, |report| report.cause.kind());
         let lifetime = self.cluster.view().settings().get(settings::queue::LIFETIME);
-        let lifetime_us = u64::try_from(lifetime.as_micros()).unwrap_or(u64::MAX);
         let mut draft = self
             .spool
             .begin(beginning.len() as u64)
@@ -310,7 +309,7 @@ impl Notifier {
             id: &draft.id().to_string(),
             about: &id.to_string(),
             now_us: wall_us(),
-            retry_until_us: Some(id.micros().saturating_add(lifetime_us)),
+            retry_until_us: Some(id.micros().saturating_add(micros(lifetime))),
             envelope: &message.envelope,
             recipients: &recipients,
             headers_only: terms.headers_only,

@@ -5,6 +5,7 @@ use std::fmt::Write as _;
 
 use mxfleet_cluster::{Cause, Customer, Incident, ProblemKind, State, settings, spell_duration};
 
+use crate::base::system::clock::millis;
 use crate::service::customers::mail::{Letter, moment, paragraph};
 
 /// Domains that are listed; a customer with more sees the pattern.
@@ -155,7 +156,7 @@ fn addresses(state: &State) -> String {
 fn lifetime(state: &State, incidents: &[Incident<'_>], since_ms: u64) -> String {
     let lifetimes = incidents.iter().map(|i| state.incidents().lifetime(Some(i.domain)));
     let lifetime = lifetimes.min().unwrap_or_default();
-    let lifetime_ms = u64::try_from(lifetime.as_millis()).unwrap_or(u64::MAX);
+    let lifetime_ms = millis(lifetime);
     let mut text = paragraph(&format!(
         "We keep each message for {}, try again regularly, and deliver everything as soon as your \
          server accepts it. From {} on, messages that still cannot be delivered expire; we notify \

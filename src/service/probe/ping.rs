@@ -12,6 +12,7 @@ use tokio::net::{TcpStream, UdpSocket};
 use tokio::time::timeout_at;
 
 use super::report::{Details, Finding, milliseconds};
+use crate::base::system::clock::micros;
 use crate::delivery::client::Grade;
 
 /// Number of echo requests.
@@ -143,10 +144,6 @@ fn request(ip: IpAddr, sequence: u16) -> [u8; HEADER_BYTES + PAYLOAD_BYTES] {
 fn sequence_of(answer: &[u8]) -> Option<u16> {
     let bytes = answer.get(6..HEADER_BYTES)?;
     bytes.try_into().ok().map(u16::from_be_bytes)
-}
-
-fn micros(time: Duration) -> u64 {
-    u64::try_from(time.as_micros()).unwrap_or(u64::MAX)
 }
 
 #[cfg(test)]

@@ -11,6 +11,7 @@ use tokio::task::JoinSet;
 use self::datagram::HopResult;
 use super::ping::port;
 use super::report::{Details, Finding, milliseconds};
+use crate::base::system::clock::micros;
 use crate::delivery::client::Grade;
 
 /// Maximum number of hops.
@@ -97,7 +98,7 @@ fn row(hop: &Hop, shown: &impl Fn(IpAddr) -> bool) -> Finding {
     let Some((from, answer, after)) = hop.reply else {
         return Finding::new(nothing, None, "no answer");
     };
-    let time_us = u64::try_from(after.as_micros()).unwrap_or(u64::MAX);
+    let time_us = micros(after);
     let router = shown(from).then_some(from);
     let details = Details::Hop { hop: hop.number, router, time_us: Some(time_us) };
     let who = match router {

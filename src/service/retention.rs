@@ -57,11 +57,7 @@ impl Retention {
     /// Delete old records until `stop`.
     pub async fn run(self, stop: CancellationToken) {
         let mut every = tokio::time::interval(EVERY);
-        loop {
-            tokio::select! {
-                () = stop.cancelled() => return,
-                _ = every.tick() => {}
-            }
+        while stop.run_until_cancelled(every.tick()).await.is_some() {
             let this = self.clone();
             match tokio::task::spawn_blocking(move || this.expire()).await {
                 Ok(Ok(())) => {}

@@ -15,8 +15,9 @@ use anyhow::{Context as _, bail};
 use mxfleet_cluster::{Cluster, MemberRole, Status};
 use tokio::process::{Child, Command};
 use tokio::signal::unix::{Signal, SignalKind, signal};
-use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
+use crate::base::system::clock;
 use crate::fleet;
 use crate::interface::admin::call::Call;
 use crate::interface::admin::client::{AdminClient, ClientError};
@@ -109,8 +110,7 @@ async fn serve(dir: &Path, nodes: u16, children: &mut Vec<Child>) -> anyhow::Res
     file.refresh();
     file.write()?;
     print(&cheat_sheet(&file));
-    let mut ticks = interval(LOOK_PAUSE);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut ticks = clock::ticks(LOOK_PAUSE);
     loop {
         ticks.tick().await;
         for child in children.iter_mut() {

@@ -56,14 +56,10 @@ pub(super) struct DelaySearch(pub(super) Arc<Engine>);
 impl DelaySearch {
     /// Search until `stop`.
     pub(super) async fn run(self, stop: CancellationToken) {
-        let mut interval = tokio::time::interval(INTERVAL);
-        interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut ticks = clock::ticks(INTERVAL);
         let mut pass = Pass::default();
-        loop {
-            tokio::select! {
-                () = stop.cancelled() => break,
-                _ = interval.tick() => self.search(&mut pass, &stop).await,
-            }
+        while stop.run_until_cancelled(ticks.tick()).await.is_some() {
+            self.search(&mut pass, &stop).await;
         }
     }
 

@@ -11,7 +11,7 @@ use super::Engine;
 use super::delivery::LoadError;
 use super::state::Job;
 use crate::base::smtp::Destination;
-use crate::base::system::clock::wall_ms;
+use crate::base::system::clock::{self, wall_ms};
 use crate::delivery::attempt::Attempt;
 use crate::delivery::schedule::{DeferredBy, Rest};
 use crate::spool::EntryId;
@@ -33,13 +33,9 @@ pub(super) struct Expiry(pub(super) Arc<Engine>);
 impl Expiry {
     /// Search until `stop`.
     pub(super) async fn run(self, stop: CancellationToken) {
-        let mut interval = tokio::time::interval(INTERVAL);
-        interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        loop {
-            tokio::select! {
-                () = stop.cancelled() => break,
-                _ = interval.tick() => self.search(&stop).await,
-            }
+        let mut ticks = clock::ticks(INTERVAL);
+        while stop.run_until_cancelled(ticks.tick()).await.is_some() {
+            self.search(&stop).await;
         }
     }
 

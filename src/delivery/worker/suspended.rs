@@ -7,6 +7,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::Engine;
 use crate::base::smtp::{Enhanced, Envelope};
+use crate::base::system::clock;
 use crate::base::telemetry::delivery_log::{Attempt, Delays, DeliveryLog, Status};
 use crate::delivery::schedule::Suspended;
 use crate::spool::EntryId;
@@ -23,13 +24,8 @@ impl SuspendedSearch {
     /// Log them until `stop`.
     pub(super) async fn run(self, stop: CancellationToken) {
         let engine = &self.0;
-        let mut interval = tokio::time::interval(INTERVAL);
-        interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        loop {
-            tokio::select! {
-                () = stop.cancelled() => return,
-                _ = interval.tick() => {}
-            }
+        let mut ticks = clock::ticks(INTERVAL);
+        while stop.run_until_cancelled(ticks.tick()).await.is_some() {
             let jobs = engine.lock().schedule.suspended(MESSAGES_MAX);
             for Suspended { id, recipients, error } in jobs {
                 // An unreadable message is reported by its next attempt.

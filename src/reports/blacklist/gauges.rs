@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use mxfleet_cluster::{BlacklistCounts, Cluster};
-use tokio::time::{MissedTickBehavior, interval};
 
 use crate::base::system::clock;
 use crate::base::telemetry::metrics::METRICS;
@@ -12,8 +11,7 @@ const UPDATE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Update the metrics until dropped. Counters start at 0 with the process, like all others.
 pub(super) async fn run(cluster: &Cluster) {
-    let mut pace = interval(UPDATE_INTERVAL);
-    pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut pace = clock::ticks(UPDATE_INTERVAL);
     let mut before = cluster.view().blacklist().counts();
     loop {
         pace.tick().await;

@@ -65,11 +65,7 @@ pub async fn ensure(cluster: &Cluster) -> Result<(), KeyError> {
 /// Replace the key when it is old, until `stop`.
 pub async fn rotate(cluster: Cluster, stop: CancellationToken) {
     let mut every = tokio::time::interval(EVERY);
-    loop {
-        tokio::select! {
-            () = stop.cancelled() => return,
-            _ = every.tick() => {}
-        }
+    while stop.run_until_cancelled(every.tick()).await.is_some() {
         let view = cluster.view();
         let now_ms = wall_ms();
         let is_old = view

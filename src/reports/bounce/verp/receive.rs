@@ -14,7 +14,7 @@ use super::{ProcessedBounces, Sent, VerpRecords, VerpToken, signing_keys};
 use crate::base::config::Limits;
 use crate::base::smtp::dots::Unstuffer;
 use crate::base::smtp::{Address, DsnKind, Enhanced, Failure, Reply};
-use crate::base::system::clock::{millis, wall_ms, wall_us};
+use crate::base::system::clock::{self, millis, wall_ms, wall_us};
 use crate::base::telemetry::metrics::METRICS;
 use crate::delivery::attempt::LoadedMessage;
 use crate::delivery::route::Router;
@@ -232,13 +232,9 @@ impl VerpReceiver {
 
     /// Count mail as accepted if no bounce arrived within `verp_report_timeout`. Runs until `stop`.
     pub async fn run(self: Arc<Self>, stop: CancellationToken) {
-        let mut interval = tokio::time::interval(INTERVAL);
-        interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        loop {
-            tokio::select! {
-                () = stop.cancelled() => return,
-                _ = interval.tick() => self.accept_unreported().await,
-            }
+        let mut ticks = clock::ticks(INTERVAL);
+        while stop.run_until_cancelled(ticks.tick()).await.is_some() {
+            self.accept_unreported().await;
         }
     }
 

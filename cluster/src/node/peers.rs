@@ -40,12 +40,6 @@ impl From<Bytes> for PeerTail {
     }
 }
 
-impl std::fmt::Debug for PeerTail {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("PeerTail").finish_non_exhaustive()
-    }
-}
-
 /// The handler of each topic.
 #[derive(Default)]
 pub(crate) struct Peers {

@@ -51,8 +51,8 @@ impl Request {
     }
 
     /// The same request, refused unless the row it changes has this version.
-    #[must_use]
-    pub fn expecting(self, version: u64) -> Self {
+    #[cfg(test)]
+    pub(crate) fn expecting(self, version: u64) -> Self {
         Self { expected_version: Some(version), ..self }
     }
 }

@@ -58,7 +58,7 @@ impl Customers {
         self.rows.sorted().into_iter().map(|row| row.value.as_ref())
     }
 
-    /// The version of a customer's row for [`super::Request::expecting`]; 0 if there is none.
+    /// The version of a customer's row for [`super::Request::expected_version`]; 0 without a row.
     pub fn version(&self, id: &str) -> u64 {
         self.rows.get(id).map_or(0, |row| row.version)
     }

@@ -157,7 +157,7 @@ impl Domains {
         Arc::make_mut(&mut self.left).extend(rows);
     }
 
-    /// The version of a domain's row for [`super::Request::expecting`]; 0 if there is none.
+    /// The version of a domain's row for [`super::Request::expected_version`]; 0 if there is none.
     pub fn version(&self, name: &str) -> u64 {
         self.rows.get(name).map_or(0, |row| row.version)
     }

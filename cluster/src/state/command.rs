@@ -210,6 +210,9 @@ impl Command {
             }),
             Self::Operator(command) => since!(command: OperatorCommand { 1: Add Remove Record; }),
             Self::Loss(command) => since!(command: LossCommand { 1: Declare Return Succeed; }),
+            Self::Incident(IncidentCommand::Report { reports, .. }) => {
+                reports.iter().map(|report| report.since()).max().unwrap_or(1)
+            }
             Self::Incident(command) => since!(command: IncidentCommand {
                 1: Report Notified SetWaiting;
             }),

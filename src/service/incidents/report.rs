@@ -126,9 +126,18 @@ impl Checks {
 pub(super) fn changes(
     state: &State,
     host: HostId,
-    findings: BTreeMap<String, Finding>,
+    mut findings: BTreeMap<String, Finding>,
     now: AgreedTime,
 ) -> Vec<ServerReport> {
+    // During an upgrade, other hosts cannot read a newer kind. They would call it down.
+    let version = state.hosts().cluster_version().unwrap_or(u16::MAX);
+    for finding in findings.values_mut() {
+        if let Finding::Fails(problem) = finding
+            && problem.kind.since() > version
+        {
+            problem.kind = ProblemKind::Down;
+        }
+    }
     let reported = state.incidents().reported(host);
     let is_change = |(domain, finding): &(String, Finding)| {
         let is_served = state.domains().get(domain).is_some();

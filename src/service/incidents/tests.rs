@@ -5,9 +5,9 @@ use std::collections::{BTreeSet, HashMap};
 use std::time::{Duration, Instant};
 
 use mxfleet_cluster::{
-    AgreedTime, ClusterCommand, Command, Customer, CustomerCommand, CustomerStatus, Domain,
-    DomainCommand, HostCommand, HostId, IncidentCommand, ProblemKind, RecipientPolicy, Request,
-    ServerProblem, State, TlsPolicy,
+    AgreedTime, CLUSTER_VERSION, ClusterCommand, Command, Customer, CustomerCommand,
+    CustomerStatus, Domain, DomainCommand, HostCommand, HostId, IncidentCommand, NewHost,
+    ProblemKind, RecipientPolicy, Request, ServerProblem, State, TlsPolicy,
 };
 
 use super::due::{Ended, started};
@@ -42,6 +42,12 @@ struct World {
 
 impl World {
     fn new() -> Self {
+        Self::with_version(CLUSTER_VERSION)
+    }
+
+    /// Its hosts support this cluster version.
+    fn with_version(protocol_version: u16) -> Self {
+        let new_host = |n| NewHost { protocol_version, ..new_host(n) };
         let hosts = Default::default();
         let problems = vec![HashMap::new(); HOSTS];
         let (state, now_ms) = (State::default(), START);
@@ -225,6 +231,15 @@ fn two_failing_servers_of_500_are_named_within_five_minutes() {
     }
     assert!(world.index - before < 40, "{} commands", world.index - before);
     recover(&mut world);
+}
+
+#[test]
+fn a_kind_of_incident_is_reported_only_when_all_hosts_can_read_it() {
+    for (version, kind) in [(1, "down"), (2, "incompatible")] {
+        let mut world = World::with_version(version);
+        (0..30).for_each(|_| world.step(&[(DOWN, ProblemKind::Incompatible, "no TLS")]));
+        assert_eq!(world.open(), [format!("c17.test {kind} server")]);
+    }
 }
 
 /// The servers work again, and the customers are notified.

@@ -14,8 +14,8 @@ use crate::state::{CommandError, Outcome};
 /// The newest cluster version that this program understands. It grows with every release that adds
 /// commands, or changes anything else that is stored or sent.
 ///
-/// 1: the first release.
-pub const CLUSTER_VERSION: u16 = 1;
+/// 1: the first commands. 2: the incident `incompatible`.
+pub const CLUSTER_VERSION: u16 = 2;
 
 impl Hosts {
     /// The cluster version; `None` before the first host, when any command is allowed.

@@ -53,6 +53,16 @@ pub enum ProblemKind {
 }
 
 impl ProblemKind {
+    /// The cluster version from which all hosts can read it.
+    pub fn since(self) -> u16 {
+        match self {
+            Self::Down | Self::RejectsRelay | Self::RejectsRecipients | Self::Slow | Self::Loop => {
+                1
+            }
+            Self::Incompatible => 2,
+        }
+    }
+
     /// The name in metrics and in JSON.
     pub fn as_str(self) -> &'static str {
         match self {
@@ -96,6 +106,16 @@ pub struct ServerReport {
     pub domain: String,
     /// What it knows.
     pub finding: Finding,
+}
+
+impl ServerReport {
+    /// The cluster version that a command with this report needs.
+    pub(crate) fn since(&self) -> u16 {
+        match &self.finding {
+            Finding::Works { .. } => 1,
+            Finding::Fails(problem) => problem.kind.since(),
+        }
+    }
 }
 
 /// The last report of a host about a domain.

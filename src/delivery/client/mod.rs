@@ -160,7 +160,7 @@ impl Client {
     }
 
     /// What this client and its clones have learned about servers.
-    pub fn memory(&self) -> &Arc<ServerMemory> {
+    pub fn memory(&self) -> &ServerMemory {
         &self.memory
     }
 

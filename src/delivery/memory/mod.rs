@@ -8,7 +8,8 @@
 //! | `addresses.rs` | address | Failed connections | Another address is tried first |
 //! | `workarounds.rs` | name and address | What helped | The next dialog begins with it |
 //!
-//! These files are pure. This one has the locks, and `saved.rs` keeps some facts across a restart.
+//! These files are pure. This one has the locks, and `saved.rs` keeps the workarounds across a
+//! restart.
 
 mod addresses;
 mod recipients;
@@ -21,7 +22,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use self::saved::{Saved, Subject};
+use self::saved::Saved;
 use mxfleet_cluster::{Finding, ServerProblem};
 use parking_lot::{Mutex, MutexGuard};
 
@@ -51,7 +52,8 @@ pub struct ServerMemory {
 
 #[derive(Debug, Default)]
 struct DomainHistory {
-    /// When its server last replied to anything.
+    /// When its server first replied to anything, and when it last did.
+    first_ms: u64,
     last_ms: u64,
     senders: SenderHistory,
     recipients: RecipientHistory,
@@ -66,23 +68,14 @@ impl ServerMemory {
             .is_some_and(|row| row.senders.would_reject_everybody(sender))
     }
 
+    /// Since when the replies of a domain's server are remembered.
+    pub fn watched_since_ms(&self, domain: &str) -> Option<u64> {
+        self.domains.lock().get(domain).map(|row| row.first_ms)
+    }
+
     /// Record the verdicts of one transaction. Returns what they mean for other mail of the domain.
-    pub fn record(
-        self: &Arc<Self>,
-        domain: &str,
-        sender: &str,
-        verdicts: &[&Verdict],
-        now_ms: u64,
-    ) -> Effect {
-        let (effect, has_changed) = self.change(domain, now_ms, |row| {
-            let before = row.senders.rejects_everybody_since();
-            let effect = row.senders.record(sender, verdicts, now_ms);
-            (effect, row.senders.rejects_everybody_since() != before)
-        });
-        if has_changed {
-            self.save(Subject::Domain(domain.to_owned()));
-        }
-        effect
+    pub fn record(&self, domain: &str, sender: &str, verdicts: &[&Verdict], now_ms: u64) -> Effect {
+        self.change(domain, now_ms, |row| row.senders.record(sender, verdicts, now_ms))
     }
 
     /// The server rejected an authentic message because SPF or DMARC fails for mail from a relay.
@@ -125,14 +118,10 @@ impl ServerMemory {
     }
 
     /// Forget what is too old to mean anything.
-    pub fn expire(self: &Arc<Self>, now_ms: u64) {
+    pub fn expire(&self, now_ms: u64) {
         let oldest_ms = now_ms.saturating_sub(FORGET_AFTER_MS);
-        self.domains.lock().retain(|domain, row| {
-            let before = row.senders.rejects_everybody_since();
+        self.domains.lock().retain(|_, row| {
             row.senders.forget_before(oldest_ms);
-            if row.senders.rejects_everybody_since() != before {
-                self.save(Subject::Domain(domain.clone()));
-            }
             row.last_ms > oldest_ms
         });
     }
@@ -146,7 +135,9 @@ impl ServerMemory {
         let mut domains = self.domains.lock();
         let row = match domains.get_mut(domain) {
             Some(row) => row,
-            None => domains.entry(domain.to_owned()).or_default(),
+            None => domains
+                .entry(domain.to_owned())
+                .or_insert(DomainHistory { first_ms: now_ms, ..DomainHistory::default() }),
         };
         row.last_ms = now_ms;
         change(row)
@@ -165,7 +156,7 @@ impl ServerMemory {
     /// Remember what has helped with a server.
     pub(super) fn learn(self: &Arc<Self>, server: &ServerName, helped: Workarounds, now: Instant) {
         self.workarounds.lock().learn(server, helped, now);
-        self.save(Subject::Server(server.clone()));
+        self.save(server.clone());
     }
 
     /// Remember what may help, for the next attempt.
@@ -176,7 +167,7 @@ impl ServerMemory {
     /// Use the usual dialog with a server again.
     pub(super) fn forget_workarounds(self: &Arc<Self>, server: &ServerName) {
         if self.workarounds.lock().forget(server) {
-            self.save(Subject::Server(server.clone()));
+            self.save(server.clone());
         }
     }
 }

@@ -8,7 +8,7 @@
 use mxfleet_cluster::{ProblemKind, ServerProblem};
 
 use super::streak::Streak;
-use crate::base::smtp::{Enhanced, Failure};
+use crate::base::smtp::Failure;
 use crate::delivery::verdict::{Reason, Scope, Verdict};
 
 /// Different senders whose rejection means that everybody is rejected. With fewer, a few unwanted
@@ -138,22 +138,6 @@ impl SenderHistory {
         } else {
             Standing::Doubtful(rejected)
         };
-    }
-
-    /// Since when the server rejects everybody: milliseconds since 1970, UTC.
-    pub(super) fn rejects_everybody_since(&self) -> Option<u64> {
-        match &self.standing {
-            Standing::RejectingEverybody(rejected) => Some(rejected.since_ms),
-            Standing::Accepting | Standing::Doubtful(_) | Standing::Rejecting(_) => None,
-        }
-    }
-
-    /// The server rejected everybody when this host was stopped.
-    pub(super) fn restore(&mut self, since_ms: u64, now_ms: u64) {
-        let failure = Failure::local(Enhanced(4, 7, 1), "the server has rejected every sender");
-        let mut rejected = Streak::extend(None, None, &failure, now_ms);
-        rejected.since_ms = since_ms.min(now_ms);
-        self.standing = Standing::RejectingEverybody(rejected);
     }
 
     /// The incident, if the server rejects this relay.

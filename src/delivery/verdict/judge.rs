@@ -49,6 +49,9 @@ pub struct Facts {
     pub accepts_relay: bool,
     /// With this rejection, the server would have rejected five senders and accepted none.
     pub rejects_everybody: bool,
+    /// The memory of the server reaches back to the attempt before this one. After a restart or a
+    /// takeover it does not, so how the server treats other senders is not known yet.
+    pub has_watched: bool,
     /// Another server of the route has not been asked, or may accept the recipient later.
     pub has_other_server: bool,
     /// The server sees the original client instead of this relay: XCLIENT, or the PROXY protocol.
@@ -62,6 +65,7 @@ impl Facts {
         last: None,
         accepts_relay: true,
         rejects_everybody: false,
+        has_watched: true,
         has_other_server: false,
         sees_client: false,
     };
@@ -125,7 +129,8 @@ fn deferral(failure: &Failure, facts: &Facts) -> Ruling {
 /// Rules 8 to 13.
 fn rejection(reply: &Reply, found: &Classification, facts: &Facts) -> Ruling {
     use Ruling::{Fail, Retry};
-    let has_waited = facts.attempt >= UNCLEAR_ATTEMPTS_MAX && !facts.rejects_everybody;
+    let has_waited =
+        facts.attempt >= UNCLEAR_ATTEMPTS_MAX && facts.has_watched && !facts.rejects_everybody;
     match found.grounds {
         None if found.class == Class::UnknownUser => Fail(Reason::UnknownUser), // 8
         None | Some(Grounds::Message) => Fail(Reason::OtherPermanent),          // 12

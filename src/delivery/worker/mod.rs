@@ -277,7 +277,7 @@ impl Engine {
         }
     }
 
-    fn memory(&self) -> &Arc<ServerMemory> {
+    fn memory(&self) -> &ServerMemory {
         self.parts.client.memory()
     }
 

@@ -29,11 +29,16 @@ impl Engine {
         // Nobody repairs a stranger's server for our bounces, so they do not wait for that.
         let accepts_relay = domain.is_none()
             || responses.iter().any(|(_, one)| matches!(one, Response::Accepted { .. }));
+        let watched_since_ms = domain.and_then(|to| memory.watched_since_ms(to));
+        let last_us = |recipient| message.state(recipient)?.at_us;
         let mut judged = AttemptResults::judge(responses, |recipient| Facts {
             attempt: message.attempts(recipient).saturating_add(1),
             last: message.last_failure(recipient),
             accepts_relay,
             rejects_everybody: domain.is_some_and(|to| memory.would_reject_everybody(to, sender)),
+            has_watched: watched_since_ms
+                .zip(last_us(recipient))
+                .is_some_and(|(since_ms, last_us)| since_ms <= last_us / 1000),
             has_other_server: has_other_server(recipient),
             sees_client,
         });

@@ -95,6 +95,7 @@ fn an_unclear_rejection_is_final_when_the_relay_is_not_the_reason() {
     for (facts, expected) in [
         (Facts { attempt: 2, ..FIRST }, waits),
         (Facts { attempt: 3, ..FIRST }, fails),
+        (Facts { attempt: 1000, has_watched: false, ..FIRST }, waits),
         (Facts { attempt: 1000, rejects_everybody: true, ..FIRST }, waits),
         (Facts { accepts_relay: true, rejects_everybody: true, ..FIRST }, fails),
     ] {

@@ -25,6 +25,8 @@ pub(super) struct Manners {
     pub(super) forgets_to_answer: bool,
     /// The reply to MAIL instead of 250.
     pub(super) mail: Option<&'static str>,
+    /// That reply is only for commands that contain this.
+    pub(super) mail_word: &'static str,
     /// Replies to RCPT, by the beginning of the address.
     pub(super) rcpt: BTreeMap<&'static str, &'static str>,
     /// The reply to DATA instead of 354.
@@ -37,6 +39,12 @@ pub(super) struct Manners {
     pub(super) messages_max: Option<usize>,
     /// How long it thinks about a message.
     pub(super) pause: Duration,
+}
+
+impl Manners {
+    fn reply_to_mail(&self, command: &str) -> &'static str {
+        self.mail.filter(|_| command.contains(self.mail_word)).unwrap_or("250 2.1.0 ok")
+    }
 }
 
 #[derive(Debug, Default)]
@@ -150,7 +158,7 @@ impl CustomerServer {
                     let offer = manners.offer.unwrap_or("8BITMIME");
                     format!("250-here\r\n250-PIPELINING\r\n250 {offer}")
                 }
-                "MAIL" => manners.mail.unwrap_or("250 2.1.0 ok").to_owned(),
+                "MAIL" => manners.reply_to_mail(&line).to_owned(),
                 "RCPT" => self.recipient(&manners, &line, &mut to),
                 "DATA" if manners.data.is_some() => manners.data.unwrap_or_default().to_owned(),
                 "DATA" if to.is_empty() => "554 5.5.1 no valid recipients".to_owned(),

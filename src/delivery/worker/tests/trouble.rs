@@ -1,6 +1,7 @@
 //! Servers that are slow, break, or want less at a time.
 
 use super::*;
+use crate::base::store::Table;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn one_server_that_hangs_delays_no_other_destination() {
@@ -117,4 +118,25 @@ async fn domains_on_one_server_share_its_limit_of_connections() {
     world.empty().await;
     let seen = server.seen.lock();
     assert_eq!((seen.taken.len(), seen.open_max), (150, 3));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_workaround_survives_a_restart() {
+    let picky =
+        Manners { mail: Some("555 5.5.4 no SIZE"), offer: Some("SIZE"), ..Manners::default() };
+    let server = CustomerServer::start(Manners { mail_word: "SIZE=", ..picky }).await;
+    let world = World::new(&[("acme.test", server.address.to_string())]).await;
+    world.send(&["a@acme.test"], "text\r\n").await;
+    world.empty().await;
+    let saved = async || world.store.values::<serde_json::Value>(Table::Servers).await.unwrap();
+    let patience = Instant::now() + Duration::from_secs(30);
+    while saved().await.is_empty() {
+        assert!(Instant::now() < patience, "nothing is saved");
+    }
+    let world = world.restart(limits()).await;
+    world.send(&["b@acme.test"], "text\r\n").await;
+    world.empty().await;
+    let seen = server.seen.lock();
+    assert_eq!(seen.taken.len(), 2);
+    assert_eq!(seen.commands.iter().filter(|command| command.contains("SIZE=")).count(), 1);
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use mxfleet_cluster::{Finding, ProblemKind, ServerProblem};
 
 use super::streak::Streak;
-use crate::base::smtp::{Cause, Enhanced, Failure};
+use crate::base::smtp::{Cause, Enhanced, Failure, Stage};
 use crate::base::system::clock::millis;
 use crate::delivery::verdict::{
     Class, Grounds, Reason, Scope, Verdict, classify_deferral, names_greylisting,
@@ -135,7 +135,9 @@ fn refusal(seen: &Observation<'_>) -> Option<ProblemKind> {
         // After garbage to the final dot, the message has probably arrived.
         let has_arrived = failure.kind().is_unconfirmed() && failure.cause == Cause::Garbled;
         let is_broken = failure.cause.is_broken() && !has_arrived;
-        return (is_broken || failure.cause == Cause::Tls).then(|| problem_kind(failure));
+        let is_incompatible =
+            failure.stage < Stage::Mail && matches!(failure.cause, Cause::Tls | Cause::Unsupported);
+        return (is_broken || is_incompatible).then(|| problem_kind(failure));
     };
     // Unless the mail system or the network fails, a deferral may be greylisting.
     let Enhanced(_, subject, detail) = failure.status;
@@ -174,7 +176,7 @@ pub fn problem_kind(failure: &Failure) -> ProblemKind {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::smtp::{Reply, Stage};
+    use crate::base::smtp::Reply;
     use crate::delivery::verdict::{Facts, judge};
 
     const MINUTE: Duration = Duration::from_mins(1);

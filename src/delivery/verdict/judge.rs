@@ -113,6 +113,8 @@ fn deferral(failure: &Failure, facts: &Facts) -> Ruling {
         Stage::FinalDot if kind.is_unconfirmed() => Scope::Unconfirmed, // 3, 4
         // Servers have judged the client before they take the text.
         Stage::FinalDot => Scope::Message, // 6
+        // The server has refused XCLIENT itself, so it has not seen the client.
+        Stage::Banner if kind.cause == Cause::Unsupported => Scope::Message,
         _ if facts.sees_client && !failure.reply.as_ref().is_some_and(is_about_system) => {
             Scope::Client
         }

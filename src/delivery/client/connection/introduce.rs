@@ -4,7 +4,7 @@
 //! on it, and after XCLIENT a server no longer trusts it.
 
 use super::Connection;
-use crate::base::smtp::{Failure, Origin, Stage};
+use crate::base::smtp::{Cause, Enhanced, Failure, Origin, Stage};
 use crate::delivery::client::Client;
 use crate::delivery::client::connect::IGNORE;
 use crate::delivery::client::introduce::{ClientName, Introduction, require_xclient};
@@ -54,6 +54,13 @@ impl Connection {
         // If this fails, or the caller drops this future, it is unknown whom the server sees.
         self.closed = true;
         let reply = client.ask(&mut self.wire, &command, Stage::Banner, IGNORE).await?;
+        // XCLIENT_README of Postfix: this host may not use the command. Other replies greet the
+        // client.
+        if (reply.code, reply.enhanced) == (550, Some(Enhanced(5, 7, 0))) {
+            let text =
+                format!("XCLIENT is required for this domain: the server refuses it: {reply}");
+            return Err(Failure::new(Stage::Banner, Cause::Unsupported, Enhanced(4, 7, 0), text));
+        }
         if !reply.is_positive() {
             return Err(Failure::reply(Stage::Banner, reply));
         }

@@ -1,8 +1,9 @@
 //! A server of a scenario. It accepts everything, except by rules such as `rcpt joe: 450 busy`.
 //!
 //! A rule has a stage (`banner`, `helo`, `mail`, `rcpt`, `data`, `final-dot`), and may have a word
-//! that the command or the text must contain. The word `tls` matches encrypted sessions. The action
-//! is a reply, `close` or `silence`. The newest rule that matches applies.
+//! that the command or the text must contain. The word `tls` matches encrypted sessions, and
+//! `XCLIENT` the banner after that command. The action is a reply, `close` or `silence`. The newest
+//! rule that matches applies.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -112,7 +113,7 @@ impl Session {
             match &line[..4] {
                 "EHLO" | "HELO" => _ = session.reply(Stage::Helo, "", &session.hello()).await?,
                 "STAR" => session = session.encrypt().await?,
-                "XCLI" => session.write("220 here").await?,
+                "XCLI" => _ = session.reply(Stage::Banner, "XCLIENT", "220 here").await?,
                 "MAIL" => {
                     accepted.clear();
                     session.reply(Stage::Mail, &line, "250 2.1.0 ok").await?;

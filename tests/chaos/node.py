@@ -153,7 +153,10 @@ class Node:
         fcntl.ioctl(handle, EXT4_IOC_SHUTDOWN, struct.pack("I", WITHOUT_JOURNAL))
         os.close(handle)
         self.kill("power loss", None)
-        subprocess.run(["umount", self.disk], check=True)
+        # The process of the local store ends a moment after its node.
+        umount = lambda: subprocess.run(["umount", "--quiet", self.disk]).returncode == 0
+        if not wait_for(umount, 30):
+            raise RuntimeError(f"{self.disk} stays busy")
         self.mount()
         self.reboot()
         self.start_at = time.time() + restart_in

@@ -1,10 +1,10 @@
 //! Small file systems that lose power or fill up.
 
 use std::path::{Path, PathBuf};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use super::process::{attempt, output};
-use super::scratch;
+use super::{eventually, scratch};
 
 /// A mounted file system, unmounted on drop.
 #[derive(Debug)]
@@ -68,7 +68,9 @@ impl Disk {
 
     /// Mount again after `cut_power`. No process may use the file system.
     pub fn power_on(&self) {
-        output("umount", &[&self.mount_point]);
+        // The process of the local store ends a moment after its node.
+        let is_unmounted = || attempt("umount", &[&self.mount_point]).status.success();
+        eventually("the disk is not busy", Duration::from_secs(30), is_unmounted);
         self.mount();
     }
 

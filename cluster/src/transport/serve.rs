@@ -190,6 +190,8 @@ impl Server {
             Ok(Ok(connection)) => connection,
             // Hosts retry while another host is starting.
             Ok(Err(error)) if has_given_up(&error) => return,
+            // This node is stopping.
+            Ok(Err(ConnectionError::LocallyClosed)) => return,
             Ok(Err(error)) => return self.refuse(peer, Reason::Handshake, error),
             Err(_) => return self.refuse(peer, Reason::Handshake, "timeout"),
         };

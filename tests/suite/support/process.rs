@@ -37,9 +37,20 @@ impl Process {
         self.child.id()
     }
 
-    /// Send a signal by name.
+    /// Send a signal by name. `STOP` returns when no thread runs any more: on a busy machine, some
+    /// go on until the one that takes the signal is scheduled.
     pub fn signal(&self, name: &str) {
         output("kill", &["-s", name, &self.id().to_string()]);
+        if name == "STOP" {
+            eventually("the process stops", SOON, || !self.has_active_thread());
+        }
+    }
+
+    fn has_active_thread(&self) -> bool {
+        let threads = std::fs::read_dir(format!("/proc/{}/task", self.id())).unwrap().flatten();
+        threads.filter_map(|thread| std::fs::read_to_string(thread.path().join("stat")).ok()).any(
+            |stat| stat.rsplit_once(") ").is_some_and(|(_, state)| state.starts_with(['R', 'S'])),
+        )
     }
 
     /// Kill the process and wait for its end.

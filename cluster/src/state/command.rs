@@ -11,7 +11,7 @@ use super::{
     NameCommand, NoticeCommand, OperatorCommand, RecipientObservation, RecipientsCommand,
     ReturnPathCommand, RowKey, SettingCommand, TrafficCount,
 };
-use crate::state::HostId;
+use crate::state::{HostId, settings};
 
 /// The versions of a table's commands. Each command must be listed.
 macro_rules! since {
@@ -187,7 +187,9 @@ impl Command {
             Self::Recipients(command) => since!(command: RecipientsCommand {
                 1: Stage Commit Remove Change;
             }),
-            Self::Setting(command) => since!(command: SettingCommand { 1: Set; }),
+            Self::Setting(SettingCommand::Set { name, .. }) => {
+                settings::find(name).map_or(1, |setting| setting.since)
+            }
             Self::Blacklist(command) => since!(command: BlacklistCommand {
                 1: Report Remove Allow Disallow Freeze Unfreeze Erase;
             }),

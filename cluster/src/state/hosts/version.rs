@@ -14,8 +14,9 @@ use crate::state::{CommandError, Outcome};
 /// The newest cluster version that this program understands. It grows with every release that adds
 /// commands, or changes anything else that is stored or sent.
 ///
-/// 1: the first commands. 2: the incident `incompatible`.
-pub const CLUSTER_VERSION: u16 = 2;
+/// 1: the first commands. 2: the incident `incompatible`. 3: what sites that come from Postfix
+/// need, such as alias domains, and batches of commands.
+pub const CLUSTER_VERSION: u16 = 3;
 
 impl Hosts {
     /// The cluster version; `None` before the first host, when any command is allowed.

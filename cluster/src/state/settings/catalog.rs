@@ -1,6 +1,7 @@
 //! Every fleet-wide setting, declared once: type, default, range, purpose and risks.
 //!
-//! To add one, declare it here and read it with [`Settings::get`](super::Settings::get).
+//! To add one, declare it here and read it with [`Settings::get`](super::Settings::get). A new
+//! one needs `since`, the cluster version of the next release.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -22,6 +23,7 @@ macro_rules! settings {
             kind: $kind:expr,
             about: $about:literal,
             caution: $caution:literal,
+            $(since: $since:literal,)?
         })*
     })*) => {
         $($(#[$doc])* pub mod $module {
@@ -33,6 +35,7 @@ macro_rules! settings {
                 kind: $kind,
                 about: $about,
                 caution: $caution,
+                since: [$($since,)? 1][0],
             });)*
         })*
 

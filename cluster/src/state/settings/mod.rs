@@ -51,6 +51,8 @@ pub struct Setting {
     pub about: &'static str,
     /// What goes wrong when it is too low or too high.
     pub caution: &'static str,
+    /// The first cluster version that has it. Older hosts would refuse what others apply.
+    pub since: u16,
 }
 
 impl Setting {

@@ -80,13 +80,14 @@ pub use state::{
     MigrationStage, MigrationStep, MigrationsView, Move, MovedName, MxName, NameCommand, NameStage,
     NameStatus, NamesView, NewHost, NextCertificate, NoExtension, NodeAddress, NodeAddressError,
     Notice, NoticeCommand, NoticeStatus, NoticeUpdate, Notices, Notified, Operator,
-    OperatorCommand, OperatorRole, Operators, Outbound, Outcome, OwnReport, PendingMove, Plan,
-    Presence, ProblemKind, RecipientAnswer, RecipientChange, RecipientEvent, RecipientList,
-    RecipientObservation, RecipientPolicy, RecipientsCommand, RecipientsView, RejectedRecipient,
-    RejectionNote, Request, Resealed, ReturnKey, ReturnPathCommand, ReturnPaths, Route, RouteError,
-    SealedSecret, SenderRule, Server, ServerProblem, ServerReport, SettingCommand, Settings,
-    SmtpChange, SmtpOptions, State, Survey, SurveyRow, TRAFFIC_COUNTS_MAX, TlsPolicy, TrafficCount,
-    Ttl, Verification, Verify, WaitingChange, WaitingRules, domain_of, settings, some_of,
+    OperatorCommand, OperatorRole, Operators, OutageRecipients, Outbound, Outcome, OwnReport,
+    PendingMove, Plan, Presence, ProblemKind, RecipientAnswer, RecipientChange, RecipientEvent,
+    RecipientList, RecipientObservation, RecipientPolicy, RecipientsCommand, RecipientsView,
+    RejectedRecipient, RejectionNote, Request, Resealed, ReturnKey, ReturnPathCommand, ReturnPaths,
+    Route, RouteError, SealedSecret, SenderRule, Server, ServerProblem, ServerReport,
+    SettingCommand, Settings, SmtpChange, SmtpOptions, State, Survey, SurveyRow,
+    TRAFFIC_COUNTS_MAX, TlsPolicy, TrafficCount, Ttl, Verification, Verify, WaitingChange,
+    WaitingRules, domain_of, settings, some_of,
 };
 pub use tasks::results_of;
 pub use transport::wire::Topic;

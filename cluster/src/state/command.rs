@@ -186,6 +186,7 @@ impl Command {
             }),
             Self::Recipients(command) => since!(command: RecipientsCommand {
                 1: Stage Commit Remove Change;
+                3: SetOutage;
             }),
             Self::Setting(SettingCommand::Set { name, .. }) => {
                 settings::find(name).map_or(1, |setting| setting.since)

@@ -83,8 +83,8 @@ pub use operators::{Operator, OperatorCommand, OperatorRole, Operators};
 pub(crate) use parts::Part;
 pub use plan::{Fleet, FleetHost, FleetName, Move, Plan};
 pub use recipients::{
-    RecipientAnswer, RecipientList, RecipientObservation, RecipientsCommand, RecipientsView,
-    Verification,
+    OutageRecipients, RecipientAnswer, RecipientList, RecipientObservation, RecipientsCommand,
+    RecipientsView, Verification,
 };
 pub use return_paths::{ReturnKey, ReturnPathCommand, ReturnPaths};
 pub use secrets::SealedSecret;
@@ -105,6 +105,8 @@ pub struct State {
     staged_domains: collections::Staging<Domain>,
     recipient_lists: recipients::RecipientLists,
     answers: recipients::CalloutResults,
+    known: recipients::KnownRecipients,
+    outage_rules: recipients::OutageRules,
     blacklist: Blacklist,
     /// Derived from the settings.
     default_policy: DefaultPolicy,
@@ -231,6 +233,7 @@ impl State {
             let positive_ms = self.settings.ms(callout::POSITIVE_LIFETIME);
             let life_ms = positive_ms.max(self.settings.ms(callout::NEGATIVE_LIFETIME));
             self.answers.sweep(request_ms, life_ms);
+            recipients::sweep_known(self);
             self.audit.sweep(now_ms);
         }
         let life_ms = self.links().lifetime_ms();

@@ -15,7 +15,7 @@ use super::hosts::Hosts;
 use super::incidents::IncidentsPart;
 use super::links::LinksPart;
 use super::names::{Assigned, CustomerTraffic, Names};
-use super::recipients::{AnswersChunk, ListPiece};
+use super::recipients::{AnswersChunk, KnownPiece, ListPiece, OutageRecipients};
 use super::requests::AppliedRequest;
 use super::return_paths::ReturnPaths;
 use super::{
@@ -31,6 +31,8 @@ const ROWS: usize = 256;
 const LEAVES: usize = 256;
 /// A certificate with its key has at most about 80 KiB.
 const CERTIFICATES: usize = 8;
+/// A piece of known recipients has at most about 42 KiB.
+const KNOWN_PIECES: usize = 32;
 
 /// A part of the state.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -67,6 +69,8 @@ pub(crate) enum Part {
     Losses(Vec<(HostId, u64)>),
     Successors(Vec<(HostId, HostId)>),
     AuthservIds(AuthservIds),
+    KnownRecipients(Vec<KnownPiece>),
+    OutageRules(Vec<(String, OutageRecipients)>),
 }
 
 impl State {
@@ -101,6 +105,8 @@ impl State {
             .chain(in_pieces(self.losses.iter(), ROWS).map(Part::Losses))
             .chain(in_pieces(self.losses.successors(), ROWS).map(Part::Successors))
             .chain([Part::AuthservIds(self.authserv_ids.clone())])
+            .chain(in_pieces(self.known.pieces(), KNOWN_PIECES).map(Part::KnownRecipients))
+            .chain(in_pieces(self.outage_rules.rows(), ROWS).map(Part::OutageRules))
     }
 
     /// Add a part to a state that is being restored.
@@ -150,6 +156,8 @@ impl State {
             Part::Losses(rows) => self.losses.absorb(rows),
             Part::Successors(rows) => self.losses.absorb_successors(rows),
             Part::AuthservIds(ids) => self.authserv_ids = ids,
+            Part::KnownRecipients(pieces) => self.known.absorb(pieces),
+            Part::OutageRules(rows) => self.outage_rules.absorb(rows),
         }
     }
 }

@@ -32,7 +32,7 @@ pub struct ForgetCall {
 /// What was erased.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ForgetRow {
-    /// Records in the replicated state: rejections and callout results.
+    /// Records in the replicated state: rejections, callout results, and that it received mail.
     pub shared: u64,
     /// Records of each node.
     pub nodes: Vec<ForgetNodeRow>,

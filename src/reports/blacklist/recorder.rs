@@ -126,7 +126,7 @@ impl EventRecorder {
     /// Report that mail was accepted for an address without rejections, unless the fleet knows
     /// that.
     pub fn observe_accepted(&self, state: &State, address: String, at_ms: u64) {
-        if state.blacklist().wants_accepted(&address, at_ms)
+        if state.recipients().wants_accepted(&address, at_ms)
             && self.observations.get(&address).is_none()
         {
             self.observations.report(RecipientObservation::Accepted { address, at_ms });

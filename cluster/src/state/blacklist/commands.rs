@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::{Exemption, RecipientEvent};
+use crate::state::recipients::{erase_known, record_known};
 use crate::state::{HostId, Outcome, State};
 
 /// A change of the blacklist. Addresses have the domain as lowercase A-label, and the local part in
@@ -67,7 +68,17 @@ impl BlacklistCommand {
         match self {
             Self::Report { node, incarnation, sequence, events } => {
                 let (policies, blacklist) = state.blacklist_mut();
-                blacklist.report(policies, now_ms, (*node, *incarnation, *sequence), events)
+                let id = (*node, *incarnation, *sequence);
+                let counted = blacklist.report(policies, now_ms, id, events)?;
+                for event in events {
+                    match event {
+                        RecipientEvent::Accepted { address } => {
+                            record_known(state, address, now_ms)
+                        }
+                        RecipientEvent::Rejected { .. } => {}
+                    }
+                }
+                Ok(counted)
             }
             Self::Remove { address } => remove(state, address),
             Self::Allow { address, reason, until_ms } => {
@@ -79,7 +90,8 @@ impl BlacklistCommand {
             Self::Unfreeze { domain } => set_frozen(state, domain, false),
             Self::Erase { address } => {
                 let had_answer = state.answers.erase(address);
-                Ok(state.blacklist.erase(address)? + u64::from(had_answer))
+                let erased = state.blacklist.erase(address)?;
+                Ok(erased + u64::from(had_answer) + u64::from(erase_known(state, address)))
             }
         }
     }

@@ -122,6 +122,10 @@ impl<K: ShardKey + Clone, V: Clone> Sharded<K, V> {
         Self { seed, ..Self::default() }
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        self.len == 0
+    }
+
     pub(crate) fn get<Q>(&self, key: &Q) -> Option<&Row<K, V>>
     where
         K: Borrow<Q>,

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::{Domain, DomainChange};
-use crate::state::{CommandError, Outcome, RowKey, State};
+use crate::state::{CommandError, OutageRecipients, Outcome, RowKey, State};
 
 /// A change of domains.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -81,6 +81,7 @@ impl DomainCommand {
                 let changed = state.domains.set(at, name, change)?;
                 if change.customer.as_ref().is_some_and(|customer| *customer != before) {
                     state.domains.leave(name, before, state.request_ms);
+                    state.known.forget_domain(name);
                 }
                 Ok(changed)
             }
@@ -90,6 +91,8 @@ impl DomainCommand {
                 state.domains.leave(name, customer, state.request_ms);
                 state.recipient_lists.remove(name);
                 state.answers.forget_domain(name);
+                state.known.forget_domain(name);
+                state.outage_rules.set(name, OutageRecipients::default());
                 state.return_paths.forget(name);
                 state.incidents.forget_domain(name);
                 Ok(1)

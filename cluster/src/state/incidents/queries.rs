@@ -95,6 +95,16 @@ impl<'a> IncidentsView<'a> {
         self.incident(domain, row, &self.faulty_hosts(now), now)
     }
 
+    /// Whether a host reports that the server of a domain is down, and none has reached it since.
+    /// This is much cheaper than [`Self::of_domain`].
+    pub fn is_down(self, domain: &str, now: AgreedTime) -> bool {
+        self.state.incidents.domains.get(domain).is_some_and(|row| {
+            let mut problems = self.current(row, now).filter_map(|(_, one)| one.problem());
+            problems.any(|problem| problem.kind == ProblemKind::Down)
+                && !self.current(row, now).any(|(_, one)| one.works_since(row.since_ms))
+        })
+    }
+
     /// The domains about which any host reports a problem, with this host's own reports.
     pub fn reported(self, host: HostId) -> BTreeMap<&'a str, OwnReport<'a>> {
         let rows = self.state.incidents.domains.iter();

@@ -1,10 +1,11 @@
-//! Changes of recipient lists.
+//! Changes of the recipients that a domain accepts.
 
 use serde::{Deserialize, Serialize};
 
+use super::OutageRecipients;
 use crate::state::{Outcome, RowKey, State};
 
-/// A change of a domain's recipient list.
+/// A change of the recipients that a domain accepts.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RecipientsCommand {
@@ -35,6 +36,8 @@ pub enum RecipientsCommand {
         /// Entries of the list.
         remove: Vec<String>,
     },
+    /// Choose the recipients that are accepted while the domain's server is down.
+    SetOutage { domain: String, accept: OutageRecipients },
 }
 
 /// Bytes of a summary with entries. The audit log would cut a longer one.
@@ -47,6 +50,9 @@ impl RecipientsCommand {
             Self::Commit { domain, .. } => Some(format!("domain set {domain} --recipients")),
             Self::Remove { domain } => Some(format!("domain set {domain} --no-recipients")),
             Self::Change { domain, add, remove } => Some(change_summary(domain, add, remove)),
+            Self::SetOutage { domain, accept } => {
+                Some(format!("domain set {domain} --outage-recipients {accept}"))
+            }
         }
     }
 
@@ -54,9 +60,10 @@ impl RecipientsCommand {
     pub(in crate::state) fn row(&self) -> Option<RowKey<'_>> {
         match self {
             Self::Stage { .. } => None,
-            Self::Commit { domain, .. } | Self::Remove { domain } | Self::Change { domain, .. } => {
-                Some(RowKey::Domain(domain))
-            }
+            Self::Commit { domain, .. }
+            | Self::Remove { domain }
+            | Self::Change { domain, .. }
+            | Self::SetOutage { domain, .. } => Some(RowKey::Domain(domain)),
         }
     }
 
@@ -76,6 +83,13 @@ impl RecipientsCommand {
             Self::Remove { domain } => {
                 state.domains.require(domain)?;
                 if !state.recipient_lists.remove(domain) {
+                    return Ok(0);
+                }
+                state.domains.touch(at, domain)
+            }
+            Self::SetOutage { domain, accept } => {
+                state.domains.require(domain)?;
+                if !state.outage_rules.set(domain, *accept) {
                     return Ok(0);
                 }
                 state.domains.touch(at, domain)

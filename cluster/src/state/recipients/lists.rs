@@ -44,6 +44,11 @@ pub(crate) struct ListPiece {
 }
 
 impl RecipientList {
+    /// The list that an upload of these entries would make.
+    pub fn new(entries: &[String]) -> Self {
+        Self::of(0, entries.iter().map(String::as_str).collect())
+    }
+
     /// Whether the list has a recipient with this local part (NFC, case-folded).
     pub fn has(&self, local: &str) -> bool {
         self.find(local) || self.patterns.iter().any(|pattern| matches(pattern, local))

@@ -1,17 +1,23 @@
-//! The recipients of customers' domains: recipient lists, and the results of callouts.
+//! The recipients of customers' domains: recipient lists, the results of callouts, and the
+//! recipients that received mail.
 
 mod answers;
 mod commands;
+mod known;
 mod lists;
 mod observations;
+mod outage;
 
 pub use answers::RecipientAnswer;
 pub(super) use answers::{AnswersChunk, CalloutResults};
 pub use commands::RecipientsCommand;
+pub(super) use known::{KnownPiece, KnownRecipients};
 pub use lists::RecipientList;
 pub(super) use lists::{ListPiece, RecipientLists};
 pub use observations::RecipientObservation;
 pub(super) use observations::record;
+pub use outage::OutageRecipients;
+pub(super) use outage::{OutageRules, erase_known, record_known, sweep_known};
 
 use super::settings::callout;
 use super::{State, Verify, domain_of};

@@ -6,7 +6,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::RecipientAnswer;
+use super::{RecipientAnswer, record_known};
 use crate::state::{CommandError, Outcome, State, domain_of};
 
 const OBSERVATIONS_MAX: usize = 5_000;
@@ -70,6 +70,7 @@ pub(in crate::state) fn record(
             RecipientObservation::Accepted { address, at_ms } => {
                 let (policies, blacklist) = state.blacklist_mut();
                 blacklist.record_accepted(policies, address, *at_ms, now_ms);
+                record_known(state, address, *at_ms);
             }
             RecipientObservation::Answered { address, is_known, version, at_ms, reply } => {
                 if state.recipients().is_current(domain_of(address), *version) {

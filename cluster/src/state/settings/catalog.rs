@@ -350,6 +350,27 @@ settings! {
         }
     }
 
+    /// Recipients while a customer's server is down.
+    outage {
+        KNOWN_LIFETIME: Duration {
+            name: "outage.known_lifetime", default: "90d",
+            kind: SettingKind::Duration { min_ms: SECOND_MS, max_ms: 400 * DAY_MS },
+            about: "how long the fleet remembers that a recipient received mail",
+            caution: "too low: `--outage-recipients known` defers mail for rarely used mailboxes; \
+                      too high: addresses of people are kept for longer",
+            since: 3,
+        }
+        UNKNOWN_PER_HOUR: u64 {
+            name: "outage.unknown_per_hour", default: "20",
+            kind: SettingKind::Count { min: 0, max: 10_000 },
+            about: "unknown recipients that each host accepts per hour for a domain with \
+                    `--outage-recipients known` whose server is down",
+            caution: "too low: mail for new mailboxes waits at its senders, and servers that work \
+                      are tested more often; too high: more bounces after an outage",
+            since: 3,
+        }
+    }
+
     /// How long and how often delivery is attempted.
     queue {
         LIFETIME: Duration {

@@ -152,7 +152,7 @@ impl ReturnPaths for VerpSender {
         let (address, at_ms) = (to.address.canonical(), wall_ms());
         let view = self.notifier.cluster.view();
         if self.blacklist.is_suspect(&view, &address)
-            || view.blacklist().wants_accepted(&address, at_ms)
+            || view.recipients().wants_accepted(&address, at_ms)
         {
             self.records.delivered(&address, Awaited { id, recipient, at_ms });
         }

@@ -1,0 +1,271 @@
+//! Known recipients: those for which their server accepted mail, with the time when it last did.
+//!
+//! They are recorded for all domains, because they are needed when the server can no longer be
+//! asked. A server that accepts any address has endless ones. So when the table is full, those who
+//! use most of it lose their oldest recipients: first among customers, then among their domains.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use compact_str::CompactString;
+
+use crate::state::collections::{Sharded, in_pieces};
+use crate::state::domains::Domains;
+
+/// Bytes of one domain: about 200,000 recipients.
+const DOMAIN_BYTES_MAX: usize = 8 << 20;
+/// Bytes of all domains: about 3 million recipients.
+const ALL_BYTES_MAX: usize = 128 << 20;
+/// Rows of a chunk, which each change copies.
+const CHUNK_ROWS_MAX: usize = 128;
+
+/// A recipient, and when it last received mail: milliseconds since 1970, UTC.
+type Row = (CompactString, u64);
+/// A domain with some of its rows, in a snapshot.
+pub(crate) type KnownPiece = (String, Vec<(String, u64)>);
+
+fn bytes_of(recipient: &str) -> usize {
+    size_of::<[u64; 4]>() + recipient.len()
+}
+
+/// What remains of a limit after rows were dropped, so that this is rarely needed.
+fn with_room(bytes_max: usize) -> usize {
+    bytes_max / 8 * 7
+}
+
+/// The recipients of one domain.
+#[derive(Debug, Clone, Default)]
+struct Known {
+    /// In order of recipient. None is empty.
+    chunks: Vec<Arc<Vec<Row>>>,
+    bytes: usize,
+}
+
+impl Known {
+    fn iter(&self) -> impl Iterator<Item = (&str, u64)> {
+        self.chunks.iter().flat_map(|chunk| chunk.iter()).map(|row| (row.0.as_str(), row.1))
+    }
+
+    /// The number of the chunk that a recipient belongs into.
+    fn chunk_of(&self, recipient: &str) -> usize {
+        let is_before =
+            |chunk: &Arc<Vec<Row>>| chunk.first().is_some_and(|row| row.0.as_str() <= recipient);
+        self.chunks.partition_point(is_before).saturating_sub(1)
+    }
+
+    fn get(&self, recipient: &str) -> Option<u64> {
+        let chunk = self.chunks.get(self.chunk_of(recipient))?;
+        let at = chunk.binary_search_by(|row| row.0.as_str().cmp(recipient)).ok()?;
+        chunk.get(at).map(|row| row.1)
+    }
+
+    fn put(&mut self, recipient: &str, at_ms: u64) {
+        if self.chunks.is_empty() {
+            self.chunks.push(Arc::default());
+        }
+        let number = self.chunk_of(recipient);
+        let Some(chunk) = self.chunks.get_mut(number).map(Arc::make_mut) else { return };
+        let at = chunk.partition_point(|row| row.0.as_str() < recipient);
+        match chunk.get_mut(at).filter(|row| row.0 == recipient) {
+            Some(row) => row.1 = at_ms,
+            None => {
+                chunk.insert(at, (recipient.into(), at_ms));
+                self.bytes += bytes_of(recipient);
+            }
+        }
+        if chunk.len() > CHUNK_ROWS_MAX {
+            let second = chunk.split_off(CHUNK_ROWS_MAX / 2);
+            chunk.shrink_to_fit();
+            self.chunks.insert(number + 1, Arc::new(second));
+        }
+    }
+
+    /// A copy with the rows that pass.
+    fn filter(&self, passes: impl Fn(&str, u64) -> bool) -> Self {
+        let rows = self.iter().filter(|(recipient, at_ms)| passes(recipient, *at_ms));
+        let rows = rows.map(|(recipient, at_ms)| (recipient.into(), at_ms));
+        let chunks = in_pieces(rows, CHUNK_ROWS_MAX).map(Arc::new).collect();
+        let kept = Self { chunks, bytes: 0 };
+        let bytes = kept.iter().map(|(recipient, _)| bytes_of(recipient)).sum();
+        Self { bytes, ..kept }
+    }
+
+    /// A copy with the newest rows that fit.
+    fn newest(&self, bytes_max: usize) -> Self {
+        let mut by_age: Vec<(u64, &str)> = self.iter().map(|(name, at)| (at, name)).collect();
+        by_age.sort_unstable();
+        let mut bytes = 0;
+        let newest_dropped = by_age.into_iter().rev().find(|(_, recipient)| {
+            bytes += bytes_of(recipient);
+            bytes > bytes_max
+        });
+        self.filter(|recipient, at_ms| Some((at_ms, recipient)) > newest_dropped)
+    }
+}
+
+/// The largest size to which all `sizes` can be cut so that their sum is at most `total`.
+fn fair_share(sizes: impl Iterator<Item = usize>, mut total: usize) -> usize {
+    let mut sizes: Vec<usize> = sizes.collect();
+    sizes.sort_unstable();
+    for (left, size) in (1..=sizes.len()).rev().zip(&sizes) {
+        if *size > total / left {
+            return total / left;
+        }
+        total -= size;
+    }
+    usize::MAX
+}
+
+/// See the module.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct KnownRecipients {
+    domains: Sharded<Arc<str>, Arc<Known>>,
+    bytes: usize,
+}
+
+impl KnownRecipients {
+    pub(super) fn get(&self, domain: &str, recipient: &str) -> Option<u64> {
+        self.domains.get(domain)?.value.get(recipient)
+    }
+
+    /// The recipients of a domain, in order.
+    pub(super) fn of_domain(&self, domain: &str) -> impl Iterator<Item = (&str, u64)> + use<'_> {
+        self.domains.get(domain).into_iter().flat_map(|row| row.value.iter())
+    }
+
+    /// Record a recipient, and drop others if there is no room.
+    pub(super) fn record(&mut self, owners: &Domains, domain: &str, recipient: &str, at_ms: u64) {
+        self.put(domain, recipient, at_ms);
+        if self.domains.get(domain).is_some_and(|row| row.value.bytes > DOMAIN_BYTES_MAX) {
+            self.replace(domain, |known| known.newest(with_room(DOMAIN_BYTES_MAX)));
+        }
+        if self.bytes > ALL_BYTES_MAX {
+            let customer_of = |domain: &str| owners.get(domain).map(|row| row.customer.as_str());
+            self.cut_to(with_room(ALL_BYTES_MAX), customer_of);
+        }
+    }
+
+    fn put(&mut self, domain: &str, recipient: &str, at_ms: u64) {
+        if self.domains.get(domain).is_none() {
+            self.domains.put(domain.into(), 0, Arc::default());
+        }
+        self.domains.change(domain, |known| {
+            self.bytes -= known.bytes;
+            Arc::make_mut(known).put(recipient, at_ms);
+            self.bytes += known.bytes;
+        });
+    }
+
+    fn replace(&mut self, domain: &str, change: impl FnOnce(&Known) -> Known) {
+        let Some(before) = self.domains.remove(domain) else { return };
+        let after = change(&before.value);
+        self.bytes = self.bytes - before.value.bytes + after.bytes;
+        if after.bytes > 0 {
+            self.domains.put(before.key, 0, Arc::new(after));
+        }
+    }
+
+    /// Drop old recipients until the table has at most `bytes_max`.
+    fn cut_to<C: Ord>(&mut self, bytes_max: usize, customer_of: impl Fn(&str) -> C) {
+        let before = self.domains.clone();
+        let mut customers: BTreeMap<C, Vec<(&str, usize)>> = BTreeMap::new();
+        for row in before.sorted() {
+            customers.entry(customer_of(&row.key)).or_default().push((&row.key, row.value.bytes));
+        }
+        let sizes = customers.values().map(|domains| domains.iter().map(|one| one.1).sum());
+        let of_customer = fair_share(sizes, bytes_max);
+        for domains in customers.values() {
+            let share = fair_share(domains.iter().map(|one| one.1), of_customer);
+            for (domain, _) in domains.iter().filter(|one| one.1 > share) {
+                self.replace(domain, |known| known.newest(share));
+            }
+        }
+    }
+
+    /// Returns whether the recipient was known.
+    pub(super) fn erase(&mut self, domain: &str, recipient: &str) -> bool {
+        let was_known = self.get(domain, recipient).is_some();
+        if was_known {
+            self.replace(domain, |known| known.filter(|other, _| other != recipient));
+        }
+        was_known
+    }
+
+    pub(crate) fn forget_domain(&mut self, domain: &str) {
+        self.replace(domain, |_| Known::default());
+    }
+
+    /// Delete the recipients that received no mail since `since_ms`.
+    pub(super) fn sweep(&mut self, since_ms: u64) {
+        for row in self.domains.clone().sorted() {
+            if row.value.iter().any(|(_, at_ms)| at_ms < since_ms) {
+                self.replace(&row.key, |known| known.filter(|_, at_ms| at_ms >= since_ms));
+            }
+        }
+    }
+
+    /// All rows in order. Where the chunks end makes no difference.
+    pub(crate) fn pieces(&self) -> impl Iterator<Item = KnownPiece> {
+        self.domains.sorted().into_iter().flat_map(|row| {
+            let rows = row.value.iter().map(|(recipient, at_ms)| (recipient.to_owned(), at_ms));
+            in_pieces(rows, CHUNK_ROWS_MAX).map(|rows| (row.key.to_string(), rows))
+        })
+    }
+
+    pub(crate) fn absorb(&mut self, pieces: Vec<KnownPiece>) {
+        for (domain, rows) in pieces {
+            rows.iter().for_each(|(recipient, at_ms)| self.put(&domain, recipient, *at_ms));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn fill(table: &mut KnownRecipients, domain: &str, times: std::ops::Range<u64>) {
+        for at_ms in times {
+            table.put(domain, &format!("u{:07}", at_ms * 7919 % 1_000_003), at_ms);
+        }
+    }
+
+    #[test]
+    fn a_restored_table_has_the_same_recipients_and_size() {
+        let mut table = KnownRecipients::default();
+        fill(&mut table, "a.test", 0..3000);
+        table.put("a.test", "u0007919", 5000);
+        table.sweep(1000);
+        let mut copy = KnownRecipients::default();
+        copy.absorb(table.pieces().collect());
+        assert!(copy.pieces().eq(table.pieces()));
+        assert_eq!((copy.bytes, table.bytes), (2001 * 40, 2001 * 40));
+        assert!(table.of_domain("a.test").all(|(name, at)| copy.get("a.test", name) == Some(at)));
+        assert!(table.erase("a.test", "u0007919") && !table.erase("a.test", "u0007919"));
+        table.forget_domain("a.test");
+        assert_eq!((table.bytes, table.pieces().count()), (0, 0));
+    }
+
+    #[test]
+    fn servers_that_accept_everybody_push_out_only_their_own_oldest_recipients() {
+        let mut table = KnownRecipients::default();
+        fill(&mut table, "a.test", 0..300);
+        fill(&mut table, "b.test", 0..20);
+        // Each of them is smaller than the domain of the other customer.
+        (0..20).for_each(|n| fill(&mut table, &format!("b{n}.test"), 1000..1200));
+        table.cut_to(1000 * 40, |domain| domain.starts_with('a'));
+        let count = |domain| table.of_domain(domain).count();
+        assert_eq!((count("a.test"), count("b.test"), count("b7.test")), (300, 20, 34));
+        assert!(table.of_domain("b7.test").all(|(_, at_ms)| at_ms >= 1166));
+        assert_eq!(table.bytes, 1000 * 40);
+    }
+
+    #[test]
+    fn one_domain_has_a_limit() {
+        let (mut table, owners) = (KnownRecipients::default(), Domains::default());
+        let name = |n: u64| format!("{n:0224}");
+        (0..40_000).for_each(|n| table.record(&owners, "a.test", &name(n), n));
+        assert!((with_room(DOMAIN_BYTES_MAX)..=DOMAIN_BYTES_MAX).contains(&table.bytes));
+        assert_eq!(table.get("a.test", &name(0)), None);
+        assert_eq!(table.get("a.test", &name(39_999)), Some(39_999));
+    }
+}

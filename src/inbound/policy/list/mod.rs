@@ -1,4 +1,4 @@
-//! Parses the recipient list of a customer: one recipient per line, with `*` as wildcard.
+//! Reads the recipient list of a customer, in the form in which the customer's system exports it.
 //!
 //! ```text
 //! # Staff
@@ -7,157 +7,218 @@
 //! sales-*
 //! ```
 //!
-//! A line is a local part or an address of the domain. `*` matches all recipients. Empty lines and
-//! comments that begin with `#` are ignored. Tables of Postfix, spreadsheets and Exchange may have
-//! other columns, if each line has one address of the domain. An address with a tag, such as
-//! `jane+lists`, is a different one, which `jane+*` matches.
+//! A line is a local part or an address, and `*` matches any text. Tables of Postfix, spreadsheets
+//! and Exchange ([`table`]) and LDIF ([`ldif`]) are recognized by their content. What concerns the
+//! domain is taken, and the rest is reported. A file that shows that it is incomplete is an error.
+
+mod ldif;
+mod loss;
+mod table;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::fmt;
 
 use unicode_normalization::UnicodeNormalization as _;
 
 use crate::base::smtp::Address;
 use crate::base::smtp::address::domain_to_ascii;
+pub use loss::{Loss, check_loss};
+
+/// The most wrong lines in one error.
+const ERRORS_MAX: usize = 20;
+/// Characters of a line that are quoted in a message.
+const QUOTED_CHARS_MAX: usize = 80;
+
+/// What a file has for one domain.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Parsed {
+    /// Local parts and patterns, in NFC and case-folded. Some may be repeated.
+    pub entries: Vec<String>,
+    /// What was not taken.
+    pub left_out: LeftOut,
+}
+
+/// What a file has besides the recipients of the domain: the count and first line of each kind.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct LeftOut(BTreeMap<Omission, (usize, usize, String)>);
+
+/// Why something is left out.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Omission {
+    OtherDomain,
+    Rejected,
+    Invalid,
+    NoAddress,
+}
+
+/// Why a file is no recipient list.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum ListError {
+    /// The first lines that are wrong, each with its number and the reason.
+    #[error("invalid recipients in the list:\n{}", .0.join("\n"))]
+    Lines(Vec<String>),
+    /// It is not empty, but has no recipient of the domain.
+    #[error("the list has no recipient of {domain}; {left_out}")]
+    Foreign {
+        /// The domain.
+        domain: String,
+        /// What it has instead.
+        left_out: LeftOut,
+    },
+}
+
+/// Why a text is no entry.
+#[derive(Debug, Clone, PartialEq, Eq)]
+enum NoEntry {
+    OtherDomain,
+    Invalid(String),
+}
 
 /// The local part in the form in which lists are compared: NFC and case-folded, so that `ß` equals
 /// `ss`. Look-alikes of a recipient on the list are accepted too, and the customer's server decides
 /// about them.
 pub(super) fn folded(address: &Address) -> String {
-    let local = address.plain_local_part();
+    fold(&address.plain_local_part())
+}
+
+fn fold(local: &str) -> String {
     // For addresses, upper case and back is the same as full case folding.
     local.nfc().flat_map(char::to_uppercase).flat_map(char::to_lowercase).nfc().collect()
 }
 
-/// What the names of columns with addresses contain, without spaces and hyphens.
-const HEADINGS: [&str; 5] =
-    ["smtpaddress", "mailaddress", "mailadresse", "proxyaddresses", "principalname"];
-
-/// Parse a line into a [`folded`] entry. `None` if the line is empty, a comment or a heading.
-pub fn entry(domain: &str, line: &str) -> Option<Result<String, String>> {
-    let line = plain(line);
-    if line.is_empty() || line.starts_with('#') || is_heading(line) {
-        return None;
+/// The entries that the lines of a file have for a domain. There are none only if the file has
+/// nothing but comments and headings.
+///
+/// # Errors
+/// If a line cannot be read, the export is incomplete, or all recipients are left out.
+pub fn parse(domain: &str, lines: &[String]) -> Result<Parsed, ListError> {
+    let mut reader = Reader { domain, line: 0, parsed: Parsed::default(), errors: Vec::new() };
+    match ldif::is_ldif(lines) {
+        true => ldif::read(&mut reader, lines),
+        false => table::read(&mut reader, lines),
     }
-    let found = read(domain, line).or_else(|why| {
-        // A local part may contain `#`, but not after a space.
-        let end = line.find(" #").or_else(|| line.find("\t#")).unwrap_or(line.len());
-        let line = plain(&line[..end]);
-        read(domain, line).or_else(|_| only_address(domain, line).unwrap_or(Err(why)))
-    });
-    Some(found.map_err(|why| format!("{}: {why}", line.escape_debug())))
+    let Reader { parsed, errors, .. } = reader;
+    if !errors.is_empty() {
+        return Err(ListError::Lines(errors));
+    }
+    if parsed.entries.is_empty() && !parsed.left_out.is_empty() {
+        return Err(ListError::Foreign { domain: domain.to_owned(), left_out: parsed.left_out });
+    }
+    Ok(parsed)
 }
 
-/// Whether the line has the names of columns, or the hyphens that PowerShell writes below them.
-fn is_heading(line: &str) -> bool {
-    let letters = line.chars().filter(|c| c.is_alphanumeric()).flat_map(char::to_lowercase);
-    let letters: String = letters.collect();
-    let is_rule = line.chars().all(|c| c == '-' || c.is_whitespace());
-    is_rule || !line.contains('@') && HEADINGS.iter().any(|heading| letters.contains(heading))
+/// Parse a single local part, address or pattern into an entry. `None` if the text is empty or a
+/// comment.
+pub fn entry(domain: &str, text: &str) -> Option<Result<String, String>> {
+    let text = Some(text.trim()).filter(|text| !text.is_empty() && !text.starts_with('#'))?;
+    Some(read(domain, text).map_err(|why| match why {
+        NoEntry::OtherDomain => format!("{}: is not in {domain}", quoted(text)),
+        NoEntry::Invalid(why) => format!("{}: {why}", quoted(text)),
+    }))
 }
 
-/// The only address of the domain among several columns, if there is any.
-fn only_address(domain: &str, line: &str) -> Option<Result<String, String>> {
-    // None of these is part of an address without quotes.
-    let columns = line.split(|c: char| c.is_whitespace() || ";,:\"<>()[]".contains(c));
-    let addresses = columns.filter(|column| column.contains('@'));
-    let mut found: Vec<String> =
-        addresses.filter_map(|address| read(domain, address).ok()).collect();
-    found.dedup();
-    let first = found.pop()?;
-    Some(match found.is_empty() {
-        true => Ok(first),
-        false => Err("has several addresses; write each on a line of its own".to_owned()),
-    })
-}
-
-/// The line without what spreadsheets and Postfix tables add to an address.
-fn plain(line: &str) -> &str {
-    let line = line.trim_matches(|c: char| c.is_whitespace() || c == ';' || c == ',');
-    let line = match line.rsplit_once(char::is_whitespace) {
-        Some((address, value)) if value.eq_ignore_ascii_case("ok") => address.trim_end(),
-        _ => line,
-    };
-    let unquoted = line.strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));
-    unquoted.filter(|inside| !inside.contains('"')).map_or(line, str::trim)
-}
-
-fn read(domain: &str, text: &str) -> Result<String, String> {
+/// `@domain` is the pattern of Postfix for all recipients.
+fn read(domain: &str, text: &str) -> Result<String, NoEntry> {
+    let invalid = |why: &dyn fmt::Display| NoEntry::Invalid(why.to_string());
     let local = match text.rsplit_once('@') {
         None | Some((_, "")) => text.trim_end_matches('@'),
         Some((local, of)) => {
             let of = of.strip_suffix('.').unwrap_or(of);
-            if domain_to_ascii(of).is_ok_and(|of| *of == *domain) {
-                local
-            } else {
-                return Err(format!("is not in {domain}"));
+            let of = domain_to_ascii(of).map_err(|why| invalid(&why))?;
+            let is_below = |suffix| of.ends_with(suffix);
+            if *of != *domain && !domain.strip_prefix('*').is_some_and(is_below) {
+                // Several columns are no address of the last one's domain.
+                Address::parse(&format!("{}@{of}", or_all(local)), true)
+                    .map_err(|e| invalid(&e))?;
+                return Err(NoEntry::OtherDomain);
             }
+            or_all(local)
         }
     };
-    let address = Address::parse(&format!("{local}@{domain}"), true);
-    Ok(folded(&address.map_err(|why| why.to_string())?))
+    let address = Address::parse(&format!("{local}@{}", domain.trim_start_matches("*.")), true);
+    Ok(folded(&address.map_err(|why| invalid(&why))?))
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+fn or_all(local: &str) -> &str {
+    if local.is_empty() { "*" } else { local }
+}
 
-    #[test]
-    fn a_line_is_a_local_part_an_address_or_a_pattern() {
-        for (line, expected) in [
-            ("jane", "jane"),
-            (" Jane.Doe@ACME.test\r", "jane.doe"),
-            ("JÜRGEN@acme.test", "jürgen"),
-            ("ju\u{308}rgen", "jürgen"),
-            ("STRASSE-ß", "strasse-ss"),
-            ("ΟΔΟΣ", "οδοσ"),
-            ("οδος", "οδοσ"),
-            ("*", "*"),
-            ("*@", "*"),
-            ("*@acme.test", "*"),
-            ("Sales-*", "sales-*"),
-            ("\"a@b\"@acme.test", "\"a@b\""),
-            ("\"Jane@acme.test\";;\r", "jane"),
-            ("jane@acme.test\t", "jane"),
-            ("jane@acme.test   OK", "jane"),
-            ("jane   OK", "jane"),
-            ("jane@acme.test x", "jane"),
-            ("o'neil@acme.test\tsmtp:[10.0.0.1]:25", "o'neil"),
-            ("jane@acme.test;Jane Doe", "jane"),
-            ("\"Doe, Jane\",\"jane@acme.test\",\"jane@else.test\"", "jane"),
-            ("Jane Doe <jane@acme.test>", "jane"),
-            ("SMTP:jane@acme.test", "jane"),
-            ("smtp:Jane@acme.test,SMTP:jane@acme.test", "jane"),
-            ("jane@acme.test # boss, was joe@acme.test", "jane"),
-            ("jane # boss", "jane"),
-            ("ja#ne", "ja#ne"),
-            ("jane@ACME.TEST.", "jane"),
-            ("mail", "mail"),
-        ] {
-            assert_eq!(entry("acme.test", line), Some(Ok(expected.to_owned())), "{line}");
+/// The mail address in a value such as `SMTP:jane@acme.test`. Exchange keeps addresses of other
+/// kinds in the same attribute, such as `sip:` and `X500:`.
+fn mail_address(value: &str) -> Option<&str> {
+    let address = match value.split_once(':').filter(|(kind, _)| !kind.contains(['@', '"'])) {
+        Some((kind, address)) => {
+            let kind = kind.to_ascii_lowercase();
+            (kind == "smtp" || kind.contains("mail")).then_some(address)?
         }
-        for line in [
-            "",
-            "  ",
-            "# jane",
-            "\t#",
-            ";;;",
-            "\"\"",
-            "\"PrimarySmtpAddress\"",
-            "Name,E-Mail Address",
-            "------------------",
-            "----   -----",
-        ] {
-            assert_eq!(entry("acme.test", line), None, "{line:?}");
+        None => value,
+    };
+    // The rest of an X.500 name after a space.
+    (address.contains('@') && !address.starts_with('/')).then_some(address)
+}
+
+fn quoted(text: &str) -> String {
+    let start: String = text.chars().take(QUOTED_CHARS_MAX).collect();
+    let cut = if start.len() < text.len() { "..." } else { "" };
+    format!("{}{cut}", start.replace(char::is_control, " "))
+}
+
+/// Collects what a format finds.
+struct Reader<'a> {
+    domain: &'a str,
+    /// The number of the current line.
+    line: usize,
+    parsed: Parsed,
+    errors: Vec<String>,
+}
+
+impl Reader<'_> {
+    /// Take an address if it is valid and of the domain.
+    fn address(&mut self, text: &str) {
+        match read(self.domain, text) {
+            Ok(entry) => self.parsed.entries.push(entry),
+            Err(NoEntry::OtherDomain) => self.leave_out(Omission::OtherDomain, text),
+            Err(NoEntry::Invalid(_)) => self.leave_out(Omission::Invalid, text),
         }
-        for line in [
-            "jane@other.test",
-            "ja ne",
-            "@",
-            "@acme.test",
-            "a;b",
-            "a@b@acme.test",
-            "jane@acme.test joe@acme.test",
-            "\"ja ne\"@acme.test x",
-        ] {
-            assert!(entry("acme.test", line).unwrap().is_err(), "{line}");
+    }
+
+    fn leave_out(&mut self, why: Omission, text: &str) {
+        let first = || (0, self.line, quoted(text));
+        self.parsed.left_out.0.entry(why).or_insert_with(first).0 += 1;
+    }
+
+    fn fail(&mut self, text: &str, why: &str) {
+        if self.errors.len() < ERRORS_MAX {
+            self.errors.push(format!("line {}: {}: {why}", self.line, quoted(text)));
         }
+    }
+}
+
+impl LeftOut {
+    /// Whether everything was taken.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+}
+
+impl fmt::Display for LeftOut {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let kinds = self.0.iter().map(|(why, (count, line, text))| {
+            let (one, several) = match why {
+                Omission::OtherDomain => {
+                    ("address of another domain", "addresses of other domains")
+                }
+                Omission::Rejected => ("entry that rejects mail", "entries that reject mail"),
+                Omission::Invalid => ("invalid address", "invalid addresses"),
+                Omission::NoAddress => ("line without an address", "lines without an address"),
+            };
+            match count {
+                1 => format!("1 {one} (line {line}: {text})"),
+                _ => format!("{count} {several} (the first in line {line}: {text})"),
+            }
+        });
+        write!(f, "left out: {}", kinds.collect::<Vec<_>>().join("; "))
     }
 }

@@ -21,8 +21,6 @@ pub struct RecipientListRow {
 
 /// Entries that are added and removed in one call, which is one entry of the log.
 const CHANGES_MAX: usize = 1000;
-/// The most wrong lines in one error.
-const ERRORS_MAX: usize = 20;
 
 impl RecipientFile {
     /// The entries of the file, if there is one. An empty list must be confirmed, because it
@@ -43,22 +41,8 @@ impl RecipientFile {
 
 /// The entries in these lines, or all errors with their line numbers.
 pub(super) fn parse(domain: &str, lines: &[String]) -> Result<Vec<String>, ApiError> {
-    let (mut entries, mut errors) = (Vec::new(), Vec::new());
-    for (number, line) in (1..).zip(lines) {
-        match list::entry(domain, line) {
-            Some(Ok(entry)) => entries.push(entry),
-            Some(Err(error)) => errors.push(format!("line {number}: {error}")),
-            None => {}
-        }
-    }
-    if errors.is_empty() {
-        return Ok(entries);
-    }
-    errors.truncate(ERRORS_MAX);
-    let errors = errors.join("\n");
-    Err(ApiError::invalid(format!(
-        "nothing was changed: invalid recipients in the list:\n{errors}"
-    )))
+    let parsed = list::parse(domain, lines);
+    Ok(parsed.map_err(|error| ApiError::invalid(format!("nothing was changed: {error}")))?.entries)
 }
 
 /// The recipient list of a domain.

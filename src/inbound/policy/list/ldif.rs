@@ -1,0 +1,76 @@
+//! Exports of directories in LDIF (RFC 2849), as `ldapsearch` and `ldifde` write them.
+
+use data_encoding::BASE64;
+
+use super::{Omission, Reader, mail_address};
+
+/// The attributes with which such a file starts. `search` begins the result of a search without
+/// entries.
+const FIRST: [&str; 4] = ["dn:", "version:", "ref:", "search:"];
+
+/// Whether the first line that is not empty or a comment is one of LDIF.
+pub(super) fn is_ldif(lines: &[String]) -> bool {
+    let mut content = unfolded(lines).map(|(_, line)| line.to_ascii_lowercase());
+    content.next().is_some_and(|line| FIRST.iter().any(|name| line.starts_with(name)))
+}
+
+pub(super) fn read(reader: &mut Reader<'_>, lines: &[String]) {
+    let mut first_entry = None;
+    for (number, line) in unfolded(lines) {
+        reader.line = number;
+        let Some((name, value)) = line.split_once(':') else {
+            reader.fail(&line, "expected `attribute: value`, as in the rest of this LDIF file");
+            continue;
+        };
+        let name = name.to_ascii_lowercase();
+        if name == "result" && !value.trim_start().starts_with("0 ") {
+            reader.fail(&line, "the search failed, so the export is incomplete");
+        } else if name == "dn" {
+            first_entry.get_or_insert_with(|| (number, line.clone()));
+        } else if !has_addresses(&name) {
+            continue;
+        } else if name.contains(";range=") && !name.ends_with('*') {
+            reader.fail(&line, "the directory returned only a part of the values");
+        } else {
+            match decoded(value) {
+                Some(value) => {
+                    mail_address(value.trim()).into_iter().for_each(|a| reader.address(a))
+                }
+                None => reader.fail(&line, "expected a value in base64"),
+            }
+        }
+    }
+    // Entries without any address are not an empty list: the wrong attributes were exported.
+    if let Some((number, line)) = first_entry.filter(|_| reader.parsed.entries.is_empty()) {
+        reader.line = number;
+        reader.leave_out(Omission::NoAddress, &line);
+    }
+}
+
+/// Each schema has its own name for aliases: `mailAlternateAddress`, `mailLocalAddress`,
+/// `zimbraMailAlias`. Taking one too many does no harm, because the server still decides.
+fn has_addresses(name: &str) -> bool {
+    name.contains("mail") || name.starts_with("proxyaddresses")
+}
+
+/// The value after the first colon. It is in base64 after a second one.
+fn decoded(value: &str) -> Option<String> {
+    let Some(encoded) = value.strip_prefix(':') else { return Some(value.to_owned()) };
+    let bytes = BASE64.decode(encoded.trim().as_bytes()).ok()?;
+    // Some attributes, such as `msExchMailboxGuid`, are no text.
+    Some(String::from_utf8(bytes).unwrap_or_default())
+}
+
+/// The lines with their numbers, without comments. One that starts with a space continues the last.
+fn unfolded(lines: &[String]) -> impl Iterator<Item = (usize, String)> {
+    let mut lines = (1..).zip(lines.iter().map(|line| line.trim_end_matches('\r'))).peekable();
+    let joined = std::iter::from_fn(move || {
+        let (number, first) = lines.next()?;
+        let mut line = first.to_owned();
+        while let Some((_, next)) = lines.next_if(|(_, next)| next.starts_with(' ')) {
+            line.push_str(next.strip_prefix(' ').unwrap_or(next));
+        }
+        Some((number, line))
+    });
+    joined.filter(|(_, line)| !line.trim().is_empty() && !line.starts_with('#'))
+}

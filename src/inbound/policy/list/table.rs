@@ -1,0 +1,143 @@
+//! Lists with one row in each line: plain lists, tables of Postfix, and exports of spreadsheets and
+//! PowerShell. All addresses in a row count, in any column.
+
+use super::{NoEntry, Omission, Reader, mail_address};
+
+/// What the names of columns with addresses contain, without spaces and hyphens.
+const HEADINGS: [&str; 5] =
+    ["smtpaddress", "mailaddress", "mailadresse", "proxyaddresses", "principalname"];
+/// What separates the columns of CSV files.
+const DELIMITERS: [char; 3] = [',', ';', '\t'];
+/// Actions of access(5) with which a recipient gets no mail.
+const REJECTIONS: [&str; 5] = ["reject", "defer", "defer_if_permit", "defer_if_reject", "discard"];
+/// What `Export-Csv` writes in place of an attribute with several values.
+const COLLECTIONS: [&str; 3] = ["ADPropertyValueCollection", "System.Object[]", "System.String[]"];
+
+pub(super) fn read(reader: &mut Reader<'_>, lines: &[String]) {
+    // Below the names of several columns, a single word is no local part.
+    let (mut has_columns, mut is_first) = (false, true);
+    let mut lines = (1..).zip(lines).peekable();
+    while let Some((number, line)) = lines.next() {
+        reader.line = number;
+        let row = line.trim_matches(|c: char| c.is_whitespace() || DELIMITERS.contains(&c));
+        if unquoted(row).is_empty() || row.starts_with('#') {
+            continue;
+        }
+        if is_heading(row, is_first) {
+            has_columns |= row.contains(DELIMITERS) || row.contains("  ");
+            continue;
+        }
+        is_first = false;
+        if let Some(why) = incomplete(row) {
+            reader.fail(row, why);
+        } else if has_columns {
+            if !addresses(reader, row) {
+                reader.leave_out(Omission::NoAddress, row);
+            }
+        } else {
+            // In a table of Postfix, a line that starts with white space continues the last one.
+            let continued = lines.next_if(|(_, next)| {
+                let value = next.trim();
+                next.starts_with([' ', '\t']) && (is_ok(value) || is_rejection(value))
+            });
+            let value = continued.map_or("", |(_, value)| value);
+            single(reader, format!("{}{value}", without_comment(row)).trim_end());
+        }
+    }
+}
+
+/// A row of a file without named columns.
+fn single(reader: &mut Reader<'_>, row: &str) {
+    let (key, value) = row.split_once(char::is_whitespace).unwrap_or((row, ""));
+    let is_key = !key.contains(DELIMITERS);
+    let value = value.trim_start();
+    if is_key && is_rejection(value) && (key.contains('@') || !value.contains('@')) {
+        return reader.leave_out(Omission::Rejected, row);
+    }
+    if key.eq_ignore_ascii_case(reader.domain) && !value.is_empty() {
+        return reader.leave_out(Omission::NoAddress, row); // declares the domain in virtual(5)
+    }
+    let text = if is_ok(value) || key.starts_with('@') { key } else { unquoted(row) };
+    let why = match super::read(reader.domain, text) {
+        Ok(entry) => return reader.parsed.entries.push(entry),
+        Err(NoEntry::OtherDomain) => return reader.leave_out(Omission::OtherDomain, text),
+        Err(NoEntry::Invalid(why)) => why,
+    };
+    let is_valid =
+        |address| !matches!(super::read(reader.domain, address), Err(NoEntry::Invalid(_)));
+    match columns(row).any(is_valid) {
+        true => _ = addresses(reader, row),
+        false => reader.fail(row, &why),
+    }
+}
+
+/// Take the addresses of a row; whether it has any.
+fn addresses(reader: &mut Reader<'_>, row: &str) -> bool {
+    columns(row).map(|address| reader.address(address)).count() > 0
+}
+
+/// The mail addresses among the columns of a row, and among the values in a column.
+fn columns(row: &str) -> impl Iterator<Item = &str> {
+    let words = row.split(|c: char| c.is_whitespace() || ";,\"<>()[]{}|".contains(c));
+    let addresses = words.filter_map(|word| mail_address(word.trim_matches(':')));
+    addresses.filter(|address| !address.starts_with('@') && !address.ends_with('@'))
+}
+
+/// Whether the row has the names of columns, or the hyphens that PowerShell writes below them.
+fn is_heading(row: &str, is_first: bool) -> bool {
+    if row.contains('@') {
+        return false;
+    }
+    let letters = row.chars().filter(|c| c.is_alphanumeric()).flat_map(char::to_lowercase);
+    let letters: String = letters.collect();
+    let is_rule = row.chars().all(|c| c == '-' || c.is_whitespace());
+    let has_columns = row.contains([',', ';']) || row.split('\t').skip(1).any(|name| !is_ok(name));
+    is_rule
+        || HEADINGS.iter().any(|heading| letters.contains(heading))
+        || is_first && (row == "sep=" || has_columns && letters.contains("mail"))
+}
+
+/// Why a row lacks addresses that its recipient has.
+fn incomplete(row: &str) -> Option<&'static str> {
+    if COLLECTIONS.iter().any(|name| row.contains(name)) {
+        return Some(
+            "PowerShell wrote the type of a column instead of its values; select \
+             @{n='proxyAddresses';e={$_.proxyAddresses -join ';'}}",
+        );
+    }
+    let is_cut = |word: &str| ["...", "…"].iter().any(|end| word.trim_matches('}').ends_with(end));
+    let is_value = |word: &str| word.contains(['@', ':', '}']);
+    let is_last_cut = row.contains('{') && is_cut(row);
+    (is_last_cut || row.split_whitespace().any(|word| is_cut(word) && is_value(word)))
+        .then_some("PowerShell has cut the line; use Export-Csv instead of Format-Table")
+}
+
+fn is_ok(value: &str) -> bool {
+    value.eq_ignore_ascii_case("ok")
+}
+
+/// Whether the right-hand side of a table of Postfix rejects mail: see access(5) and error(8).
+fn is_rejection(value: &str) -> bool {
+    let (action, text) = value.split_once(' ').unwrap_or((value, ""));
+    let action = action.to_ascii_lowercase();
+    let is_code = matches!(action.as_bytes(), [b'4' | b'5', b'0'..=b'9', b'0'..=b'9']);
+    is_code && !text.is_empty()
+        || action.split('\t').next().is_some_and(|action| REJECTIONS.contains(&action))
+        || action.starts_with("error:")
+}
+
+/// A local part may contain `#`, but not after white space. Between quotes it is text.
+fn without_comment(row: &str) -> &str {
+    let (mut is_quoted, mut previous) = (false, 'x');
+    let start = row.find(|c: char| {
+        is_quoted ^= c == '"';
+        std::mem::replace(&mut previous, c).is_whitespace() && c == '#' && !is_quoted
+    });
+    row.get(..start.unwrap_or(row.len())).unwrap_or(row).trim_end()
+}
+
+/// The text of a single column of a CSV file.
+fn unquoted(row: &str) -> &str {
+    let inside = row.strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));
+    inside.filter(|inside| !inside.contains('"')).map_or(row, str::trim)
+}

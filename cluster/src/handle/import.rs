@@ -1,30 +1,62 @@
-//! Imports of many rows, in parts that fit the log. They take effect together.
+//! Changes of many rows, in parts that fit the log.
 
+use crate::codec;
 use crate::handle::Cluster;
 use crate::node::propose::ProposeError;
 use crate::raft::time::Clock;
 use crate::random::random_id;
-use crate::state::{Command, Domain, DomainCommand, Outcome, RecipientsCommand, Request};
+use crate::state::{Command, Edit, Outcome, RecipientsCommand, Request};
 
 /// Recipients per part. They have about 12 bytes each, and 255 at most.
 const PART_RECIPIENTS: usize = 1500;
+/// A batch of this size is sent within a heartbeat, and applied in a few milliseconds.
+const BATCH_BYTES: usize = 64 << 10;
 /// The actor of staged parts. The audit log does not show them, only the commit.
 const UPLOADER: &str = "upload";
 
+impl Edit {
+    /// The commands that replace the recipients of a domain.
+    pub fn of_list(domain: &str, entries: &[String]) -> Vec<Self> {
+        let upload = random_id();
+        let stages = (0..).zip(parts(entries)).map(|(part, entries)| {
+            RecipientsCommand::Stage { upload, part, entries: entries.to_vec() }.into()
+        });
+        let mut edits: Vec<Self> = stages.collect();
+        let (domain, parts) = (domain.to_owned(), u32::try_from(edits.len()).unwrap_or(u32::MAX));
+        edits.push(RecipientsCommand::Commit { domain, upload, parts }.into());
+        edits
+    }
+}
+
+/// An empty list has one part as well.
+fn parts(entries: &[String]) -> impl Iterator<Item = &[String]> {
+    entries.chunks(PART_RECIPIENTS).chain(entries.is_empty().then_some(entries))
+}
+
 impl Cluster {
-    /// Stage part number `part`, counted from 0, of the import that the request with the ID
-    /// `import` will commit ([`DomainCommand::Commit`]). Nothing changes yet; a part may be
-    /// staged again.
-    pub async fn stage_domains(
+    /// Apply these commands in order, in as few batches as fit the log. It ends at the first batch
+    /// that is refused; those before it stay in effect.
+    pub async fn edit(
         &self,
-        import: u128,
-        part: u32,
-        domains: Vec<Domain>,
+        edits: Vec<Edit>,
         actor: &str,
         clock: &Clock,
     ) -> Result<Outcome, ProposeError> {
-        self.decide(actor, clock, Command::Domain(DomainCommand::Stage { import, part, domains }))
-            .await
+        let (count, mut edits) = (edits.len() as u64, edits.into_iter().peekable());
+        while let Some(first) = edits.next() {
+            let size = |edit: &Edit| codec::size(edit).unwrap_or(usize::MAX);
+            let (mut bytes, mut batch) = (size(&first), vec![first]);
+            batch.extend(std::iter::from_fn(|| {
+                edits.next_if(|edit| {
+                    bytes = bytes.saturating_add(size(edit));
+                    bytes <= BATCH_BYTES
+                })
+            }));
+            if let Err(refusal) = self.decide(actor, clock, Command::Batch(batch)).await? {
+                return Ok(Err(refusal));
+            }
+        }
+        Ok(Ok(count))
     }
 
     /// Replace the recipients of a domain; the outcome is their number. `request` makes the request
@@ -39,10 +71,7 @@ impl Cluster {
         request: impl FnOnce(Command) -> Request,
     ) -> Result<Outcome, ProposeError> {
         let mut parts = 0;
-        let mut rest = entries.chunks(PART_RECIPIENTS);
-        // An empty list has one part as well.
-        let first = rest.next().unwrap_or_default();
-        for entries in std::iter::once(first).chain(rest) {
+        for entries in self::parts(entries) {
             let entries = entries.to_vec();
             let command =
                 Command::Recipients(RecipientsCommand::Stage { upload, part: parts, entries });
@@ -82,21 +111,10 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::state::CustomerCommand;
-    use crate::state::{Customer, CustomerStatus, RecipientPolicy, Route, TlsPolicy};
+    use crate::state::{Customer, CustomerCommand, CustomerStatus, Domain, DomainCommand, Route};
 
     fn domain(name: &str) -> Domain {
-        Domain {
-            name: name.to_owned(),
-            customer: "acme".to_owned(),
-            route: Route::Mx,
-            tls: TlsPolicy::Opportunistic,
-            connections_max: None,
-            copies: None,
-            smtp: crate::state::SmtpOptions::default(),
-            recipients: RecipientPolicy::default(),
-            filter: Default::default(),
-        }
+        Domain::new(name, "acme", Route::Mx)
     }
 
     #[tokio::test]

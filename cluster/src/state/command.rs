@@ -7,9 +7,9 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     BlacklistCommand, CertificateCommand, ClusterCommand, ConnectionReport, CustomerCommand,
-    DomainCommand, HostCommand, IncidentCommand, LinkCommand, LossCommand, MigrationCommand,
+    DomainCommand, Edit, HostCommand, IncidentCommand, LinkCommand, LossCommand, MigrationCommand,
     NameCommand, NoticeCommand, OperatorCommand, RecipientObservation, RecipientsCommand,
-    ReturnPathCommand, RowKey, SettingCommand, TrafficCount,
+    ReturnPathCommand, RowKey, SettingCommand, TrafficCount, batch,
 };
 use crate::state::{HostId, settings};
 
@@ -112,6 +112,8 @@ pub enum Command {
     Operator(OperatorCommand),
     /// Hosts that no other host can reach.
     Loss(LossCommand),
+    /// Many changes; all or none.
+    Batch(Vec<Edit>),
 }
 
 impl Command {
@@ -135,6 +137,7 @@ impl Command {
             Self::Loss(command) => Some(command.summary()),
             Self::Incident(command) => command.summary(),
             Self::ReturnPath(command) => command.summary(),
+            Self::Batch(edits) => Some(batch::summary(edits)),
             Self::Traffic { .. }
             | Self::Observations { .. }
             | Self::Connections { .. }
@@ -161,6 +164,7 @@ impl Command {
             | Self::Loss(_)
             | Self::Incident(_)
             | Self::ReturnPath(_)
+            | Self::Batch(_)
             | Self::Traffic { .. }
             | Self::Observations { .. }
             | Self::Connections { .. }
@@ -178,6 +182,7 @@ impl Command {
                 1: ReplaceAuthority ResealSecrets;
             }),
             Self::Tick => 0,
+            Self::Batch(edits) => batch::since(edits),
             Self::Customer(command) => since!(command: CustomerCommand {
                 1: Add Set SetStatus Remove AssignNames;
             }),

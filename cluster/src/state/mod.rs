@@ -8,6 +8,7 @@
 
 mod audit;
 mod authserv;
+mod batch;
 mod blacklist;
 mod certificates;
 mod collections;
@@ -15,6 +16,7 @@ mod command;
 mod connections;
 mod customers;
 mod domains;
+mod effect;
 mod error;
 mod fault;
 mod hosts;
@@ -38,6 +40,7 @@ mod text;
 
 use crate::clocks::StateTime;
 pub use audit::AuditRecord;
+pub use batch::Edit;
 
 use blacklist::{Blacklist, DefaultPolicy, Policies};
 pub use blacklist::{
@@ -208,6 +211,7 @@ impl State {
             Command::Traffic { counts } => names::count(self, counts),
             Command::Connections { host, reports } => connections::report(self, at, *host, reports),
             Command::Observations { observations } => recipients::record(self, observations),
+            Command::Batch(edits) => self.all_or_nothing(|state| batch::apply(state, at, edits)),
             Command::Tick => {
                 self.sweep();
                 Ok(0)

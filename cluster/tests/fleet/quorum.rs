@@ -163,37 +163,21 @@ async fn a_retried_request_is_applied_once_on_any_node() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_hundred_thousand_domains_are_imported_through_a_follower() {
+async fn many_domains_are_added_in_batches_through_a_follower() {
     let fleet = Fleet::of(2).await;
     fleet.node(1).propose(customer("acme")).await.unwrap().unwrap();
-    let domain = |n| mxfleet_cluster::Domain {
-        name: format!("domain-{n}.example"),
-        customer: "acme".to_owned(),
-        route: mxfleet_cluster::Route::Mx,
-        tls: mxfleet_cluster::TlsPolicy::Opportunistic,
-        connections_max: None,
-        copies: None,
-        smtp: mxfleet_cluster::SmtpOptions::default(),
-        recipients: mxfleet_cluster::RecipientPolicy::default(),
-        filter: Default::default(),
+    let add = |n: usize| {
+        let domain = mxfleet_cluster::Domain::new(
+            &format!("domain-{n}.example"),
+            "acme",
+            mxfleet_cluster::Route::Mx,
+        );
+        DomainCommand::Add(domain).into()
     };
-    let domains: Vec<_> = (0..100_000).map(domain).collect();
     let clock: mxfleet_cluster::Clock = Arc::new(support::now_ms);
     let follower = fleet.others(fleet.leader().await)[0];
-    // Interrupted and repeated on other nodes with the same ID.
-    for (node, parts) in [(follower, 150), (fleet.leader().await, 200), (follower, 200)] {
-        for (part, rows) in (0_u32..).zip(domains.chunks(500)).take(parts) {
-            let staged = fleet.node(node).stage_domains(7, part, rows.to_vec(), "ops", &clock);
-            assert!(staged.await.unwrap().is_ok());
-        }
-        if parts < 200 {
-            assert_eq!(fleet.view(node).domains().iter().count(), 0);
-            continue;
-        }
-        let commit = Command::Domain(DomainCommand::Commit { import: 7, parts: 200 });
-        let commit = Request::new(7, "ops", support::now_ms(), commit);
-        assert_eq!(fleet.node(node).propose(commit).await.unwrap(), Ok(100_000));
-    }
+    let added = fleet.node(follower).edit((0..30_000).map(add).collect(), "ops", &clock).await;
+    assert_eq!(added, Ok(Ok(30_000)));
     fleet.eventually_equal().await;
-    assert_eq!(fleet.view(2).domains().iter().count(), 100_000);
+    assert_eq!(fleet.view(2).domains().of_customer("acme").count(), 30_000);
 }

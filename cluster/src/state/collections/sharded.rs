@@ -202,6 +202,22 @@ impl<K: ShardKey + Clone, V: Clone> Sharded<K, V> {
         rows
     }
 
+    /// The first `count` rows in order of key among those that are wanted. It sorts only these.
+    pub(crate) fn first(
+        &self,
+        count: usize,
+        is_wanted: impl Fn(&Row<K, V>) -> bool,
+    ) -> Vec<&Row<K, V>> {
+        let slots = self.root.iter().flat_map(|branch| branch.iter()).flat_map(|leaf| leaf.iter());
+        let mut rows: Vec<_> = slots.map(|slot| &slot.1).filter(|row| is_wanted(row)).collect();
+        if count < rows.len() {
+            rows.select_nth_unstable_by(count, |a, b| a.key.cmp(&b.key));
+            rows.truncate(count);
+        }
+        rows.sort_unstable_by(|a, b| a.key.cmp(&b.key));
+        rows
+    }
+
     /// Rows of the largest leaf.
     #[cfg(test)]
     pub(crate) fn leaf_rows_max(&self) -> usize {

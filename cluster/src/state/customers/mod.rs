@@ -30,6 +30,13 @@ pub struct Customer {
     pub status: CustomerStatus,
 }
 
+impl Customer {
+    /// Whether setting these contacts would change nothing.
+    pub(super) fn has_contacts(&self, contacts: &[String]) -> bool {
+        contacts.len() <= CONTACTS_MAX && without_duplicates(contacts) == self.contacts
+    }
+}
+
 /// Whether mail is accepted for a customer's domains.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
@@ -58,6 +65,17 @@ impl Customers {
         self.rows.sorted().into_iter().map(|row| row.value.as_ref())
     }
 
+    /// The first `count` wanted customers whose IDs follow `after`, in order.
+    pub fn page(
+        &self,
+        after: &str,
+        count: usize,
+        is_wanted: impl Fn(&Customer) -> bool,
+    ) -> impl Iterator<Item = &Customer> {
+        let rows = self.rows.first(count, |row| *row.key > *after && is_wanted(&row.value));
+        rows.into_iter().map(|row| row.value.as_ref())
+    }
+
     /// The version of a customer's row for [`super::Request::expected_version`]; 0 without a row.
     pub fn version(&self, id: &str) -> u64 {
         self.rows.get(id).map_or(0, |row| row.version)
@@ -68,7 +86,8 @@ impl Customers {
         self.get(id).is_some_and(|customer| customer.status == CustomerStatus::Active)
     }
 
-    pub(super) fn require(&self, id: &str) -> Result<&Customer, CommandError> {
+    /// The customer, or an error that explains how to add it.
+    pub fn require(&self, id: &str) -> Result<&Customer, CommandError> {
         self.get(id).ok_or_else(|| {
             CommandError::not_found(format!(
                 "there is no customer {id}; `mxfleet customer add {id} --contact ADDRESS` adds it"

@@ -1,12 +1,13 @@
 //! The domains that the fleet relays mail for.
 
 mod commands;
+mod difference;
 mod filter;
 mod recipient_policy;
 mod route;
 mod smtp;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::ops::Range;
 use std::sync::Arc;
@@ -50,6 +51,28 @@ pub struct Domain {
     pub recipients: RecipientPolicy,
     /// How its mail is filtered.
     pub filter: FilterPolicy,
+}
+
+impl Domain {
+    /// A domain whose options have their defaults.
+    pub fn new(name: &str, customer: &str, route: Route) -> Self {
+        Self {
+            name: name.to_owned(),
+            customer: customer.to_owned(),
+            route,
+            tls: TlsPolicy::default(),
+            connections_max: None,
+            copies: None,
+            smtp: SmtpOptions::default(),
+            recipients: RecipientPolicy::default(),
+            filter: FilterPolicy::default(),
+        }
+    }
+
+    /// Whether its own values are valid. The fleet may still refuse it because of other rows.
+    pub fn check(&self) -> Result<(), CommandError> {
+        check(self)
+    }
 }
 
 /// New values for a [`Domain`]; `None` keeps the old one.
@@ -99,6 +122,10 @@ impl fmt::Display for DomainChange {
 pub struct Domains {
     /// `CompactString` stores nearly every name in the row itself.
     rows: Sharded<CompactString, Arc<Domain>>,
+    /// The names of each customer's domains. Derived from the rows.
+    owned: Sharded<CompactString, Arc<BTreeSet<CompactString>>>,
+    /// No entry of `left` expires before this time. Derived.
+    left_until_ms: u64,
     /// When domains left which customers, oldest first: milliseconds since 1970, UTC.
     left: Arc<BTreeMap<String, Vec<(u64, String)>>>,
 }
@@ -117,9 +144,21 @@ impl Domains {
         self.rows.sorted().into_iter().map(|row| row.value.as_ref())
     }
 
-    /// A customer's domains, in order of name. Reads all domains.
+    /// The first `count` wanted domains whose names follow `after`, in order.
+    pub fn page(
+        &self,
+        after: &str,
+        count: usize,
+        is_wanted: impl Fn(&Domain) -> bool,
+    ) -> impl Iterator<Item = &Domain> {
+        let rows = self.rows.first(count, |row| row.key.as_str() > after && is_wanted(&row.value));
+        rows.into_iter().map(|row| row.value.as_ref())
+    }
+
+    /// A customer's domains, in order of name.
     pub fn of_customer<'a>(&'a self, customer: &'a str) -> impl Iterator<Item = &'a Domain> {
-        self.iter().filter(move |domain| domain.customer == customer)
+        let names = self.owned.get(customer).into_iter().flat_map(|row| row.value.iter());
+        names.filter_map(|name| self.get(name))
     }
 
     /// The periods in which a domain belonged to its present customer: milliseconds since 1970,
@@ -142,10 +181,15 @@ impl Domains {
     /// The domain no longer belongs to this customer.
     pub(super) fn leave(&mut self, name: &str, customer: String, now_ms: u64) {
         let left = Arc::make_mut(&mut self.left);
-        left.retain(|_, owners| {
-            owners.retain(|(at_ms, _)| now_ms < at_ms.saturating_add(LEFT_KEPT_MS));
-            !owners.is_empty()
-        });
+        if now_ms >= self.left_until_ms {
+            left.retain(|_, owners| {
+                owners.retain(|(at_ms, _)| now_ms < at_ms.saturating_add(LEFT_KEPT_MS));
+                !owners.is_empty()
+            });
+            let oldest_ms = left.values().flatten().map(|(at_ms, _)| *at_ms).min();
+            self.left_until_ms = oldest_ms.unwrap_or(now_ms).saturating_add(LEFT_KEPT_MS);
+        }
+        self.left_until_ms = self.left_until_ms.min(now_ms.saturating_add(LEFT_KEPT_MS));
         left.entry(name.to_owned()).or_default().push((now_ms, customer));
     }
 
@@ -198,7 +242,9 @@ impl Domains {
 
     fn remove(&mut self, name: &str) -> Outcome {
         self.require(name)?;
-        self.rows.remove(name);
+        if let Some(old) = self.rows.remove(name) {
+            self.disown(&old.value);
+        }
         Ok(1)
     }
 
@@ -228,8 +274,30 @@ impl Domains {
     }
 
     fn put(&mut self, at: u64, domain: Domain) -> Outcome {
-        self.rows.put(domain.name.as_str().into(), at, Arc::new(domain));
+        self.store(at, domain);
         Ok(1)
+    }
+
+    fn store(&mut self, at: u64, domain: Domain) {
+        let (name, domain) = (CompactString::from(&domain.name), Arc::new(domain));
+        match self.rows.put(name.clone(), at, Arc::clone(&domain)) {
+            Some(old) if old.value.customer == domain.customer => return,
+            Some(old) => self.disown(&old.value),
+            None => {}
+        }
+        let customer = domain.customer.as_str();
+        let add = |names: &mut Arc<BTreeSet<_>>| _ = Arc::make_mut(names).insert(name.clone());
+        if !self.owned.change(customer, add) {
+            self.owned.put(customer.into(), 0, Arc::new([name].into()));
+        }
+    }
+
+    fn disown(&mut self, domain: &Domain) {
+        let (name, customer) = (domain.name.as_str(), domain.customer.as_str());
+        self.owned.change(customer, |names| _ = Arc::make_mut(names).remove(name));
+        if self.owned.get(customer).is_some_and(|row| row.value.is_empty()) {
+            self.owned.remove(customer);
+        }
     }
 
     /// Rows with their versions, in order, as a snapshot stores them.
@@ -239,7 +307,7 @@ impl Domains {
 
     pub(super) fn absorb(&mut self, rows: Vec<(u64, Domain)>) {
         for (at, domain) in rows {
-            self.rows.put(domain.name.as_str().into(), at, Arc::new(domain));
+            self.store(at, domain);
         }
     }
 }

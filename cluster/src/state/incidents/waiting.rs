@@ -100,8 +100,10 @@ impl Waiting {
                 WaitingChange::Lifetime(lifetime_ms) => rules.lifetime_ms = lifetime_ms,
             }
             changed += u64::from(*rules != before);
+            if *rules == WaitingRules::default() {
+                rows.remove(domain);
+            }
         }
-        rows.retain(|_, rules| *rules != WaitingRules::default());
         Ok(changed)
     }
 

@@ -1,5 +1,4 @@
 """Destinations that do not respond, and a long queue."""
-import csv
 import sys
 import time
 
@@ -42,14 +41,12 @@ def slow(server, count, silent):
 
 def bench_slow(servers, rounds):
     server, count = servers["mxfleet"], 1000
-    table = server.folder / "domains.csv"
-    with open(table, "w", newline="") as file:
-        lines = csv.writer(file)
-        lines.writerow(["name", "customer", "route"])
-        for number in range(count):
-            lines.writerow([f"d{number}.test", "acme",
-                            f"127.1.{number // 250}.{number % 250 + 1}:{SINK + 1}"])
-    server.admin("domain", "import", table)
+    table = server.folder / "domains.toml"
+    table.write_text("".join(
+        f'[domains."d{number}.test"]\ncustomer = "acme"\n'
+        f'route = "127.1.{number // 250}.{number % 250 + 1}:{SINK + 1}"\n'
+        for number in range(count)))
+    server.admin("apply", table)
     results = alternate(rounds, ("all respond", "1 does not respond"),
                         lambda what: slow(server, count, silent=what != "all respond"))
     for what, figures in results.items():

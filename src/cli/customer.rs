@@ -1,21 +1,31 @@
 //! `mxfleet customer`.
 
-use super::Output;
 use super::output::{print_one, write_json, write_out};
+use super::{Output, pages};
 use crate::interface::admin::call::Call;
 use crate::interface::admin::client::AdminClient;
-use crate::interface::admin::customers::{CustomerCall, CustomerRow, LinkRow};
+use crate::interface::admin::customers::{
+    CustomerArgs, CustomerCall, CustomerFilter, CustomerRow, LinkRow,
+};
 use crate::interface::admin::protocol::{Changed, word};
 
 pub(super) fn run(call: CustomerCall, client: &AdminClient, output: Output) -> anyhow::Result<()> {
     let message = match &call {
-        CustomerCall::List => return list(&client.call(&Call::Customer(call))?, output),
+        CustomerCall::List(filter) => {
+            let call = |page| {
+                Call::Customer(CustomerCall::List(CustomerFilter { page, ..filter.clone() }))
+            };
+            return list(
+                &pages::read(client, &filter.page, call, |row: &CustomerRow| &row.id)?,
+                output,
+            );
+        }
         CustomerCall::Show { .. } => {
             return print_one(client.call(&Call::Customer(call))?, output, list);
         }
         CustomerCall::Link { .. } => return link(&client.call(&Call::Customer(call))?, output),
-        CustomerCall::Add { id, .. } => format!("customer {id} added"),
-        CustomerCall::Set { id, .. } => format!("customer {id} changed"),
+        CustomerCall::Add(CustomerArgs { id, .. }) => format!("customer {id} added"),
+        CustomerCall::Set(CustomerArgs { id, .. }) => format!("customer {id} changed"),
         CustomerCall::Suspend { id } => {
             format!("customer {id} suspended: mail to its domains is rejected with 450")
         }
@@ -23,7 +33,7 @@ pub(super) fn run(call: CustomerCall, client: &AdminClient, output: Output) -> a
         CustomerCall::Remove { id } => format!("customer {id} removed"),
     };
     let changed: Changed = client.call(&Call::Customer(call))?;
-    output.changed(&changed, &message)
+    output.changed_if_any(&changed, &message)
 }
 
 /// Only the link goes to standard output, so that scripts can use it.

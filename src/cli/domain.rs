@@ -1,18 +1,20 @@
 //! `mxfleet domain`.
 
-use mxfleet_cluster::{Cause, Extensions, ProblemKind};
+use mxfleet_cluster::{Cause, ProblemKind};
+use serde_json::Value;
 
 use super::confirm::confirm;
 use super::output::{brief, counted, or_dash, print_one, write_out};
-use super::{Output, import, input, onboarding};
+use super::{Output, input, onboarding, pages};
 use crate::delivery::queue::EntryView;
 use crate::interface::admin::call::Call;
 use crate::interface::admin::client::AdminClient;
 use crate::interface::admin::domains::{
-    Blacklisting, DomainCall, DomainRow, DomainSet, RecipientCheck, RecipientFile, ReturnPath,
+    DEFAULTS, DomainCall, DomainFilter, DomainRow, DomainValues, Observed, RecipientFile,
     WorkaroundRow,
 };
-use crate::interface::admin::protocol::{Changed, word};
+use crate::interface::admin::own::own;
+use crate::interface::admin::protocol::Changed;
 use crate::interface::admin::queue::QueueCall;
 
 /// Allowed and blocked senders that are listed by name.
@@ -24,7 +26,14 @@ pub(super) fn run(
     output: Output,
 ) -> anyhow::Result<()> {
     let message = match &mut call {
-        DomainCall::List => return list(&client.call(&Call::Domain(call))?, output),
+        DomainCall::List(filter) => {
+            let call =
+                |page| Call::Domain(DomainCall::List(DomainFilter { page, ..filter.clone() }));
+            return list(
+                &pages::read(client, &filter.page, call, |row: &DomainRow| &row.name)?,
+                output,
+            );
+        }
         DomainCall::Show { .. } => return show(client.call(&Call::Domain(call))?, output),
         DomainCall::Recipients { name, add, remove, .. } => {
             if add.is_empty() && remove.is_empty() {
@@ -39,13 +48,13 @@ pub(super) fn run(
                 format!("{} of {name} added or removed", counted(changed.changed, "recipient"));
             return output.message(&changed, &message);
         }
-        DomainCall::Add { domain, recipients } => {
-            read(recipients)?;
-            format!("domain {} added", domain.name)
+        DomainCall::Add(args) => {
+            read(&mut args.list)?;
+            format!("domain {} added", args.name)
         }
-        DomainCall::Set(DomainSet { name, recipients, .. }) => {
-            read(recipients)?;
-            format!("domain {name} changed")
+        DomainCall::Set(args) => {
+            read(&mut args.list)?;
+            format!("domain {} changed", args.name)
         }
         DomainCall::Maintenance { name, over: true, .. } => {
             format!("the maintenance of {name} is over")
@@ -58,11 +67,9 @@ pub(super) fn run(
             format!("domain {name} removed")
         }
         DomainCall::Onboarding { .. } => return onboarding::run(call, client, output),
-        DomainCall::Import { file, .. } => return import::run(file, client, output),
-        DomainCall::Commit { .. } => "import applied".to_owned(),
     };
     let changed: Changed = client.call(&Call::Domain(call))?;
-    output.changed(&changed, &message)
+    output.changed_if_any(&changed, &message)
 }
 
 fn read(recipients: &mut RecipientFile) -> anyhow::Result<()> {
@@ -82,17 +89,7 @@ fn confirm_removal(name: &str, yes: bool, client: &AdminClient) -> anyhow::Resul
 }
 
 fn show(domain: DomainRow, output: Output) -> anyhow::Result<()> {
-    let without =
-        (domain.without != Extensions::default().to_string()).then(|| domain.without.clone());
-    let (workarounds, ownership) = (domain.workarounds.clone(), domain.ownership.clone());
-    let options = [
-        (domain.xclient, "The address of the original client is sent with XCLIENT"),
-        (
-            domain.proxy_protocol,
-            "The address of the original client is sent with the PROXY protocol",
-        ),
-        (domain.client_certificate, "The hosts present their certificates to the servers"),
-    ];
+    let Observed { workarounds, ownership, .. } = domain.observed.clone();
     print_one(domain, output, list)?;
     if output == Output::Json {
         return Ok(());
@@ -101,14 +98,6 @@ fn show(domain: DomainRow, output: Output) -> anyhow::Result<()> {
         write_out(&format!("\n{}", ownership.text))?;
         if let Some(record) = ownership.missing_record() {
             write_out(&format!("\n    {record}"))?;
-        }
-    }
-    if let Some(extensions) = without {
-        write_out(&format!("\nSMTP extensions that are not used: {extensions}"))?;
-    }
-    for (is_on, what) in options {
-        if is_on {
-            write_out(&format!("\n{what}"))?;
         }
     }
     for WorkaroundRow { server, workaround, expires_in_seconds } in workarounds {
@@ -126,10 +115,10 @@ fn list(domains: &Vec<DomainRow>, output: Output) -> anyhow::Result<()> {
         let row = |d: &DomainRow| {
             vec![
                 d.name.clone(),
-                d.customer.clone(),
+                or_dash(own(&d.values.customer)),
                 server(d),
-                d.route.clone(),
-                d.tls.clone(),
+                or_dash(own(&d.values.route)),
+                or_dash(own(&d.values.tls)),
                 or_dash(Some(&options(d).join(", "))),
             ]
         };
@@ -139,7 +128,7 @@ fn list(domains: &Vec<DomainRow>, output: Output) -> anyhow::Result<()> {
 
 /// The incident or maintenance of its servers.
 fn server(domain: &DomainRow) -> String {
-    if let Some(incident) = &domain.incident {
+    if let Some(incident) = &domain.observed.incident {
         let problem = match incident.problem {
             ProblemKind::Down => "down",
             ProblemKind::RejectsRelay => "rejects us",
@@ -156,52 +145,38 @@ fn server(domain: &DomainRow) -> String {
         let (since, reply) = (&incident.since, brief(&incident.reply, 80));
         return format!("{problem}{cause} since {since}: {reply}");
     }
-    match &domain.maintenance {
+    match &domain.observed.maintenance {
         Some(window) => format!("maintenance {} to {}", window.starts, window.ends),
         None => "-".to_owned(),
     }
 }
 
-/// The options that differ from the default.
+/// The options that differ from their defaults and have no column, by their names in `domain set`.
 fn options(domain: &DomainRow) -> Vec<String> {
-    let mut options = Vec::new();
-    options.extend(domain.connections_max.map(|count| format!("{count} connections")));
-    options.extend(domain.copies.as_ref().map(|rule| format!("copies {rule}")));
-    if domain.blacklist == Blacklisting::Off {
-        options.push("no blacklist".to_owned());
-    }
-    let threshold = domain.blacklist_threshold.map(|count| count.to_string());
-    let own = [
-        ("threshold", threshold.as_ref()),
-        ("window", domain.blacklist_window.as_ref()),
-        ("hold", domain.blacklist_hold.as_ref()),
-    ];
-    let own = own.into_iter().filter_map(|(name, value)| Some((name, value?)));
-    options.extend(own.map(|(name, value)| format!("blacklist {name} {value}")));
-    options.extend(domain.recipients.map(|list| match list.patterns {
+    let own = domain.values.unlike(&DEFAULTS);
+    let own = DomainValues { customer: None, route: None, tls: None, recipients: None, ..own };
+    // Texts and numbers always serialize.
+    let own = serde_json::to_value(own).unwrap_or_default();
+    let options = DomainValues::FIELDS.iter().filter_map(|field| {
+        let name = field.replace('_', "-");
+        Some(match own.get(field)? {
+            Value::Bool(is_on) => format!("{name} {}", if *is_on { "on" } else { "off" }),
+            Value::String(text) => format!("{name} {text}"),
+            Value::Array(senders) => {
+                let senders: Vec<&str> = senders.iter().filter_map(Value::as_str).collect();
+                match (senders.len(), field.replace('_', " ")) {
+                    (0..=SENDERS_SHOWN, name) => format!("{name} {}", senders.join(" ")),
+                    (count, name) => format!("{count} {name}"),
+                }
+            }
+            value @ (Value::Number(_) | Value::Null | Value::Object(_)) => {
+                format!("{name} {value}")
+            }
+        })
+    });
+    let list = domain.observed.recipient_list.map(|list| match list.patterns {
         0 => format!("{} valid recipients", list.addresses),
         patterns => format!("{} valid recipients, {patterns} patterns", list.addresses),
-    }));
-    if domain.verify != RecipientCheck::Off {
-        options.push(word(domain.verify));
-    }
-    let filter = [
-        ("spam filter", domain.filter.as_ref()),
-        ("filter failure", domain.filter_failure.as_ref()),
-        ("tag score", domain.tag_score.as_ref()),
-        ("reject score", domain.reject_score.as_ref()),
-    ];
-    let filter = filter.into_iter().filter_map(|(name, value)| Some((name, value?)));
-    options.extend(filter.map(|(name, value)| format!("{name} {value}")));
-    let senders = [("allowed", &domain.allowed_senders), ("blocked", &domain.blocked_senders)];
-    let listed = senders.into_iter().filter(|(_, senders)| !senders.is_empty());
-    options.extend(listed.map(|(rule, senders)| match senders.len() {
-        0..=SENDERS_SHOWN => format!("{rule} senders {}", senders.join(" ")),
-        count => format!("{count} {rule} senders"),
-    }));
-    if domain.return_path == ReturnPath::Verp {
-        options.push("VERP return path".to_owned());
-    }
-    options.extend(domain.queue_lifetime.as_ref().map(|time| format!("mail is kept for {time}")));
-    options
+    });
+    list.into_iter().chain(options).collect()
 }

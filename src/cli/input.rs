@@ -1,5 +1,6 @@
 //! Reads files that users name on the command line.
 
+use std::io::Read as _;
 use std::path::Path;
 
 use anyhow::Context as _;
@@ -7,10 +8,15 @@ use anyhow::Context as _;
 use super::output::clean;
 use crate::base::system::text_file::{Encoding, decode};
 
-/// The text of a file in any common encoding.
+/// The text of a file in any common encoding; `-` is standard input.
 pub(super) fn read(path: &Path) -> anyhow::Result<String> {
     let cannot_read = || format!("cannot read {}", path.display());
-    let bytes = std::fs::read(path).with_context(cannot_read)?;
+    let mut bytes = Vec::new();
+    match path == Path::new("-") {
+        true => std::io::stdin().read_to_end(&mut bytes),
+        false => std::fs::File::open(path).and_then(|mut file| file.read_to_end(&mut bytes)),
+    }
+    .with_context(cannot_read)?;
     let (text, encoding) = decode(&bytes).with_context(cannot_read)?;
     if encoding == Encoding::Utf16 {
         let note = format!("note: {} is encoded in UTF-16, not UTF-8", path.display());

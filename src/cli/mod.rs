@@ -7,6 +7,7 @@ mod classify;
 mod cluster;
 mod confirm;
 mod customer;
+mod desired;
 pub mod dev;
 mod domain;
 mod drain;
@@ -15,7 +16,7 @@ mod forget;
 mod generate;
 mod health;
 mod host;
-mod import;
+
 mod input;
 mod migration;
 mod name;
@@ -23,6 +24,7 @@ mod notice;
 mod onboarding;
 mod operator;
 mod output;
+mod pages;
 mod probe;
 mod queue;
 mod run;
@@ -48,6 +50,8 @@ pub use output::Output;
 
 /// Exit code of a command that failed.
 pub const EXIT_FAILED: u8 = 1;
+/// Exit code of a comparison that has found differences.
+pub const EXIT_DIFFERS: u8 = 3;
 /// Exit code of an invalid configuration (`EX_CONFIG`).
 pub const EXIT_CONFIG: u8 = 78;
 
@@ -105,6 +109,10 @@ enum Subject {
     Cluster(cluster::Verb),
     #[command(flatten)]
     Call(Call),
+    /// Print the settings, customers and domains as a TOML file for `apply`
+    Export,
+    /// Change the settings, customers and domains to those in a TOML file
+    Apply(desired::ApplyArgs),
     /// Classify SMTP replies, one a line; prints a JSON object for each
     #[command(hide = true)]
     Classify(classify::ClassifyArgs),
@@ -130,20 +138,6 @@ pub fn command() -> clap::Command {
 pub fn main() -> ExitCode {
     private::restrict_new_files();
     let cli = Cli::parse();
-    let call = match cli.subject {
-        Subject::Run(args) => return run::run(&args),
-        Subject::CheckConfig(args) => return run::check_config(&args),
-        Subject::Dev(args) => return run::dev(&args),
-        Subject::Health(args) => return health::health(&args),
-        Subject::Cluster(cluster::Verb::Offline(verb)) => return cluster::run_offline(&verb),
-        Subject::Classify(args) => return finish(classify::classify(&args)),
-        Subject::ClassifyDsn(args) => return finish(classify::dsn(&args)),
-        Subject::Completions(args) => return finish(generate::completions(command(), &args)),
-        Subject::Man(args) => return finish(generate::man(command(), &args)),
-        Subject::LocalStore { folder } => return finish(store::serve(&folder).map_err(Into::into)),
-        Subject::Cluster(cluster::Verb::Call(call)) => Call::Cluster(call),
-        Subject::Call(call) => call,
-    };
     let options = CallOptions {
         // With sudo the audit log names the operator, not root.
         actor: std::env::var("SUDO_USER")
@@ -155,8 +149,27 @@ pub fn main() -> ExitCode {
     };
     let socket = cli.admin.or_else(|| std::env::var_os("MXFLEET_ADMIN").map(PathBuf::from));
     let socket = socket.filter(|socket| !socket.as_os_str().is_empty());
-    let client = AdminClient::new(socket, options);
-    finish(client.and_then(|client| run_call(call, &client, cli.output)))
+    let client = || AdminClient::new(socket, options);
+    let call = match cli.subject {
+        Subject::Run(args) => return run::run(&args),
+        Subject::CheckConfig(args) => return run::check_config(&args),
+        Subject::Dev(args) => return run::dev(&args),
+        Subject::Health(args) => return health::health(&args),
+        Subject::Cluster(cluster::Verb::Offline(verb)) => return cluster::run_offline(&verb),
+        Subject::Classify(args) => return finish(classify::classify(&args)),
+        Subject::ClassifyDsn(args) => return finish(classify::dsn(&args)),
+        Subject::Completions(args) => return finish(generate::completions(command(), &args)),
+        Subject::Man(args) => return finish(generate::man(command(), &args)),
+        Subject::LocalStore { folder } => return finish(store::serve(&folder).map_err(Into::into)),
+        Subject::Export => return finish(client().and_then(|client| desired::export(&client))),
+        Subject::Apply(args) => {
+            let applied = client().and_then(|client| desired::apply(&args, &client, cli.output));
+            return applied.unwrap_or_else(|error| finish(Err(error)));
+        }
+        Subject::Cluster(cluster::Verb::Call(call)) => Call::Cluster(call),
+        Subject::Call(call) => call,
+    };
+    finish(client().and_then(|client| run_call(call, &client, cli.output)))
 }
 
 fn run_call(call: Call, client: &AdminClient, output: Output) -> anyhow::Result<()> {
@@ -178,6 +191,7 @@ fn run_call(call: Call, client: &AdminClient, output: Output) -> anyhow::Result<
         Call::Settings(call) => settings::run(call, client, output),
         Call::Forget(call) => forget::run(call, client, output),
         Call::Cluster(call) => cluster::run(call, client, output),
+        Call::Desired(_) => anyhow::bail!("only `export` and `apply` make this call"),
     }
 }
 
@@ -190,8 +204,7 @@ fn finish(result: anyhow::Result<()>) -> ExitCode {
     ExitCode::from(EXIT_FAILED)
 }
 
-/// The command line that repeats a change whose result is unknown. An import, whose errors have a
-/// context, reports its own.
+/// The command line that repeats a change whose result is unknown.
 fn retry(error: &anyhow::Error, words: impl Iterator<Item = OsString>) -> Option<String> {
     let error = error.chain().next()?.downcast_ref();
     let Some(ClientError::Api(ApiError { request_id: Some(id), .. })) = error else {

@@ -55,6 +55,12 @@ impl Output {
         }
         Ok(())
     }
+
+    /// The same for a change that may have been in effect already.
+    pub(super) fn changed_if_any(self, changed: &Changed, message: &str) -> anyhow::Result<()> {
+        let unchanged = "nothing was changed: this is in effect already";
+        self.changed(changed, if changed.changed == 0 { unchanged } else { message })
+    }
 }
 
 /// Print one row as a table, or as a JSON object.
@@ -132,13 +138,6 @@ impl StatusLine {
         let Some(columns) = self.columns else { return };
         let text: String = clean(text).chars().take(usize::from(columns) - 1).collect();
         eprint!("\r\x1b[K{text}");
-    }
-
-    /// Continue on the next line.
-    pub(super) fn end(&self) {
-        if self.columns.is_some() {
-            eprintln!();
-        }
     }
 
     /// Remove the line.

@@ -46,7 +46,7 @@ pub(super) fn run(
         SettingsCall::Set { name, value: None } => format!("{name} is reset to its default"),
     };
     let changed: Changed = client.call(&Call::Settings(call))?;
-    output.changed(&changed, &message)
+    output.changed_if_any(&changed, &message)
 }
 
 /// Outages of customers' servers often last longer.

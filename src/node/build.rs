@@ -28,6 +28,7 @@ use crate::inbound::connection::{self, Accepted, Inbound, Serving, TlsIdentity};
 use crate::inbound::filter::Filters;
 use crate::inbound::policy::{Policy, RejectionMonitor, SpoolShares};
 use crate::interface::admin::Admin;
+use crate::interface::admin::desired::Drafts;
 use crate::interface::admin::queue::QueueHandler;
 use crate::interface::admin::top::LoadHandler;
 use crate::interface::admin::trace::{TraceHandler, Turns};
@@ -245,6 +246,7 @@ impl Node {
             blacklist: blacklist.clone(),
             probes: probes.clone(),
             retention: QueryAll::new(cluster.clone(), name, retention.clone()),
+            drafts: Drafts::default(),
         };
         let site = Site::new(cluster.clone(), name, copies.clone(), probes, portal, traces);
         let node = Self {

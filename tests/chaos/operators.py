@@ -118,7 +118,8 @@ class Operator(Worker):
         rows = node.call({"call": "domain_list"})[1]
         rows = [row for row in rows if row["name"].startswith(prefix)]
         domains = {row["name"]: (row["customer"], row["route"]) for row in rows}
-        lists = {row["name"]: row["recipients"]["addresses"] for row in rows if row["recipients"]}
+        lists = {row["name"]: row["recipient_list"]["addresses"]
+                 for row in rows if row["recipient_list"]}
         name = self.SETTINGS[self.number]
         setting = node.call({"call": "settings_get", "name": name})[1]["value"]
         yield from differences("customers", self.customers, customers)

@@ -15,7 +15,7 @@ use ipnet::IpNet;
 
 pub use check::check;
 pub use limits::Limits;
-pub use read::Problem;
+pub use read::{Problem, hint};
 
 /// A valid configuration.
 #[derive(Debug, Clone, PartialEq, Eq)]

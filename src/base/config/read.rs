@@ -63,6 +63,19 @@ impl<'t> Source<'t> {
     }
 }
 
+/// Suggest the most similar option for a name that is none, or list all.
+pub fn hint(name: &str, options: &[&str]) -> String {
+    let nearest = options
+        .iter()
+        .map(|option| (strsim::damerau_levenshtein(option, name), option))
+        .filter(|(distance, _)| *distance <= 1 + name.len() / 3)
+        .min_by_key(|(distance, _)| *distance);
+    match nearest {
+        Some((_, option)) => format!("did you mean {option}?"),
+        None => format!("the options are: {}", options.join(", ")),
+    }
+}
+
 /// A table of the file. A missing one is empty.
 #[derive(Clone)]
 pub(super) struct Section<'s> {
@@ -80,15 +93,7 @@ impl<'s> Section<'s> {
             if options.contains(&name) {
                 continue;
             }
-            let nearest = options
-                .iter()
-                .map(|option| (strsim::damerau_levenshtein(option, name), option))
-                .filter(|(distance, _)| *distance <= 1 + name.len() / 3)
-                .min_by_key(|(distance, _)| *distance);
-            let hint = match nearest {
-                Some((_, option)) => format!("did you mean {option}?"),
-                None => format!("the options are: {}", options.join(", ")),
-            };
+            let hint = hint(name, options);
             let text = format!("there is no option {}; {hint}", join(&self.path, key));
             self.source.problem(self.line(key, item), text);
         }

@@ -22,12 +22,11 @@ use crate::fleet;
 use crate::interface::admin::call::Call;
 use crate::interface::admin::client::{AdminClient, ClientError};
 use crate::interface::admin::cluster::{ClusterCall, TokenRow};
-use crate::interface::admin::customers::{CustomerCall, CustomerRow};
-use crate::interface::admin::domains::{
-    DomainCall, DomainOptions, DomainSet, NewDomain, RecipientFile,
-};
+use crate::interface::admin::customers::{CustomerArgs, CustomerCall, CustomerValues};
+use crate::interface::admin::domains::{DomainArgs, DomainCall, DomainValues};
+use crate::interface::admin::own::Own;
 use crate::interface::admin::protocol::{ApiError, CallOptions, Changed, ErrorKind};
-use crate::interface::admin::settings::SettingsCall;
+use crate::interface::admin::settings::{SettingRow, SettingsCall};
 use fleet_file::{CustomerServer, FleetFile, NodeEntry};
 
 /// Maximum time until a node answers on its admin socket.
@@ -179,7 +178,7 @@ async fn wait_until_it_answers(entry: &NodeEntry, child: &mut Child) -> anyhow::
     let admin = AdminClient::new(Some(entry.admin.clone()), CallOptions::default())?;
     let log = entry.data.with_file_name("node.log");
     loop {
-        match admin.call_async::<Vec<CustomerRow>>(&Call::Customer(CustomerCall::List)).await {
+        match admin.call_async::<Vec<SettingRow>>(&Call::Settings(SettingsCall::List)).await {
             Ok(_) => return Ok(()),
             // The pipe is broken: if the node is exiting, its own error has the reason.
             Err(ClientError::Connect { .. } | ClientError::Response(_)) => {}
@@ -225,19 +224,19 @@ async fn wait_until_all_vote(entry: &NodeEntry, nodes: usize) -> anyhow::Result<
 /// Create customer `demo` with `example.test`, whose mail goes to the simulated server.
 async fn set_up_demo(entry: &NodeEntry, smtp: &str) -> anyhow::Result<()> {
     let admin = AdminClient::new(Some(entry.admin.clone()), CallOptions::default())?;
-    let customer = Call::Customer(CustomerCall::Add {
-        id: DEMO_CUSTOMER.to_owned(),
+    let values = CustomerValues {
         name: Some("Demo".to_owned()),
-        contacts: vec![format!("ops@{DEMO_DOMAIN}")],
-    });
+        contacts: Some(vec![format!("ops@{DEMO_DOMAIN}")]),
+        ..CustomerValues::default()
+    };
+    let customer = CustomerArgs { id: DEMO_CUSTOMER.to_owned(), values, version: None };
+    let customer = Call::Customer(CustomerCall::Add(customer));
     unless_there(retry(|| admin.call_async::<Changed>(&customer)).await)?;
-    let (name, route) = (DEMO_DOMAIN.to_owned(), Some(smtp.to_owned()));
-    let options = DomainOptions { route, ..DomainOptions::default() };
-    let new = DomainOptions { customer: Some(DEMO_CUSTOMER.to_owned()), ..options.clone() };
-    let add = Call::Domain(DomainCall::Add {
-        domain: NewDomain { name: name.clone(), options: new },
-        recipients: RecipientFile::default(),
-    });
+    let values = DomainValues { route: Own::given(smtp.to_owned()), ..DomainValues::default() };
+    let routed = DomainArgs { name: DEMO_DOMAIN.to_owned(), values, ..DomainArgs::default() };
+    let mut new = routed.clone();
+    new.values.customer = Own::given(DEMO_CUSTOMER.to_owned());
+    let add = Call::Domain(DomainCall::Add(new.into()));
     unless_there(retry(|| admin.call_async::<Changed>(&add)).await)?;
     for (name, address) in [("console.url", &entry.console), ("site.url", &entry.http)] {
         let value = Some(format!("http://{address}"));
@@ -245,7 +244,7 @@ async fn set_up_demo(entry: &NodeEntry, smtp: &str) -> anyhow::Result<()> {
         retry(|| admin.call_async::<Changed>(&set)).await?;
     }
     // The simulated server may have a new port. Other changes by the user are kept.
-    let set = Call::Domain(DomainCall::Set(DomainSet { name, options, ..DomainSet::default() }));
+    let set = Call::Domain(DomainCall::Set(routed.into()));
     retry(|| admin.call_async::<Changed>(&set)).await?;
     Ok(())
 }

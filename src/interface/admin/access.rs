@@ -11,7 +11,7 @@ use super::blacklist::BlacklistCall;
 use super::call::Call;
 use super::cluster::ClusterCall;
 use super::customers::CustomerCall;
-use super::domains::{DomainCall, rows_of_customer};
+use super::domains::{DomainCall, DomainFilter};
 use super::hosts::HostCall;
 use super::migrations::MigrationCall;
 use super::names::{CertificateCall, NameCall};
@@ -41,10 +41,10 @@ pub fn needed(call: &Call) -> Permission {
     use Permission::{Admin, Read, Socket, Support};
     match call {
         Call::Customer(call) => match call {
-            CustomerCall::List | CustomerCall::Show { .. } => Read,
+            CustomerCall::List(_) | CustomerCall::Show { .. } => Read,
             CustomerCall::Link { .. } => Support,
-            CustomerCall::Add { .. }
-            | CustomerCall::Set { .. }
+            CustomerCall::Add(_)
+            | CustomerCall::Set(_)
             | CustomerCall::Suspend { .. }
             | CustomerCall::Resume { .. }
             | CustomerCall::Remove { .. } => Admin,
@@ -94,6 +94,8 @@ pub fn needed(call: &Call) -> Permission {
             SettingsCall::Set { name, .. } => setting(name),
         },
         Call::Forget(_) => Admin,
+        // A file can have any setting.
+        Call::Desired(_) => Socket,
         Call::Operator(call) => match call {
             OperatorCall::List => Admin,
             OperatorCall::Add { .. } | OperatorCall::Remove { .. } => Socket,
@@ -151,9 +153,9 @@ fn name(call: &NameCall) -> Permission {
 
 fn domain(call: &DomainCall) -> Permission {
     match call {
-        DomainCall::List | DomainCall::Show { .. } | DomainCall::Onboarding { test: None, .. } => {
-            Permission::Read
-        }
+        DomainCall::List(_)
+        | DomainCall::Show { .. }
+        | DomainCall::Onboarding { test: None, .. } => Permission::Read,
         DomainCall::Recipients { add, remove, entries: None, .. }
             if add.is_empty() && remove.is_empty() =>
         {
@@ -164,11 +166,7 @@ fn domain(call: &DomainCall) -> Permission {
         DomainCall::Recipients { .. }
         | DomainCall::Maintenance { .. }
         | DomainCall::Onboarding { .. } => Permission::Support,
-        DomainCall::Add { .. }
-        | DomainCall::Set(_)
-        | DomainCall::Remove { .. }
-        | DomainCall::Import { .. }
-        | DomainCall::Commit { .. } => Permission::Admin,
+        DomainCall::Add(_) | DomainCall::Set(_) | DomainCall::Remove { .. } => Permission::Admin,
     }
 }
 
@@ -219,8 +217,9 @@ async fn answer_to_customer(
         Call::Trace(call) => {
             return to_json(&trace::search(&admin.trace, call, Some(customer)).await?);
         }
-        Call::Domain(DomainCall::List) => {
-            return to_json(&rows_of_customer(admin, customer, usize::MAX));
+        Call::Domain(DomainCall::List(filter)) => {
+            let own = DomainFilter { customer: Some(customer.to_owned()), ..filter.clone() };
+            return admin.answer(Call::Domain(DomainCall::List(own)), options).await;
         }
         Call::Customer(CustomerCall::Show { id }) => id == customer,
         Call::Domain(

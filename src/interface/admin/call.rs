@@ -17,6 +17,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 use super::blacklist::BlacklistCall;
 use super::cluster::ClusterCall;
 use super::customers::CustomerCall;
+use super::desired::DesiredCall;
 use super::domains::DomainCall;
 use super::explain::ExplainCall;
 use super::forget::ForgetCall;
@@ -81,6 +82,9 @@ pub enum Call {
     /// The fleet. The command line adds commands for a stopped node.
     #[command(skip)]
     Cluster(ClusterCall),
+    /// The calls that `export` and `apply` make.
+    #[command(skip)]
+    Desired(DesiredCall),
 }
 
 /// A call as it is posted: `customer_add` is short for the call `customer` with the verb `add`.

@@ -1,15 +1,17 @@
 //! Calls about customers.
 
-use clap::Subcommand;
+use clap::{Args, Subcommand};
 use mxfleet_cluster::{Customer, CustomerCommand, CustomerStatus, State};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::answer::answers;
 use super::names::canonical;
+use super::page::Page;
 use super::protocol::{ApiError, CallOptions, Changed};
+use super::steps::{Fault, Plan, ROW, Step, checked};
 use super::time::render;
-use super::{Admin, Answer, with_contact_warning};
+use super::{Admin, Answer, run_blocking, with_contact_warning};
 use crate::base::system::clock::wall_ms;
 use crate::service::customers::portal::{PortalError, path, url};
 
@@ -19,37 +21,17 @@ use crate::service::customers::portal::{PortalError, path, url};
 pub enum CustomerCall {
     /// Add a customer
     #[command(after_help = "Example: mxfleet customer add acme --contact ops@acme.test")]
-    Add {
-        /// Permanent ID: lowercase letters, digits and hyphens
-        id: String,
-        /// Address that receives mail about the service; may be repeated
-        #[arg(long = "contact", value_name = "ADDRESS", required = true)]
-        contacts: Vec<String>,
-        /// Name of the customer in emails and on pages; by default the ID
-        #[arg(long)]
-        name: Option<String>,
-    },
-    /// List all customers
-    List,
+    #[command(mut_arg("contacts", |arg| arg.required(true)))]
+    Add(CustomerArgs),
+    /// List customers
+    List(CustomerFilter),
     /// Show one customer
     Show {
         /// ID of the customer
         id: String,
     },
     /// Change a customer's name, contacts or MX names
-    Set {
-        /// ID of the customer
-        id: String,
-        /// New name of the customer in emails and on pages
-        #[arg(long)]
-        name: Option<String>,
-        /// Contact address; may be repeated. Replaces all contacts
-        #[arg(long = "contact", value_name = "ADDRESS")]
-        contacts: Option<Vec<String>>,
-        /// MX names for the customer's MX records, in order of preference
-        #[arg(long, value_name = "NAME,...", value_delimiter = ',')]
-        names: Option<Vec<String>>,
-    },
+    Set(CustomerArgs),
     /// Reject new mail for the customer's domains temporarily (450). Queued mail is still delivered
     Suspend {
         /// ID of the customer
@@ -78,7 +60,66 @@ pub enum CustomerCall {
     },
 }
 
-/// A customer.
+/// A customer to add or to change.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema, Args)]
+pub struct CustomerArgs {
+    /// Permanent ID of the customer: lowercase letters, digits and hyphens
+    pub id: String,
+    /// Its new values.
+    #[command(flatten)]
+    #[serde(flatten)]
+    pub values: CustomerValues,
+    /// Ignored, so that the answer of `show` can be sent back
+    #[arg(skip)]
+    pub version: Option<u64>,
+}
+
+/// Values of a customer. One that is absent stays as it is.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema, Args)]
+pub struct CustomerValues {
+    /// Name of the customer in emails and on pages; by default the ID
+    #[arg(long)]
+    pub name: Option<String>,
+    /// Address that receives mail about the service; may be repeated. Replaces all contacts
+    #[arg(long = "contact", value_name = "ADDRESS")]
+    pub contacts: Option<Vec<String>>,
+    /// Whether mail is accepted for its domains
+    #[arg(skip)]
+    pub status: Option<CustomerStatus>,
+    /// MX names for the customer's MX records, in order of preference; by default the fleet chooses
+    #[arg(long, value_name = "NAME,...", value_delimiter = ',')]
+    pub names: Option<Vec<String>>,
+}
+
+impl CustomerValues {
+    /// The names of the fields, in the order in which people see them.
+    pub const FIELDS: &[&str] = &["name", "contacts", "status", "names"];
+
+    /// The values that differ from their defaults. MX names are left out: the fleet changes them
+    /// in migrations, which an older file must not undo.
+    pub(super) fn of(Customer { id, name, contacts, status }: &Customer) -> Self {
+        Self {
+            name: (name != id).then(|| name.clone()),
+            contacts: (!contacts.is_empty()).then(|| contacts.clone()),
+            status: Some(*status).filter(|status| *status != CustomerStatus::default()),
+            names: None,
+        }
+    }
+}
+
+/// Which customers are listed.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema, Args)]
+pub struct CustomerFilter {
+    /// Only customers whose ID or name contains this text
+    #[arg(long, value_name = "TEXT")]
+    pub contains: Option<String>,
+    /// The part of the list.
+    #[command(flatten)]
+    #[serde(flatten)]
+    pub page: Page,
+}
+
+/// A customer. It can be sent back to `customer/set`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct CustomerRow {
     /// Its ID.
@@ -107,9 +148,9 @@ pub struct LinkRow {
 
 answers! {
     CustomerCall(admin: &Admin, options: &CallOptions);
-    List => Vec<CustomerRow> = {
+    List(filter) => Vec<CustomerRow> = {
         let state = admin.view();
-        state.customers().iter().map(|row| customer_row(&state, row)).collect()
+        run_blocking(move || list(&state, &filter)).await??
     };
     Show { id } => CustomerRow = {
         let state = admin.view();
@@ -117,23 +158,17 @@ answers! {
         row.ok_or_else(|| ApiError::no_such("customer", &id, "customer list"))?
     };
     Link { id } => LinkRow = link(admin, id, options).await?;
-    Add { id, name, contacts } => Changed = {
-        let (name, status) = (name.unwrap_or_else(|| id.clone()), CustomerStatus::Active);
-        let add = CustomerCommand::Add(Customer { id: id.clone(), name, contacts, status });
-        with_contact_warning(admin, &id, admin.change(add, options).await?)
+    Add(CustomerArgs { id, values, .. }) => Changed = {
+        let state = admin.view();
+        let steps = checked(&state, plan_new(&id, &values), options)?;
+        let added = admin.take_steps(steps, state.customers().version(&id), options).await?;
+        with_contact_warning(admin, &id, added)
     };
-    Set { id, name, contacts, names: None } => Changed = {
-        let has_contacts = contacts.is_some();
-        let set = CustomerCommand::Set { id: id.clone(), name, contacts };
-        let changed = admin.change(set, options).await?;
-        if has_contacts { with_contact_warning(admin, &id, changed) } else { changed }
-    };
-    Set { id, name, contacts, names: Some(names) } => Changed = {
-        let names = names.iter().map(|name| canonical(name)).collect::<Result<_, _>>()?;
-        let is_more = name.is_some() || contacts.is_some();
-        let set = CustomerCommand::Set { id: id.clone(), name, contacts };
-        let assigned = admin.change(CustomerCommand::AssignNames { id, names }, options).await?;
-        if is_more { admin.change(set, &options.next()).await? } else { assigned }
+    Set(CustomerArgs { id, values, .. }) => Changed = {
+        let state = admin.current().await?;
+        let steps = checked(&state, plan_change(&state, &id, &values), options)?;
+        let changed = admin.take_steps(steps, state.customers().version(&id), options).await?;
+        if values.contacts.is_some() { with_contact_warning(admin, &id, changed) } else { changed }
     };
     Suspend { id } => Changed = {
         let status = CustomerStatus::Suspended;
@@ -146,7 +181,53 @@ answers! {
     Remove { id } => Changed = admin.change(CustomerCommand::Remove { id }, options).await?;
 }
 
-fn customer_row(state: &State, customer: &Customer) -> CustomerRow {
+/// The steps that add a customer.
+pub(super) fn plan_new(id: &str, values: &CustomerValues) -> Plan {
+    let add = CustomerCommand::Add(Customer {
+        id: id.to_owned(),
+        name: values.name.clone().unwrap_or_else(|| id.to_owned()),
+        contacts: values.contacts.clone().unwrap_or_default(),
+        status: values.status.unwrap_or_default(),
+    });
+    let names = values.names.as_deref().filter(|names| !names.is_empty());
+    let names = names.map(|names| assign(id, names)).transpose()?;
+    Ok([Step::new(ROW, add)].into_iter().chain(names.map(|set| Step::new("names", set))).collect())
+}
+
+/// The steps that change a customer.
+pub(super) fn plan_change(state: &State, id: &str, values: &CustomerValues) -> Plan {
+    state.customers().require(id).map_err(|refusal| vec![Fault::new(ROW, refusal)])?;
+    let CustomerValues { name, contacts, status, names } = values.clone();
+    // Setting contacts ends the customer's login links, so the same ones are left out.
+    let set = |name, contacts| CustomerCommand::Set { id: id.to_owned(), name, contacts };
+    let contacts = contacts.filter(|new| !state.is_in_effect(&set(None, Some(new.clone())).into()));
+    let commands = [
+        (ROW, Some(set(name, contacts))),
+        ("status", status.map(|status| CustomerCommand::SetStatus { id: id.to_owned(), status })),
+        ("names", names.map(|names| assign(id, &names)).transpose()?),
+    ];
+    Ok(commands
+        .into_iter()
+        .filter_map(|(field, set)| Step::if_needed(state, field, set?))
+        .collect())
+}
+
+fn assign(id: &str, names: &[String]) -> Result<CustomerCommand, Vec<Fault>> {
+    let names = names.iter().map(|name| canonical(name)).collect::<Result<_, _>>();
+    let names = names.map_err(|error| vec![Fault::new("names", error)])?;
+    Ok(CustomerCommand::AssignNames { id: id.to_owned(), names })
+}
+
+fn list(state: &State, filter: &CustomerFilter) -> Answer<Vec<CustomerRow>> {
+    let part = filter.contains.as_deref().unwrap_or_default().to_lowercase();
+    let is_wanted =
+        |row: &Customer| row.id.contains(&part) || row.name.to_lowercase().contains(&part);
+    let find = |after: &str, count| state.customers().page(after, count, is_wanted).collect();
+    let rows: Vec<&Customer> = filter.page.rows(find)?;
+    Ok(rows.into_iter().map(|row| customer_row(state, row)).collect())
+}
+
+pub(super) fn customer_row(state: &State, customer: &Customer) -> CustomerRow {
     CustomerRow {
         id: customer.id.clone(),
         name: customer.name.clone(),

@@ -12,8 +12,8 @@ use super::queue::fleet::Hosts;
 use super::top::FleetLoad;
 use super::trace::FleetTrace;
 use super::{
-    Admin, blacklist, cluster, customers, domains, explain, forget, hosts, migrations, names,
-    notices, operators, probe, queue, settings, top, trace,
+    Admin, blacklist, cluster, customers, desired, domains, explain, forget, hosts, migrations,
+    names, notices, operators, probe, queue, settings, top, trace,
 };
 
 answers! {
@@ -25,6 +25,7 @@ answers! {
     ..Blacklist(call) => blacklist::answers(call, admin, options);
     ..Cluster(call) => cluster(call, admin, options);
     ..Customer(call) => customers(call, admin, options);
+    ..Desired(call) => desired(call, admin, options);
     ..Domain(call) => domains(call, admin, options);
     ..Explain(call) => explain(call, admin);
     ..Host(call) => hosts(call, admin, options);
@@ -48,12 +49,11 @@ pub(in crate::interface) fn check_answer_type<T: 'static>(call: &Call) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::interface::admin::customers::CustomerCall;
 
     #[test]
     #[cfg(debug_assertions)]
-    #[should_panic(expected = "the answer to Customer(List) is not")]
+    #[should_panic(expected = "the answer to Top is not")]
     fn a_client_that_expects_another_type_fails_even_if_the_json_would_fit() {
-        check_answer_type::<serde_json::Value>(&Call::Customer(CustomerCall::List));
+        check_answer_type::<serde_json::Value>(&Call::Top);
     }
 }

@@ -12,6 +12,7 @@ pub mod call;
 pub mod client;
 pub mod cluster;
 pub mod customers;
+pub mod desired;
 pub(super) mod dispatch;
 pub mod domains;
 pub mod explain;
@@ -21,16 +22,20 @@ pub mod migrations;
 pub mod names;
 pub mod notices;
 pub mod operators;
+pub mod own;
+pub mod page;
 pub mod probe;
 pub mod protocol;
 pub mod queue;
 pub(crate) mod server;
 pub mod settings;
+mod steps;
 mod time;
 pub mod top;
 pub mod trace;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use mxfleet_cluster::{AgreedTime, Cluster, Command, Request, State, random_id};
@@ -58,6 +63,9 @@ use crate::service::incidents;
 use crate::service::mx::Surveyor;
 use crate::service::probe::Probes;
 use crate::service::retention::Retention;
+
+/// How long a call waits for the newest state. An election takes less.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(4800);
 
 /// The parts of a node that admin calls use.
 pub struct Admin {
@@ -94,6 +102,8 @@ pub struct Admin {
     pub probes: Probes,
     /// Erases records about people on every node.
     pub retention: QueryAll<Retention>,
+    /// The copies of the state that `export` and `apply` work on.
+    pub drafts: desired::Drafts,
 }
 
 impl Admin {
@@ -107,6 +117,16 @@ impl Admin {
         self.cluster.view()
     }
 
+    /// The state with everything that was committed before this call, also through other hosts.
+    async fn current(&self) -> Answer<Arc<State>> {
+        match self.cluster.catch_up(CATCH_UP_TIMEOUT).await {
+            true => Ok(self.view()),
+            false => Err(ApiError::unavailable(
+                "no quorum of the fleet can be reached, or this host is behind it; nothing was changed",
+            )),
+        }
+    }
+
     fn now(&self) -> AgreedTime {
         self.cluster.clock(wall_ms()).agreed()
     }
@@ -117,7 +137,11 @@ impl Admin {
         command: impl Into<Command>,
         options: &CallOptions,
     ) -> Result<u64, ApiError> {
-        Ok(self.cluster.propose(request(command.into(), options)).await??)
+        let request = request(command.into(), options);
+        if self.view().is_needless(&request) && self.current().await?.is_needless(&request) {
+            return Ok(0);
+        }
+        Ok(self.cluster.propose(request).await??)
     }
 
     /// Change the replicated state as the only effect of a call.

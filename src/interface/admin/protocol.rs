@@ -9,9 +9,9 @@ use serde::{Deserialize, Serialize};
 
 /// Path of the admin API on the admin socket.
 pub const CALL_PATH: &str = "/api/v1/admin/call";
-/// Largest request and response: a list of 100,000 domains fits.
+/// Largest request and response: the longest recipient list fits.
 pub const BODY_BYTES_MAX: usize = 64 * 1024 * 1024;
-/// The header that carries [`CallOptions::request_id`], in hexadecimal.
+/// The header that carries [`CallOptions::request_id`] on the admin socket, in hexadecimal.
 pub const REQUEST_ID_HEADER: &str = "x-request-id";
 /// The header that carries [`CallOptions::expected_version`].
 pub const EXPECTED_VERSION_HEADER: &str = "x-expected-version";
@@ -40,6 +40,7 @@ impl CallOptions {
 
 /// A row with the host that has it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "{T}OnHost")]
 pub struct OnHost<T> {
     /// The host's name.
     pub host: String,

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use axum::extract::{ConnectInfo, DefaultBodyLimit, State};
-use axum::http::header::RETRY_AFTER;
+use axum::http::header::{RETRY_AFTER, WWW_AUTHENTICATE};
 use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::post;
@@ -70,7 +70,10 @@ async fn answer(
 }
 
 async fn run(admin: &Admin, caller: Caller, headers: &HeaderMap, call: Call) -> Answer<Value> {
-    let options = options(headers)?;
+    let id = headers.get(REQUEST_ID_HEADER).and_then(|value| value.to_str().ok());
+    let id = id.map(|text| u128::from_str_radix(text, 16)).transpose();
+    let id = id.map_err(|_| ApiError::invalid("a request ID is a hexadecimal number"))?;
+    let options = options(headers, id)?;
     let actor = caller.at(&admin.node, &options.actor);
     options.numbered(actor, |options| async move { admin.answer(call, &options).await }).await
 }
@@ -85,6 +88,10 @@ pub(crate) fn respond(answer: Answer<Value>) -> Response {
     let mut response = (status, Json(error)).into_response();
     if status == StatusCode::SERVICE_UNAVAILABLE {
         response.headers_mut().insert(RETRY_AFTER, RETRY_AFTER_SECONDS);
+    }
+    if status == StatusCode::UNAUTHORIZED {
+        // RFC 9110 section 15.5.2.
+        response.headers_mut().insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
     }
     response
 }
@@ -111,15 +118,15 @@ impl CallOptions {
 }
 
 /// The options in the headers of a call.
-pub(crate) fn options(headers: &HeaderMap) -> Result<CallOptions, ApiError> {
+pub(crate) fn options(
+    headers: &HeaderMap,
+    request_id: Option<u128>,
+) -> Result<CallOptions, ApiError> {
     let read = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
-    let request_id = read(REQUEST_ID_HEADER).map(|text| u128::from_str_radix(text, 16));
     let expected_version = read(EXPECTED_VERSION_HEADER).map(str::parse);
     Ok(CallOptions {
         actor: read(ACTOR_HEADER).unwrap_or_default().to_owned(),
-        request_id: request_id
-            .transpose()
-            .map_err(|_| ApiError::invalid("a request ID is a hexadecimal number"))?,
+        request_id,
         expected_version: expected_version
             .transpose()
             .map_err(|_| ApiError::invalid("a version is a whole number"))?,

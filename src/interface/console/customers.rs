@@ -16,8 +16,10 @@ use tokio::time::timeout;
 use super::session::Session;
 use super::{Console, Shown, page};
 use crate::interface::admin::call::Call;
-use crate::interface::admin::customers::{CustomerCall, CustomerRow, LinkRow};
+use crate::interface::admin::customers::{CustomerCall, CustomerFilter, CustomerRow, LinkRow};
 use crate::interface::admin::domains::{DomainRow, rows_of_customer};
+use crate::interface::admin::own::own;
+use crate::interface::admin::page::Page;
 use crate::interface::admin::protocol::word;
 use crate::interface::admin::trace::{FleetTrace, TraceCall};
 use crate::interface::site::layout::{Level, mark, query_value, time};
@@ -50,10 +52,9 @@ async fn list(session: Session, Query(Wanted { find }): Query<Wanted>) -> Shown 
     if let Some(domain) = view.domains().get(domain_of(&find)).or(view.domains().get(&find)) {
         return Ok(Redirect::to(&format!("/customers/{}", domain.customer)).into_response());
     }
-    let customers: Vec<CustomerRow> = session.call(Call::Customer(CustomerCall::List)).await?;
-    let is_wanted =
-        |row: &&CustomerRow| row.id.contains(&find) || row.name.to_lowercase().contains(&find);
-    let found: Vec<_> = customers.iter().filter(is_wanted).collect();
+    let first = Page { after: None, limit: Some(SHOWN_MAX + 1) };
+    let list = CustomerCall::List(CustomerFilter { contains: Some(find.clone()), page: first });
+    let found: Vec<CustomerRow> = session.call(Call::Customer(list)).await?;
     let content = html! {
         h1 { "Customers" }
         form action="/customers" method="get" {
@@ -74,7 +75,7 @@ async fn list(session: Session, Query(Wanted { find }): Query<Wanted>) -> Shown 
                 }
             }
         }
-        @if found.len() > SHOWN_MAX { p .aside { "And " (found.len() - SHOWN_MAX) " more." } }
+        @if found.len() > SHOWN_MAX { p .aside { "There are more. Search to find them." } }
     };
     Ok(page(&session, "Customers", "/customers", &content))
 }
@@ -140,14 +141,16 @@ fn domain_row(domain: &DomainRow, delivered: Option<&FleetTrace>) -> Markup {
             h3 { (domain.name) }
             span { a href={ "/?to=" (query_value(&domain.name)) } { "Mail" } }
         }
-        p .facts { span { "delivered to " code { (domain.route) } } }
-        @if let Some(incident) = &domain.incident {
+        @if let Some(route) = own(&domain.values.route) {
+            p .facts { span { "delivered to " code { (route) } } }
+        }
+        @if let Some(incident) = &domain.observed.incident {
             p {
                 (mark(Level::Issue)) " Its server has had a problem since " (incident.since) " ("
                 (word(incident.problem)) "): " (incident.reply)
             }
         }
-        @if let Some(window) = &domain.maintenance {
+        @if let Some(window) = &domain.observed.maintenance {
             p { (mark(Level::Planned)) " Maintenance from " (window.starts) " to " (window.ends) }
         }
         @match (delivered, last) {

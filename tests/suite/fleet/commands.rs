@@ -1,16 +1,10 @@
-//! Changes of the replicated state: retries, conflicts, imports and the audit log.
+//! Changes of the replicated state: retries, conflicts and the audit log.
 
-use std::fmt::Write as _;
-use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use crate::support::fleet::{Fleet, assert_fails};
-use crate::support::node::{Node, PROGRAM};
+use crate::support::node::Node;
 use crate::support::{SOON, eventually};
-
-const ROWS: usize = 5000;
-/// They need several log entries.
-const SOME_ROWS: usize = 1500;
 
 fn add<'a>(id: &'a str, name: &'a str) -> [&'a str; 7] {
     ["customer", "add", id, "--contact", "ops@acme.test", "--name", name]
@@ -99,94 +93,6 @@ fn a_setting_takes_effect_on_every_node_within_a_second() {
     fleet.nodes[2].admin(&["settings", "set", "queue.lifetime"]);
     let default = fleet.nodes[2].json(&["settings", "get", "queue.lifetime"])["default"].clone();
     eventually("the default everywhere", SOON, || fleet.nodes.iter().all(|n| value(n) == default));
-}
-
-/// A CSV file with this number of domains of customer `acme`; the last row belongs to `last`.
-fn csv(node: &Node, rows: usize, last: &str) -> String {
-    let mut text = "name,customer,route\n".to_owned();
-    for row in 1..rows {
-        writeln!(text, "d{row}.acme.test,acme,mail{}.acme.test:25", row % 10).unwrap();
-    }
-    writeln!(text, "last.acme.test,{last},mx").unwrap();
-    let file = node.folder().join(format!("{last}.csv"));
-    std::fs::write(&file, text).unwrap();
-    file.display().to_string()
-}
-
-#[test]
-fn an_import_of_many_domains_is_atomic_and_repeatable() {
-    let mut fleet = Fleet::start(3);
-    let count = |node: &Node| node.json(&["domain", "list"]).as_array().unwrap().len();
-    fleet.nodes[0].admin(&add("acme", "Acme"));
-
-    let file = csv(&fleet.nodes[1], SOME_ROWS, "nobody");
-    assert_fails(&fleet.nodes[1].try_admin(&["domain", "import", &file]), "nobody");
-    fleet.await_same_state();
-    assert_eq!(fleet.nodes.iter().map(count).collect::<Vec<_>>(), [0, 0, 0]);
-
-    let file = csv(&fleet.nodes[1], ROWS, "acme");
-    let begun = Instant::now();
-    let changed = fleet.nodes[1].json(&["domain", "import", &file]);
-    println!("{ROWS} rows imported in {:?}", begun.elapsed());
-    assert_eq!(changed["changed"], ROWS);
-    fleet.await_same_state();
-    assert_eq!(count(&fleet.nodes[2]), ROWS);
-    let answer = fleet.nodes[0].json(&["explain", "rcpt", "user@d777.acme.test"]);
-    assert_eq!(answer["accepted"], true, "{answer}");
-
-    let changed = fleet.nodes[2].json(&["domain", "import", &file]);
-    assert_eq!(changed["changed"], 0, "the state matches the file");
-
-    let wrong = fleet.nodes[0].folder().join("wrong.csv");
-    std::fs::write(&wrong, "name,customer,route\nok.test,acme,mx\nbad.test,acme,:0:\n").unwrap();
-    let done = fleet.nodes[0].try_admin(&["domain", "import", wrong.to_str().unwrap()]);
-    assert_fails(&done, "bad.test");
-    assert_eq!(count(&fleet.nodes[0]), ROWS);
-}
-
-#[test]
-fn an_interrupted_import_resumes_with_its_request_id() {
-    let mut fleet = Fleet::start(3);
-    let count = |node: &Node| node.json(&["domain", "list"]).as_array().unwrap().len();
-    fleet.nodes[0].admin(&add("acme", "Acme"));
-    let rows = 6 * SOME_ROWS;
-    let file = csv(&fleet.nodes[0], rows, "acme");
-    let socket = fleet.nodes[0].socket();
-    let import = ["--request-id", "1abc", "domain", "import", &file];
-    let mut broken_off = Command::new(PROGRAM)
-        .arg("--admin")
-        .arg(&socket)
-        .args(import)
-        .stderr(Stdio::null())
-        .spawn()
-        .unwrap();
-    std::thread::sleep(Duration::from_millis(200)); // somewhere in the middle
-    broken_off.kill().unwrap();
-    broken_off.wait().unwrap();
-    let there = count(&fleet.nodes[0]);
-    assert!(there == 0 || there == rows, "{there}: all or none");
-    for node in [1, 0, 2] {
-        assert_eq!(fleet.nodes[node].json(&import)["changed"], rows, "the same answer");
-    }
-    fleet.await_same_state();
-    assert_eq!(fleet.nodes.iter().map(count).collect::<Vec<_>>(), [rows; 3]);
-}
-
-#[test]
-fn an_import_shows_its_progress_on_a_terminal_only() {
-    let node = Node::start();
-    node.admin(&add("acme", "Acme"));
-    let file = csv(&node, SOME_ROWS, "acme");
-    let progress = format!("{SOME_ROWS} of {SOME_ROWS} domains sent (100%)");
-    let socket = node.socket();
-    let command = format!("{PROGRAM} --admin {} domain import {file}", socket.display());
-    let terminal = Command::new("script").args(["-qec", &command, "/dev/null"]).output().unwrap();
-    let shown = String::from_utf8_lossy(&terminal.stdout).into_owned();
-    assert!(shown.contains(&progress), "{shown}");
-    assert!(shown.contains(&format!("{SOME_ROWS} domains read, {SOME_ROWS} changed")), "{shown}");
-    let again = node.try_admin(&["domain", "import", &file]);
-    let printed = String::from_utf8_lossy(&again.stderr).into_owned();
-    assert_eq!(printed, format!("{SOME_ROWS} domains read, 0 changed\n"));
 }
 
 #[test]

@@ -142,24 +142,6 @@ fn customers_settings_and_queue_ids_are_checked() {
 }
 
 #[test]
-fn an_import_with_one_bad_row_changes_nothing() {
-    let node = Node::start();
-    node.admin(&["customer", "add", "acme", "--contact", "ops@acme.test"]);
-    let file = node.folder().join("domains.csv");
-    let import = ["domain", "import", file.to_str().unwrap()];
-    let good = "name,customer,route\na.test,acme,mail.acme.test:25\nb.test,acme,mx\n";
-    std::fs::write(&file, format!("{good}c.test,nobody,mx\nd.test,who,mx\n")).unwrap();
-    let both =
-        "line 4: c.test: there is no customer nobody\nline 5: d.test: there is no customer who";
-    assert_refused(&node, &[(&import, 1, both)]);
-    std::fs::write(&file, format!("{good}c.test,acme\n")).unwrap();
-    assert_refused(&node, &[(&import, 1, "nothing was changed")]);
-    std::fs::write(&file, good).unwrap();
-    assert_eq!(node.json(&import)["changed"], 2);
-    assert_eq!(node.json(&import)["changed"], 0);
-}
-
-#[test]
 fn exempting_or_freezing_nothing_is_rejected() {
     let node = Node::start();
     node.serve("acme.test", "127.0.0.1:9");

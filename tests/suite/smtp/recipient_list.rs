@@ -24,7 +24,7 @@ fn answer(node: &Node, to: &str) -> String {
 }
 
 fn list(node: &Node) -> Value {
-    node.json(&["domain", "show", "acme.test"])["recipients"].clone()
+    node.json(&["domain", "show", "acme.test"])["recipient_list"].clone()
 }
 
 #[test]

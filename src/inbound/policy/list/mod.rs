@@ -113,10 +113,18 @@ pub fn parse(domain: &str, lines: &[String]) -> Result<Parsed, ListError> {
 /// comment.
 pub fn entry(domain: &str, text: &str) -> Option<Result<String, String>> {
     let text = Some(text.trim()).filter(|text| !text.is_empty() && !text.starts_with('#'))?;
-    Some(read(domain, text).map_err(|why| match why {
+    Some(exact(domain, text))
+}
+
+/// The same for a text that is certainly an entry, even if it begins with `#`.
+pub fn exact(domain: &str, text: &str) -> Result<String, String> {
+    // A quoted local part may contain `@`.
+    let found =
+        if text.ends_with('"') { read(domain, &format!("{text}@")) } else { read(domain, text) };
+    found.map_err(|why| match why {
         NoEntry::OtherDomain => format!("{}: is not in {domain}", quoted(text)),
         NoEntry::Invalid(why) => format!("{}: {why}", quoted(text)),
-    }))
+    })
 }
 
 /// `@domain` is the pattern of Postfix for all recipients.

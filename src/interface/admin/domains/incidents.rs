@@ -2,7 +2,6 @@
 
 use mxfleet_cluster::{
     Cause, Incident, IncidentCommand, MaintenanceWindow, ProblemKind, WaitingChange,
-    parse_duration_ms,
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -55,14 +54,20 @@ impl MaintenanceRow {
     }
 }
 
-/// Announce maintenance. Without an end it is over, and the mail is delivered.
+/// Announce maintenance, or end it and deliver the mail.
 pub(super) async fn set_maintenance(
     admin: &Admin,
     domain: &str,
     starts_ms: Option<u64>,
     ends_ms: Option<u64>,
+    is_over: bool,
     options: &CallOptions,
 ) -> Answer<Changed> {
+    if is_over == ends_ms.is_some() || is_over && starts_ms.is_some() {
+        return Err(ApiError::invalid(
+            "set either `over`, or `ends_ms` and optionally `starts_ms`",
+        ));
+    }
     let starts_ms = starts_ms.unwrap_or_else(|| admin.now().ms());
     let window = ends_ms.map(|ends_ms| MaintenanceWindow { starts_ms, ends_ms });
     let change = WaitingChange::Maintenance(window);
@@ -74,19 +79,4 @@ pub(super) async fn set_maintenance(
         admin.portal.deliver_now(&row.customer).await;
     }
     Ok(changed)
-}
-
-/// Set the queue lifetime; 0 restores the fleet's setting.
-pub(super) async fn set_lifetime(
-    admin: &Admin,
-    domain: &str,
-    text: &str,
-    options: &CallOptions,
-) -> Answer<Changed> {
-    let Some(ms) = parse_duration_ms(text) else {
-        return Err(ApiError::invalid("--queue-lifetime is a duration such as 36h or 14d"));
-    };
-    let change = WaitingChange::Lifetime((ms != 0).then_some(ms));
-    let command = IncidentCommand::SetWaiting { domains: vec![domain.to_owned()], change };
-    admin.change(command, options).await
 }

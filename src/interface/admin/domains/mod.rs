@@ -1,31 +1,39 @@
 //! Calls about customers' domains.
 
-mod changes;
 mod incidents;
 mod onboarding;
 mod ownership;
+mod parse;
+mod plan;
 mod recipients;
 mod rows;
+mod values;
 
 use std::path::PathBuf;
 
-use clap::{Args, Subcommand, ValueEnum};
-use mxfleet_cluster::DomainCommand;
+use clap::{Args, Subcommand};
+use mxfleet_cluster::{DomainCommand, State};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub use self::incidents::{IncidentRow, MaintenanceRow};
 pub use self::onboarding::OnboardingRow;
 pub use self::ownership::OwnershipRow;
+pub(super) use self::plan::plan;
 pub use self::recipients::RecipientListRow;
 use self::rows::domain_row;
-pub use self::rows::{Blacklisting, DomainRow, RecipientCheck, WorkaroundRow, rows_of_customer};
+pub use self::rows::{DomainRow, Observed, WorkaroundRow, rows_of_customer};
+pub use self::values::{DEFAULTS, DomainValues};
 use super::answer::answers;
+use super::own::own;
+use super::page::Page;
 use super::protocol::{ApiError, CallOptions, Changed};
+use super::steps::checked;
 use super::time::parse;
-use super::{Admin, Answer, domain_name};
+use super::{Admin, Answer, domain_name, run_blocking, with_contact_warning};
 use crate::base::smtp::Destination;
 use crate::delivery::client::Hop;
+use crate::delivery::route::FleetIdentity;
 
 /// Calls about domains.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema, Subcommand)]
@@ -37,18 +45,9 @@ pub enum DomainCall {
     #[command(after_help = "Examples:\n  \
         mxfleet domain add acme.test --customer acme --route mail.acme.test:25\n  \
         mxfleet domain add acme.test --customer acme --route mx --tls require")]
-    Add {
-        /// The domain
-        #[command(flatten)]
-        #[serde(flatten)]
-        domain: NewDomain,
-        /// Its valid recipients
-        #[command(flatten)]
-        #[serde(flatten)]
-        recipients: RecipientFile,
-    },
-    /// List all domains
-    List,
+    Add(Box<DomainArgs>),
+    /// List domains
+    List(DomainFilter),
     /// Show one domain
     Show {
         /// The domain
@@ -58,7 +57,7 @@ pub enum DomainCall {
     #[command(after_help = "Examples:\n  \
         mxfleet domain set acme.test --recipients users.txt\n  \
         mxfleet domain set acme.test --verify callout")]
-    Set(DomainSet),
+    Set(Box<DomainArgs>),
     /// Schedule maintenance of a domain's servers: its mail stays queued, and no alerts are sent
     #[command(after_help = "Examples:\n  \
         mxfleet domain maintenance acme.test --ends 4h\n  \
@@ -133,139 +132,54 @@ pub enum DomainCall {
         #[serde(skip)]
         yes: bool,
     },
-    /// Add or change many domains from a CSV file
-    #[command(after_help = "The first line names the columns: name,customer,route and optionally \
-        tls,connections_max,blacklist,blacklist_threshold,blacklist_window,blacklist_hold,verify. \
-        A missing value sets the default, even if the domain exists and has another value. If a \
-        line has an error, nothing is changed.\n\n\
-        Example:\n  name,customer,route\n  acme.test,acme,mail.acme.test:25\n\n\
-        If the import is interrupted, repeat it with the --request-id that it printed.")]
-    Import {
-        /// The CSV file
-        #[serde(skip)]
-        file: PathBuf,
-        /// The file is sent in parts, which change nothing until they are committed. This is the
-        /// request ID of the commit, in hexadecimal.
-        #[arg(skip)]
-        import: String,
-        /// The number of this part, counted from 0.
-        #[arg(skip)]
-        part: u32,
-        /// The domains in this part.
-        #[arg(skip)]
-        domains: Vec<NewDomain>,
-    },
-    /// Apply all parts of an import, or none.
-    #[command(skip)]
-    Commit {
-        /// As in `Import`.
-        import: String,
-        /// The number of parts.
-        parts: u32,
-    },
 }
 
-/// A domain to add, or to change to these values.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
-pub struct NewDomain {
-    /// The domain
-    pub name: String,
-    /// Its values; customer and route are required.
-    #[command(flatten)]
-    #[serde(flatten)]
-    pub options: DomainOptions,
-}
-
-/// Changes to a domain.
+/// Which domains are listed.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema, Args)]
-pub struct DomainSet {
-    /// The domain
-    pub name: String,
-    /// New values.
+pub struct DomainFilter {
+    /// Only the domains of this customer
+    #[arg(long, value_name = "ID")]
+    pub customer: Option<String>,
+    /// Only domains whose name contains this text
+    #[arg(long, value_name = "TEXT")]
+    pub contains: Option<String>,
+    /// The part of the list.
     #[command(flatten)]
     #[serde(flatten)]
-    pub options: DomainOptions,
+    pub page: Page,
+}
+
+/// A domain to add or to change.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema, Args)]
+pub struct DomainArgs {
+    /// The domain
+    pub name: String,
+    /// Its new values.
+    #[command(flatten)]
+    #[serde(flatten)]
+    pub values: DomainValues,
+    /// Changes of its sender rules.
+    #[command(flatten)]
+    #[serde(flatten)]
+    pub senders: SenderChanges,
     /// A new recipient list.
     #[command(flatten)]
     #[serde(flatten)]
-    pub recipients: RecipientFile,
+    pub list: RecipientFile,
     /// Remove the recipient list, so that mail to any recipient is accepted again
     #[arg(long, conflicts_with = "recipients", help_heading = "Recipients")]
     #[serde(default)]
     pub no_recipients: bool,
-    /// Envelope sender of relayed mail
-    #[arg(long, value_name = "KIND")]
-    pub return_path: Option<ReturnPath>,
-    /// Keep undelivered mail for longer than the setting queue.lifetime; 0s restores it
-    #[arg(long, value_name = "DURATION")]
-    pub queue_lifetime: Option<String>,
+    /// Ignored, so that the answer of `show` can be sent back.
+    #[arg(skip)]
+    #[serde(flatten)]
+    pub observed: Observed,
 }
 
-/// Values of a domain. Absent ones keep their value, or have their default in a new domain.
+/// Changes of single sender rules. The others stay.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema, Args)]
 #[serde(default)]
-pub struct DomainOptions {
-    /// ID of the customer that owns the domain
-    #[arg(long)]
-    pub customer: Option<String>,
-    /// Customer's mail servers in order of preference, with `=` instead of `,` between servers of
-    /// equal preference; or `mx` if the fleet is the backup MX: the MX hosts preferred to it
-    #[arg(long, value_name = "HOST:PORT,...")]
-    pub route: Option<String>,
-    /// TLS to these servers: `opportunistic`, `require` (a valid certificate) or
-    /// `pinned:NAME[,NAME]` (a valid certificate for one of these names)
-    #[arg(long, value_name = "POLICY")]
-    pub tls: Option<String>,
-    /// Maximum number of connections from all hosts together to each of the domain's servers; 0
-    /// restores the setting delivery.connections_max
-    #[arg(long, value_name = "COUNT")]
-    pub connections_max: Option<u32>,
-    /// Whether its mail is copied to a second host before it is accepted: `off`, `prefer` or
-    /// `require`; `default` restores the setting spool.copies
-    #[arg(long, value_name = "RULE")]
-    pub copies: Option<String>,
-    /// SMTP extensions not to use, even if the servers announce them: `none`, or a comma-separated
-    /// list of `pipelining`, `dsn`, `size`, `8bitmime`, `smtputf8`, `starttls` and `ehlo`
-    #[arg(long, value_name = "LIST")]
-    pub without: Option<String>,
-    /// Send the address of the original client to the domain's servers with XCLIENT
-    #[arg(long, value_name = "ON|OFF", help_heading = "Servers that trust this fleet")]
-    pub xclient: Option<String>,
-    /// Send the address of the original client with the PROXY protocol, version 2
-    #[arg(long, value_name = "ON|OFF", help_heading = "Servers that trust this fleet")]
-    pub proxy_protocol: Option<String>,
-    /// Present the host's certificate in the TLS handshake
-    #[arg(long, value_name = "ON|OFF", help_heading = "Servers that trust this fleet")]
-    pub client_certificate: Option<String>,
-    /// Whether recipients are blacklisted when the domain's servers keep rejecting them
-    #[arg(long, value_name = "ON|OFF", help_heading = "Recipients")]
-    pub blacklist: Option<String>,
-    /// Rejections before a recipient is blacklisted; 0 restores the setting blacklist.threshold
-    #[arg(long, value_name = "COUNT", help_heading = "Recipients")]
-    pub blacklist_threshold: Option<u64>,
-    /// How long a rejection counts; 0s restores the setting blacklist.window
-    #[arg(long, value_name = "DURATION", help_heading = "Recipients")]
-    pub blacklist_window: Option<String>,
-    /// How long a recipient stays blacklisted; 0s restores the setting blacklist.hold
-    #[arg(long, value_name = "DURATION", help_heading = "Recipients")]
-    pub blacklist_hold: Option<String>,
-    /// `callout` asks the domain's servers whether a recipient exists before mail is accepted;
-    /// `off` does not
-    #[arg(long, value_name = "HOW", help_heading = "Recipients")]
-    pub verify: Option<String>,
-    /// What happens to spam: `reject`, `tag` or `off`; `default` restores the setting filter.mode
-    #[arg(long, value_name = "MODE", help_heading = "Spam")]
-    pub filter: Option<String>,
-    /// What happens to mail while a filter does not work: `accept` or `defer`; `default` restores
-    /// the setting filter.on_failure
-    #[arg(long, value_name = "RULE", help_heading = "Spam")]
-    pub filter_failure: Option<String>,
-    /// Minimum Rspamd score at which a message is marked as spam; 0 uses Rspamd's own threshold
-    #[arg(long, value_name = "SCORE", help_heading = "Spam")]
-    pub tag_score: Option<String>,
-    /// Minimum Rspamd score at which a message is rejected; 0 uses Rspamd's own threshold
-    #[arg(long, value_name = "SCORE", help_heading = "Spam")]
-    pub reject_score: Option<String>,
+pub struct SenderChanges {
     /// Never treat mail from this address, domain or network as spam; may be repeated. An
     /// address or domain must pass SPF
     #[arg(long = "allow-sender", value_name = "SENDER", help_heading = "Spam")]
@@ -298,76 +212,71 @@ pub struct RecipientFile {
     pub allow_empty: bool,
 }
 
-/// The return path of relayed mail.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ValueEnum, JsonSchema)]
-#[serde(rename_all = "snake_case")]
-pub enum ReturnPath {
-    /// The original sender
-    Plain,
-    /// An address of the fleet for each recipient. If the server bounces mail to unknown recipients
-    /// instead of rejecting it, the fleet receives the bounces and blacklists the recipients
-    Verp,
-}
-
 answers! {
-    DomainCall(admin: &Admin, options: &CallOptions);
-    List => Vec<DomainRow> = list(admin);
-    Show { name } => DomainRow = show(admin, &domain_name(&name)?).await?;
-    Add { domain, recipients } => Changed =
-        changes::add(admin, &domain, &recipients, options).await?;
-    Set(set) => Changed = changes::set(admin, &set, options).await?;
-    Remove { name, .. } => Changed =
-        admin.change(DomainCommand::Remove { name: domain_name(&name)? }, options).await?;
-    Maintenance { name, starts_ms, ends_ms, .. } => Changed =
-        incidents::set_maintenance(admin, &domain_name(&name)?, starts_ms, ends_ms, options).await?;
-    Recipients { name, add, remove, entries: None } if add.is_empty() && remove.is_empty() =>
-        Vec<String> = recipients::listed(&admin.view(), &domain_name(&name)?)?;
-    Recipients { name, add, remove, entries: None } => Changed = {
-        let domain = domain_name(&name)?;
-        recipients::listed(&admin.view(), &domain)?;
-        admin.change(recipients::change(domain, &add, &remove)?, options).await?
-    };
-    Recipients { name, add, remove, entries: Some(lines) } => Changed = {
-        let domain = domain_name(&name)?;
-        if !add.is_empty() || !remove.is_empty() {
-            return Err(ApiError::invalid(
-                "nothing was changed: `entries` replaces the whole list; send `add` and `remove` \
-                 without it",
-            ));
-        }
-        let entries = recipients::parse(&domain, &lines)?;
-        recipients::check_not_empty(&domain, &entries)?;
-        changes::upload(admin, &domain, &entries, options).await?
-    };
-    Onboarding { name, server, test } => OnboardingRow =
-        onboarding::answer(admin, &name, server.as_deref(), test.as_deref()).await?;
-    Import { import, part, domains, .. } => Changed =
-        changes::stage(admin, &import, part, &domains, options).await?;
-    Commit { import, parts } => Changed = {
-        let import = changes::import_id(&import)?;
-        let options = CallOptions { request_id: Some(import), ..options.clone() };
-        admin.change(DomainCommand::Commit { import, parts }, &options).await?
-    };
+DomainCall(admin: &Admin, options: &CallOptions);
+List(filter) => Vec<DomainRow> = {
+    let (state, now) = (admin.view(), admin.now());
+    run_blocking(move || rows::list(&state, &filter, now)).await??
+};
+Show { name } => DomainRow = show(admin, &domain_name(&name)?).await?;
+Add(args) => Changed = add(admin, &args, options).await?;
+Set(args) => Changed = set(admin, &args, options).await?;
+Remove { name, .. } => Changed =
+    admin.change(DomainCommand::Remove { name: domain_name(&name)? }, options).await?;
+Maintenance { name, starts_ms, ends_ms, over } => Changed = {
+    let name = domain_name(&name)?;
+    incidents::set_maintenance(admin, &name, starts_ms, ends_ms, over, options).await?
+};
+Recipients { name, add, remove, entries: None } if add.is_empty() && remove.is_empty() =>
+    Vec<String> = recipients::listed(&admin.view(), &domain_name(&name)?)?;
+Recipients { name, add, remove, entries: None } => Changed = {
+    let domain = domain_name(&name)?;
+    recipients::listed(&admin.view(), &domain)?;
+    admin.change(recipients::change(domain, &add, &remove)?, options).await?
+};
+Recipients { name, add, remove, entries: entries @ Some(_) } => Changed = {
+    if !add.is_empty() || !remove.is_empty() {
+        return Err(ApiError::invalid(
+            "nothing was changed: `entries` replaces the whole list; send `add` and `remove` \
+             without it",
+        ));
+    }
+    let list = RecipientFile { entries, ..RecipientFile::default() };
+    set(admin, &DomainArgs { name, list, ..DomainArgs::default() }, options).await?
+};
+Onboarding { name, server, test } => OnboardingRow =
+    onboarding::answer(admin, &name, server.as_deref(), test.as_deref()).await?;
 }
 
-fn list(admin: &Admin) -> Vec<DomainRow> {
-    let state = admin.view();
-    let open = state.incidents().open(admin.now());
-    let incident = |name: &str| {
-        let found = open.binary_search_by(|incident| incident.domain.cmp(name));
-        found.ok().map(|at| &open[at])
+async fn add(admin: &Admin, args: &DomainArgs, options: &CallOptions) -> Answer<Changed> {
+    let steps = |fleet: &State| {
+        checked(fleet, plan(FleetIdentity { own: &admin.own, fleet }, None, args), options)
     };
-    state.domains().iter().map(|row| domain_row(&state, row, incident(&row.name))).collect()
+    let steps = match steps(&admin.view()) {
+        Ok(steps) => steps,
+        // Its customer may just have been added on another host.
+        Err(error) => steps(&*admin.current().await.map_err(|_| error)?)?,
+    };
+    let version = admin.view().domains().version(&domain_name(&args.name)?);
+    let added = admin.take_steps(steps, version, options).await?;
+    Ok(with_contact_warning(admin, own(&args.values.customer).map_or("", String::as_str), added))
+}
+
+async fn set(admin: &Admin, args: &DomainArgs, options: &CallOptions) -> Answer<Changed> {
+    let (name, state) = (domain_name(&args.name)?, admin.current().await?);
+    let old = state.domains().get(&name).ok_or_else(|| no_such_domain(&name))?;
+    let plan = plan(FleetIdentity { own: &admin.own, fleet: &state }, Some(old), args);
+    admin.take_steps(checked(&state, plan, options)?, state.domains().version(&name), options).await
 }
 
 async fn show(admin: &Admin, name: &str) -> Answer<DomainRow> {
     let state = admin.view();
     let domain = state.domains().get(name).ok_or_else(|| no_such_domain(name))?;
-    let incident = state.incidents().of_domain(name, admin.now());
-    let row = domain_row(&state, domain, incident.as_ref());
+    let row = domain_row(&state, domain, admin.now());
     let ownership = OwnershipRow::look_up(&admin.router, domain);
     let (workarounds, ownership) = tokio::join!(workarounds(admin, name), ownership);
-    Ok(DomainRow { workarounds, ownership: Some(ownership), ..row })
+    let observed = Observed { workarounds, ownership: Some(ownership), ..row.observed };
+    Ok(DomainRow { name: row.name, values: DomainValues::with_list(&state, domain), observed })
 }
 
 async fn workarounds(admin: &Admin, domain: &str) -> Vec<WorkaroundRow> {

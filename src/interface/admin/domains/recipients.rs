@@ -22,12 +22,12 @@ pub struct RecipientListRow {
 /// Entries that are added and removed in one call, which is one entry of the log.
 const CHANGES_MAX: usize = 1000;
 
+/// The most wrong entries in one error.
+const ERRORS_MAX: usize = 20;
+
 impl RecipientFile {
-    /// The entries of the file, if there is one. An empty list must be confirmed, because it
-    /// rejects all mail.
-    pub(super) fn parse(&self, domain: &str) -> Result<Option<Vec<String>>, ApiError> {
-        let Some(lines) = &self.entries else { return Ok(None) };
-        let entries = parse(domain, lines)?;
+    /// Check a new list. An empty one must be confirmed, because it rejects all mail.
+    pub(super) fn check(&self, domain: &str, entries: &[String]) -> Result<(), ApiError> {
         if entries.is_empty() && !self.allow_empty {
             return Err(ApiError::invalid(format!(
                 "nothing was changed: the recipient list is empty, so all mail to {domain} would \
@@ -35,7 +35,7 @@ impl RecipientFile {
                  --no-recipients` accepts mail to any recipient"
             )));
         }
-        Ok(Some(entries))
+        Ok(())
     }
 }
 
@@ -43,6 +43,17 @@ impl RecipientFile {
 pub(super) fn parse(domain: &str, lines: &[String]) -> Result<Vec<String>, ApiError> {
     let parsed = list::parse(domain, lines);
     Ok(parsed.map_err(|error| ApiError::invalid(format!("nothing was changed: {error}")))?.entries)
+}
+
+/// Entries as `show` returns them. Unlike the lines of a file, none is a comment or a heading.
+pub(super) fn exact(domain: &str, entries: &[String]) -> Result<Vec<String>, ApiError> {
+    let read = entries.iter().map(|entry| list::exact(domain, entry));
+    let errors: Vec<String> = read.clone().filter_map(Result::err).take(ERRORS_MAX).collect();
+    if errors.is_empty() {
+        Ok(read.flatten().collect())
+    } else {
+        Err(ApiError::invalid(errors.join("; ")))
+    }
 }
 
 /// The recipient list of a domain.
@@ -74,17 +85,6 @@ pub(super) fn change(
     };
     let (add, remove) = (entries(add)?, entries(remove)?);
     Ok(RecipientsCommand::Change { domain, add, remove })
-}
-
-/// An empty list rejects all mail.
-pub(super) fn check_not_empty(domain: &str, list: &[String]) -> Result<(), ApiError> {
-    if !list.is_empty() {
-        return Ok(());
-    }
-    Err(ApiError::invalid(format!(
-        "the recipient list would be empty, and all mail to {domain} rejected; `mxfleet domain set \
-         {domain} --no-recipients` removes the list"
-    )))
 }
 
 /// The size of a recipient list.

@@ -56,7 +56,7 @@ pub(super) async fn rebalance(
     let availability = current_availability(admin, serves).await?;
     let fleet = availability.without_down(Fleet::planned(&state, now_ms));
     let plan = fleet.rebalance().ok_or_else(|| {
-        ApiError::unavailable(
+        ApiError::conflict(
             "no host can take MX names: one must be in service, answer, and have an address \
              (`mxfleet host set NAME --address ADDRESS`)",
         )

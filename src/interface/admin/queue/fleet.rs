@@ -95,6 +95,7 @@ fn beginning(mut rows: Vec<Value>) -> QueueAnswer {
 
 /// The combined answer of several hosts.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "{T}FromHosts")]
 pub struct FromHosts<T> {
     /// The answer.
     pub result: T,

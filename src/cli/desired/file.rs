@@ -1,0 +1,213 @@
+//! Reads the file of `apply` into rows. It finds all problems of form, each with its line; the node
+//! finds those of content.
+
+use std::path::Path;
+
+use serde::de::DeserializeOwned;
+use serde_json::{Map, Value};
+use toml_edit::{Document, Item, TableLike};
+
+use super::super::input;
+use super::super::output::error_text;
+use super::{fields, section};
+use crate::base::config::hint;
+use crate::interface::admin::desired::{Row, Table};
+use crate::interface::admin::domains::DomainValues;
+
+const TABLES: [Table; 3] = [Table::Setting, Table::Customer, Table::Domain];
+const RECIPIENTS: &str = "recipients";
+const RECIPIENTS_FILE: &str = "recipients_file";
+
+/// A row, and where it is in the file.
+pub(super) struct Placed {
+    pub(super) row: Row,
+    /// The line of its name, from 1; 0 for a row that the file lacks.
+    pub(super) line: usize,
+    /// The line of each field.
+    pub(super) fields: Vec<(String, usize)>,
+}
+
+/// The rows, in an order in which they can take effect, and the problems with their lines. A field
+/// with a problem is left out of its row.
+#[derive(Default)]
+pub(super) struct Read {
+    pub(super) rows: Vec<Placed>,
+    pub(super) problems: Vec<(usize, String)>,
+}
+
+struct Reader<'a> {
+    /// Files of recipients are relative to it.
+    folder: &'a Path,
+    line_ends: Vec<usize>,
+    read: Read,
+}
+
+pub(super) fn read(text: &str, folder: &Path) -> Read {
+    let line_ends = memchr::memchr_iter(b'\n', text.as_bytes()).collect();
+    let mut reader = Reader { folder, line_ends, read: Read::default() };
+    match Document::parse(text) {
+        Ok(document) => reader.document(document.as_table()),
+        Err(error) => {
+            let line = reader.line(error.span());
+            reader.problem(line, format!("not valid TOML: {}", error.message()));
+        }
+    }
+    reader.read
+}
+
+impl Reader<'_> {
+    fn line(&self, span: Option<std::ops::Range<usize>>) -> usize {
+        span.map_or(0, |span| 1 + self.line_ends.partition_point(|end| *end < span.start))
+    }
+
+    fn problem(&mut self, line: usize, text: String) {
+        self.read.problems.push((line, text));
+    }
+
+    /// The keys of a table with their lines and values.
+    fn entries<'t>(&self, table: &'t dyn TableLike) -> Vec<(&'t str, usize, &'t Item)> {
+        let line = |name: &str| self.line(table.key(name).and_then(toml_edit::Key::span));
+        table.iter().map(|(name, item)| (name, line(name), item)).collect()
+    }
+
+    fn document(&mut self, root: &dyn TableLike) {
+        for (name, line, item) in self.entries(root) {
+            let known = TABLES.into_iter().find(|table| section(*table) == name);
+            match (known, item.as_table_like()) {
+                (Some(Table::Setting), Some(table)) => self.settings("", table),
+                (Some(Table::Customer), Some(table)) => self.rows(Table::Customer, table),
+                (Some(Table::Domain), Some(table)) => self.rows(Table::Domain, table),
+                (Some(_), None) => self.problem(line, format!("{name} must be a section [{name}]")),
+                (None, _) => {
+                    let hint = hint(name, &TABLES.map(section));
+                    self.problem(line, format!("there is no section {name}; {hint}"));
+                }
+            }
+        }
+        self.read.rows.sort_by_cached_key(|placed| placed.row.key().table);
+    }
+
+    /// TOML takes a name with dots, but without quotes, for a table in a table.
+    fn settings(&mut self, prefix: &str, table: &dyn TableLike) {
+        for (name, line, item) in self.entries(table) {
+            let name = format!("{prefix}{name}");
+            let value = match (item.as_table_like(), json(item)) {
+                (Some(table), _) => {
+                    self.settings(&format!("{name}."), table);
+                    continue;
+                }
+                (None, Some(Value::String(text))) => text,
+                (None, Some(Value::Number(number))) => number.to_string(),
+                (None, _) => {
+                    self.problem(line, format!("the value of {name} must be a string in quotes"));
+                    continue;
+                }
+            };
+            let row = Row::Setting { name, value };
+            self.read.rows.push(Placed { row, line, fields: Vec::new() });
+        }
+    }
+
+    fn rows(&mut self, kind: Table, table: &dyn TableLike) {
+        for (name, line, item) in self.entries(table) {
+            let section = section(kind);
+            match item.as_table_like() {
+                None => self.problem(line, format!("this must be a section [{section}.\"NAME\"]")),
+                Some(row) if row.iter().any(|(_, item)| item.is_table_like()) => {
+                    let example = format!("[{section}.\"{name}.example\"]");
+                    self.problem(line, format!("a name with dots needs quotes, as in {example}"));
+                }
+                Some(row) => self.row(kind, name.to_owned(), line, row),
+            }
+        }
+    }
+
+    fn row(&mut self, kind: Table, name: String, line: usize, table: &dyn TableLike) {
+        let (mut values, mut places, mut lines) = (Map::new(), Vec::new(), None);
+        for (field, line, item) in self.entries(table) {
+            let value = match (kind, field, json(item)) {
+                (Table::Domain, RECIPIENTS_FILE, _) => {
+                    match self.recipients(item, table.contains_key(RECIPIENTS)) {
+                        Ok(found) => lines = Some(found),
+                        Err(why) => self.problem(line, format!("{name}: {field}: {why}")),
+                    }
+                    places.push((RECIPIENTS.to_owned(), line));
+                    continue;
+                }
+                // TOML has no `null`.
+                (Table::Domain, RECIPIENTS, Some(Value::Bool(false))) => Ok(Value::Null),
+                (_, _, _) if !fields(kind).contains(&field) => {
+                    Err(format!("there is no option {field}; {}", hint(field, fields(kind))))
+                }
+                (_, _, value) => {
+                    value.ok_or_else(|| format!("{field} cannot be a {}", item.type_name()))
+                }
+            };
+            match value {
+                Ok(value) => {
+                    values.insert(field.to_owned(), value);
+                    places.push((field.to_owned(), line));
+                }
+                Err(why) => self.problem(line, format!("{name}: {why}")),
+            }
+        }
+        let row = match kind {
+            Table::Domain => {
+                let values = Box::<DomainValues>::new(self.typed(&name, values, &places));
+                Row::Domain { name, values, lines }
+            }
+            _ => Row::Customer { values: self.typed(&name, values, &places), id: name },
+        };
+        self.read.rows.push(Placed { row, line, fields: places });
+    }
+
+    /// The fields that have the right types.
+    fn typed<T: DeserializeOwned + Default>(
+        &mut self,
+        name: &str,
+        mut values: Map<String, Value>,
+        places: &[(String, usize)],
+    ) -> T {
+        if let Ok(typed) = T::deserialize(&values) {
+            return typed;
+        }
+        for (field, line) in places {
+            let Some(value) = values.get(field) else { continue };
+            if let Err(error) = T::deserialize(&Map::from_iter([(field.clone(), value.clone())])) {
+                let why = error.to_string().replace("u32", "a number").replace("u64", "a number");
+                self.problem(
+                    *line,
+                    format!("{name}: {field}: {}", why.replace("sequence", "list")),
+                );
+                values.remove(field);
+            }
+        }
+        // Each of the others was read by itself.
+        T::deserialize(&values).unwrap_or_default()
+    }
+
+    fn recipients(&self, item: &Item, has_list: bool) -> Result<Vec<String>, String> {
+        if has_list {
+            return Err(format!("a domain has either this or {RECIPIENTS}"));
+        }
+        let name = item.as_str().ok_or("the name of a file is a string in quotes")?;
+        let text = input::read(&self.folder.join(name)).map_err(|error| error_text(&error))?;
+        Ok(text.lines().map(str::to_owned).collect())
+    }
+}
+
+fn json(item: &Item) -> Option<Value> {
+    fn of(value: &toml_edit::Value) -> Option<Value> {
+        match value {
+            toml_edit::Value::String(text) => Some(text.value().as_str().into()),
+            toml_edit::Value::Integer(number) => Some((*number.value()).into()),
+            toml_edit::Value::Float(number) => {
+                serde_json::Number::from_f64(*number.value()).map(Value::Number)
+            }
+            toml_edit::Value::Boolean(is_true) => Some((*is_true.value()).into()),
+            toml_edit::Value::Array(entries) => entries.iter().map(of).collect(),
+            toml_edit::Value::Datetime(_) | toml_edit::Value::InlineTable(_) => None,
+        }
+    }
+    of(item.as_value()?)
+}

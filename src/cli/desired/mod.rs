@@ -1,0 +1,41 @@
+//! `mxfleet export` and `mxfleet apply`: the desired state as one TOML file.
+
+mod apply;
+mod export;
+mod file;
+mod report;
+
+use serde::de::DeserializeOwned;
+
+pub(super) use self::apply::{ApplyArgs, apply};
+pub(super) use self::export::export;
+use crate::interface::admin::call::Call;
+use crate::interface::admin::client::AdminClient;
+use crate::interface::admin::customers::CustomerValues;
+use crate::interface::admin::desired::{DesiredCall, Table};
+use crate::interface::admin::domains::DomainValues;
+
+fn call<T: DeserializeOwned + 'static>(
+    client: &AdminClient,
+    call: DesiredCall,
+) -> anyhow::Result<T> {
+    client.call(&Call::Desired(call))
+}
+
+/// The name of a table in the file.
+fn section(table: Table) -> &'static str {
+    match table {
+        Table::Setting => "settings",
+        Table::Customer => "customers",
+        Table::Domain => "domains",
+    }
+}
+
+/// The fields of a table's rows, in order.
+fn fields(table: Table) -> &'static [&'static str] {
+    match table {
+        Table::Setting => &["value"],
+        Table::Customer => CustomerValues::FIELDS,
+        Table::Domain => DomainValues::FIELDS,
+    }
+}

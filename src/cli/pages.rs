@@ -1,0 +1,32 @@
+//! Reads long lists from a node page by page.
+
+use serde::de::DeserializeOwned;
+
+use crate::interface::admin::call::Call;
+use crate::interface::admin::client::AdminClient;
+use crate::interface::admin::page::Page;
+
+/// Rows in one call. The node answers it in a few milliseconds.
+const PAGE_ROWS: usize = 1000;
+
+/// The rows that `wanted` describes; all of them if it has no limit.
+pub(super) fn read<T: DeserializeOwned + 'static>(
+    client: &AdminClient,
+    wanted: &Page,
+    call: impl Fn(Page) -> Call,
+    name: impl Fn(&T) -> &String,
+) -> anyhow::Result<Vec<T>> {
+    if wanted.limit.is_some() {
+        return client.call(&call(wanted.clone()));
+    }
+    let mut rows: Vec<T> = Vec::new();
+    loop {
+        let after = rows.last().map(&name).or(wanted.after.as_ref()).cloned();
+        let page: Vec<T> = client.call(&call(Page { after, limit: Some(PAGE_ROWS) }))?;
+        let is_last = page.len() < PAGE_ROWS;
+        rows.extend(page);
+        if is_last {
+            return Ok(rows);
+        }
+    }
+}

@@ -1,0 +1,196 @@
+//! Steps: the commands that lead from the present state to what an operator wants.
+//!
+//! `add`, `set` and `apply` all plan steps from the same values. A value that is in effect needs
+//! no step, so a change that changes nothing never reaches the log.
+
+use std::sync::Arc;
+
+use mxfleet_cluster::{Clock, Command, Edit, Request, ReturnPathCommand, State, random_id};
+
+use super::protocol::{ApiError, CallOptions, Changed};
+use super::{Admin, Answer, changed, request};
+use crate::base::system::clock::wall_ms;
+use crate::reports::bounce::verp;
+
+/// The field of a step or a fault that concerns the row as a whole.
+pub(super) const ROW: &str = "";
+
+/// The steps for one row, or everything that is wrong with its values.
+pub(super) type Plan = Result<Vec<Step>, Vec<Fault>>;
+
+/// A change, with the field that asks for it.
+#[derive(Debug)]
+pub(super) struct Step {
+    field: &'static str,
+    action: Action,
+}
+
+#[derive(Debug)]
+enum Action {
+    Edit(Edit),
+    /// Replace a recipient list, which may be too long for one command.
+    List {
+        domain: String,
+        entries: Vec<String>,
+    },
+}
+
+/// Why the value of a field cannot be used.
+#[derive(Debug)]
+pub(super) struct Fault {
+    pub(super) field: &'static str,
+    pub(super) error: ApiError,
+}
+
+impl Fault {
+    pub(super) fn new(field: &'static str, error: impl Into<ApiError>) -> Self {
+        Self { field, error: error.into() }
+    }
+
+    /// One error with a line for each fault. It has the kind of the first.
+    pub(super) fn joined(faults: Vec<Self>) -> ApiError {
+        let errors = faults.into_iter().map(|Self { field, error }| match field {
+            ROW => error,
+            field => ApiError { error: format!("{field}: {error}"), ..error },
+        });
+        let all = errors.reduce(|all, next| ApiError { error: format!("{all}\n{next}"), ..all });
+        all.unwrap_or_else(|| ApiError::invalid("nothing was changed"))
+    }
+}
+
+impl Step {
+    pub(super) fn new(field: &'static str, edit: impl Into<Edit>) -> Self {
+        Self { field, action: Action::Edit(edit.into()) }
+    }
+
+    /// The step, unless the state already is what it would make of it.
+    pub(super) fn if_needed(
+        state: &State,
+        field: &'static str,
+        edit: impl Into<Edit>,
+    ) -> Option<Self> {
+        let edit = edit.into();
+        (!state.is_in_effect(&edit.clone().into())).then(|| Self::new(field, edit))
+    }
+
+    pub(super) fn list(domain: &str, entries: Vec<String>) -> Self {
+        Self { field: "recipients", action: Action::List { domain: domain.to_owned(), entries } }
+    }
+
+    fn edits(&self) -> Vec<Edit> {
+        match &self.action {
+            Action::Edit(edit) => vec![edit.clone()],
+            Action::List { domain, entries } => Edit::of_list(domain, entries),
+        }
+    }
+
+    /// The first domain with signed return paths needs a key.
+    fn needs_key(&self) -> bool {
+        matches!(
+            self.action,
+            Action::Edit(Edit::ReturnPath(ReturnPathCommand::Set { verp: true, .. }))
+        )
+    }
+}
+
+/// Take the steps of a row on a copy of the state. Returns all that the fleet would refuse.
+pub(super) fn try_out(copy: &mut State, steps: &[Step]) -> Vec<Fault> {
+    let mut faults = Vec::new();
+    for step in steps {
+        let key = (step.needs_key() && copy.return_paths().keys().is_empty())
+            .then(|| ReturnPathCommand::AddKey { number: 1, sealed: Vec::new() }.into());
+        let mut commands = key.into_iter().chain(step.edits()).map(Command::from);
+        if let Err(refusal) = commands.try_for_each(|command| copy.try_out(&command)) {
+            faults.push(Fault::new(step.field, refusal));
+            if step.field == ROW {
+                break; // the other steps may need it
+            }
+        }
+    }
+    faults
+}
+
+/// The steps of a plan that the fleet would take. A repeated request has taken some already.
+pub(super) fn checked(state: &State, plan: Plan, options: &CallOptions) -> Answer<Vec<Step>> {
+    let steps = plan.map_err(Fault::joined)?;
+    let is_repeated = options.request_id.is_some_and(|id| state.knows_request(id));
+    // The fleet refuses a single step by itself, and records that.
+    let faults = match steps.len() > 1 && !is_repeated {
+        true => try_out(&mut state.clone(), &steps),
+        false => Vec::new(),
+    };
+    if faults.is_empty() { Ok(steps) } else { Err(Fault::joined(faults)) }
+}
+
+impl Admin {
+    /// Take the steps of one call, each as a request of its own. `version` is that of the row.
+    pub(super) async fn take_steps(
+        &self,
+        steps: Vec<Step>,
+        version: u64,
+        options: &CallOptions,
+    ) -> Answer<Changed> {
+        // The ID of a step does not depend on which others are needed, so a retry finds it.
+        let id = options.request_id.unwrap_or_else(random_id);
+        let id_of = |step: &Step| id.wrapping_add(crc32fast::hash(step.field.as_bytes()).into());
+        let is_repeated = self.view().knows_request(id);
+        if let Some(expected) = options.expected_version.filter(|v| *v != version && !is_repeated) {
+            return Err(ApiError::conflict(format!(
+                "it was changed in the meantime: it has version {version}, not {expected}"
+            )));
+        }
+        let is_changed = !steps.is_empty() || is_repeated;
+        for (at, step) in steps.into_iter().enumerate() {
+            let has_row = step.field == ROW || matches!(step.action, Action::List { .. });
+            let options = CallOptions {
+                actor: options.actor.clone(),
+                request_id: Some(id_of(&step)),
+                expected_version: options.expected_version.filter(|_| at == 0 && has_row),
+            };
+            let field = step.field;
+            self.take_step(step, &options).await.map_err(|error| match at {
+                0 => error,
+                _ => {
+                    let text = format!("only the values before {field} were changed: {error}");
+                    ApiError { error: text, ..error }
+                }
+            })?;
+        }
+        Ok(changed(is_changed.into()))
+    }
+
+    pub(super) async fn take_step(&self, step: Step, options: &CallOptions) -> Answer<()> {
+        self.prepare(&step).await?;
+        let id = options.request_id.unwrap_or_else(random_id);
+        let request = |command| Request { id, ..request(command, options) };
+        match step.action {
+            Action::Edit(edit) => self.cluster.propose(request(edit.into())).await??,
+            Action::List { domain, entries } => {
+                self.cluster.set_recipients(&domain, &entries, id, &clock(), request).await??
+            }
+        };
+        Ok(())
+    }
+
+    /// Take many steps with few requests.
+    pub(super) async fn take_in_batches(&self, steps: Vec<Step>, actor: &str) -> Answer<()> {
+        for step in &steps {
+            self.prepare(step).await?;
+        }
+        let edits = steps.into_iter().flat_map(|step| step.edits()).collect();
+        self.cluster.edit(edits, actor, &clock()).await??;
+        Ok(())
+    }
+
+    async fn prepare(&self, step: &Step) -> Answer<()> {
+        match step.needs_key() {
+            true => verp::ensure(&self.cluster).await,
+            false => Ok(()),
+        }
+        .map_err(|error| ApiError::unavailable(error.to_string()))
+    }
+}
+
+fn clock() -> Clock {
+    Arc::new(wall_ms)
+}

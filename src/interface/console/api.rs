@@ -12,10 +12,12 @@ use std::time::Duration;
 use axum::body::to_bytes;
 use axum::extract::{Path, Request, State};
 use axum::http::{StatusCode, header};
+use axum::middleware::map_response;
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::{any, get, post};
 use axum::{Json, Router};
 use mxfleet_cluster::OperatorRole;
+use ring::digest::{SHA256, digest};
 use serde_json::{Map, Value};
 use tokio::time::timeout;
 
@@ -25,16 +27,19 @@ use crate::interface::admin::call::{Call, PostedCall};
 use crate::interface::admin::protocol::{ApiError, BODY_BYTES_MAX, ErrorKind};
 use crate::interface::admin::server::{options, respond};
 
-/// Size of a body, except from an admin, whose import of domains may be long.
+/// The header with which a client names a change, so that it can repeat it safely.
+pub(super) const IDEMPOTENCY_KEY: &str = "Idempotency-Key";
+/// Size of a body, except from an admin, whose recipient lists may be long.
 const BYTES_MAX: usize = 1 << 20;
 /// How long it may take to arrive.
 const BODY_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(super) fn router() -> Router<Console> {
     Router::new()
-        .route(openapi::PATH, get(openapi::describe))
         .route("/api/v1/{subject}", post(simple))
         .route("/api/v1/{subject}/{verb}", post(full))
+        .route_layer(map_response(super::private))
+        .route(openapi::PATH, get(openapi::describe))
         .method_not_allowed_fallback(|| async { refuse(StatusCode::METHOD_NOT_ALLOWED) })
         .route("/api/{*path}", any(|| async { refuse(StatusCode::NOT_FOUND) }))
 }
@@ -69,13 +74,17 @@ async fn answer(
 ) -> Answer<Value> {
     let (parts, body) = request.into_parts();
     let authorization = parts.headers.get(header::AUTHORIZATION);
-    let token = authorization.and_then(|value| value.to_str().ok()?.strip_prefix("Bearer "));
-    let operator = token.and_then(|token| session::operator(&console.admin, token));
+    let token = authorization.and_then(|value| value.to_str().ok()?.split_once(' '));
+    // RFC 9110 section 11.1.
+    let token = token.filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"));
+    let operator = token.and_then(|(_, token)| session::operator(&console.admin, token.trim()));
     let operator = operator.ok_or_else(|| {
         let why = "the token is missing, unknown or expired: send `Authorization: Bearer TOKEN`";
         ApiError::new(why, ErrorKind::Unauthorized)
     })?;
-    let options = options(&parts.headers)?;
+    let key = parts.headers.get(IDEMPOTENCY_KEY).filter(|key| !key.is_empty());
+    let options =
+        options(&parts.headers, key.map(|key| request_id(&operator.name, key.as_bytes())))?;
     let bytes_max = match operator.role {
         OperatorRole::Admin => BODY_BYTES_MAX,
         OperatorRole::Support | OperatorRole::Customer(_) => BYTES_MAX,
@@ -89,8 +98,17 @@ async fn answer(
     options.numbered(actor, answer).await
 }
 
+/// The request ID from an error stands for itself. Other keys of two operators never collide.
+fn request_id(operator: &str, key: &[u8]) -> u128 {
+    let id = str::from_utf8(key).ok().filter(|text| text.len() == 32);
+    id.and_then(|text| u128::from_str_radix(text, 16).ok()).unwrap_or_else(|| {
+        let hash = digest(&SHA256, &[operator.as_bytes(), b"\n", key].concat());
+        hash.as_ref().iter().take(16).fold(0, |id, byte| (id << 8) | u128::from(*byte))
+    })
+}
+
 /// Put the path into the body.
-fn call(subject: &str, verb: Option<String>, body: &[u8]) -> Result<Call, ApiError> {
+pub(super) fn call(subject: &str, verb: Option<String>, body: &[u8]) -> Result<Call, ApiError> {
     let mut fields: Map<String, Value> = match body.trim_ascii() {
         [] => Map::new(),
         body => serde_json::from_slice(body).map_err(|error| {

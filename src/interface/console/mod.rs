@@ -80,7 +80,7 @@ async fn own_forms_only(request: Request, next: Next) -> Response {
     (StatusCode::FORBIDDEN, "This form was sent from another site.\n").into_response()
 }
 
-/// Keep pages out of caches.
+/// Keep pages and answers out of caches.
 async fn private(mut answer: Response) -> Response {
     answer.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
     answer

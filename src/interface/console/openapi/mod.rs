@@ -1,5 +1,7 @@
 //! The OpenAPI description of the HTTP API, made of the types of its calls.
 
+mod publish;
+
 use std::sync::LazyLock;
 
 use axum::Json;
@@ -28,11 +30,13 @@ use crate::interface::admin::trace::TraceCall;
 /// Where the description is. It needs no token.
 pub(super) const PATH: &str = "/api/openapi.json";
 
+/// All calls, also those that no token may make: they are forbidden, not unknown.
 static DESCRIPTION: LazyLock<Value> = LazyLock::new(description);
+static PUBLISHED: LazyLock<Value> = LazyLock::new(|| publish::published(DESCRIPTION.clone()));
 
 /// `GET /api/openapi.json`
 pub(super) async fn describe() -> Json<&'static Value> {
-    Json(&DESCRIPTION)
+    Json(&PUBLISHED)
 }
 
 fn description() -> Value {
@@ -189,7 +193,8 @@ impl Paths {
             if let Some(properties) = variant["properties"].as_object_mut() {
                 properties.remove("verb");
                 if subject == "queue" {
-                    let host = json!({ "type": "string", "description": "Only on this host" });
+                    let host =
+                        json!({ "type": ["string", "null"], "description": "Only on this host" });
                     properties.insert("host".to_owned(), host);
                 }
             }
@@ -267,84 +272,4 @@ impl Paths {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_description_has_every_call_with_its_fields() {
-        let description = description();
-        let paths = description["paths"].as_object().unwrap();
-        let add = &paths["/api/v1/customer/add"]["post"];
-        assert_eq!(add["summary"], "Add a customer");
-        let body = &add["requestBody"]["content"]["application/json"]["schema"];
-        assert_eq!(body["properties"]["contacts"]["type"], "array", "{body:#}");
-        let answer = &paths["/api/v1/customer/show"]["post"]["responses"]["200"]["content"];
-        let answer = &answer["application/json"]["schema"]["$ref"];
-        assert_eq!(answer, "#/components/schemas/CustomerRow");
-        assert!(description["components"]["schemas"]["CustomerRow"]["properties"].is_object());
-        assert!(body["required"].as_array().unwrap().contains(&"id".into()), "{body:#}");
-        for (path, operation) in paths {
-            assert!(!operation["post"]["summary"].as_str().unwrap().is_empty(), "{path}");
-            let body = &operation["post"]["requestBody"]["content"]["application/json"]["schema"];
-            // `check` knows only the fields in `properties`.
-            for other in ["$ref", "allOf", "anyOf"] {
-                assert!(body.get(other).is_none(), "{path}: {body:#}");
-            }
-        }
-        assert!(paths.contains_key("/api/v1/name/list") && paths.len() > 60, "{}", paths.len());
-    }
-
-    #[test]
-    fn every_call_is_described_with_the_type_of_its_answer() {
-        let description = description();
-        let answer = |operation: &Value| {
-            operation["post"]["responses"]["200"]["content"]["application/json"]["schema"].clone()
-        };
-        for (path, operation) in description["paths"].as_object().unwrap() {
-            assert_ne!(answer(operation), json!({ "anyOf": [] }), "{path}");
-        }
-        let of = |call: &str| answer(&description["paths"][format!("/api/v1/{call}")]);
-        assert_eq!(of("host/ok-to-stop")["$ref"], "#/components/schemas/StopRow");
-        assert_eq!(of("customer/set")["$ref"], "#/components/schemas/Changed");
-        assert_eq!(of("name/cert")["anyOf"].as_array().unwrap().len(), 3);
-        assert!(of("queue/list")["$ref"].as_str().unwrap().contains("FromHosts"));
-    }
-
-    #[test]
-    fn fields_are_described_as_the_api_expects_them() {
-        let paths = &description()["paths"];
-        let body = |path: &str| {
-            let body = &paths[format!("/api/v1/{path}")]["post"]["requestBody"]["content"];
-            body["application/json"]["schema"].clone()
-        };
-        for (path, field, expected) in [
-            ("blacklist/allow", "until_ms", "Until when; by default forever"),
-            ("operator/add", "expires_ms", "When the token expires"),
-            ("cluster/token", "life_ms", "How long the token is valid, at most 1h (Milliseconds)"),
-        ] {
-            let found = &body(path)["properties"][field]["description"];
-            let found = found.as_str().unwrap();
-            assert!(found.starts_with(expected) && found.contains("(Milliseconds"), "{found}");
-            assert!(!found.contains("YYYY"), "{found}");
-        }
-        let cert = body("name/cert");
-        let list = cert["oneOf"].as_array().unwrap().iter().find(|one| {
-            one["required"] == json!(["list"]) && one["properties"]["list"]["type"] == "null"
-        });
-        assert!(list.is_some(), "{cert:#}");
-    }
-
-    #[test]
-    fn unknown_calls_and_fields_are_refused() {
-        let check = |call, names: &[&str]| {
-            let names: Vec<String> = names.iter().map(|name| (*name).to_owned()).collect();
-            check(call, names.iter()).map_err(|error| error.error)
-        };
-        assert_eq!(check("queue/delete", &["id", "domain", "all", "host"]), Ok(()));
-        assert_eq!(check("domain/add", &["name", "customer", "route"]), Ok(()));
-        assert_eq!(check("top", &[]), Ok(()));
-        let refused = check("customer/show", &["id", "nmae"]);
-        assert_eq!(refused.unwrap_err(), "customer/show has no field nmae; it has id");
-        assert!(check("customer/shw", &[]).unwrap_err().contains("there is no call customer/shw"));
-    }
-}
+mod tests;

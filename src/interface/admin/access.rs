@@ -119,6 +119,7 @@ fn setting(name: &str) -> Permission {
     let Some(setting) = settings::find(name) else { return Permission::Admin };
     match setting.kind {
         SettingKind::Servers { .. }
+        | SettingKind::Route
         | SettingKind::Url
         | SettingKind::WebSite
         | SettingKind::LocalServer

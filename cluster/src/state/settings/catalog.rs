@@ -6,43 +6,17 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use super::declare::settings;
 use super::dns_lists::DnsList;
+use super::filters::UnknownDomain;
 use super::value::{
     AuthenticatedMail, CopyRule, FilterFailure, FilterMode, NonCustomers, Rate, SettingKind, Tlsa,
 };
 use super::{Key, Setting};
 use crate::duration::{DAY_MS, SECOND_MS};
+use crate::state::Route;
 
 const UP_TO_60_DAYS: SettingKind = SettingKind::Duration { min_ms: SECOND_MS, max_ms: 60 * DAY_MS };
-
-macro_rules! settings {
-    ($($(#[$doc:meta])* $module:ident {
-        $($key:ident: $type:ty {
-            name: $name:literal,
-            default: $default:literal,
-            kind: $kind:expr,
-            about: $about:literal,
-            caution: $caution:literal,
-            $(since: $since:literal,)?
-        })*
-    })*) => {
-        $($(#[$doc])* pub mod $module {
-            use super::*;
-            $(#[doc = $about]
-            pub const $key: Key<$type> = Key::new(&Setting {
-                name: $name,
-                default: $default,
-                kind: $kind,
-                about: $about,
-                caution: $caution,
-                since: [$($since,)? 1][0],
-            });)*
-        })*
-
-        /// Every setting, in order of name.
-        pub const SETTINGS: &[&Setting] = &[$($($module::$key.setting,)*)*];
-    };
-}
 
 settings! {
     /// When recipients are blacklisted.
@@ -166,6 +140,14 @@ settings! {
                     unless a domain of the server has its own limit",
             caution: "too low: a backlog takes longer to deliver; too high: small servers reject \
                       our connections",
+        }
+        SMARTHOST: Option<Route> {
+            name: "delivery.smarthost", default: "", kind: SettingKind::Route,
+            about: "server that receives the mail that hosts write themselves, such as bounces, \
+                    unless it is for a customer's domain; port 465 uses implicit TLS",
+            caution: "when empty, hosts must reach port 25 of any server; a login belongs in the \
+                      section [smarthost] of each host's configuration",
+            since: 3,
         }
     }
 
@@ -410,6 +392,19 @@ settings! {
             about: "how long bounces to a VERP return path are accepted",
             caution: "too low: bounces that a customer's server sends after days are lost; too \
                       high: a leaked return path can be misused for longer",
+        }
+    }
+
+    /// Checks of senders.
+    sender {
+        UNKNOWN_DOMAIN: UnknownDomain {
+            name: "sender.unknown_domain", default: "accept",
+            kind: SettingKind::Choice(UnknownDomain::WORDS),
+            about: "what happens to mail from a domain that has neither MX nor address records, \
+                    or a null MX: `accept`, `defer` with 450, or `reject` with 550",
+            caution: "`defer` and `reject`: mail from misconfigured devices is not accepted, and \
+                      no mail is while the name servers fail",
+            since: 3,
         }
     }
 

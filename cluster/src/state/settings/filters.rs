@@ -1,6 +1,6 @@
 //! Which filters are configured.
 
-use super::{AuthenticatedMail, FilterMode, Settings, filter};
+use super::{AuthenticatedMail, FilterMode, Settings, Value, filter, sender};
 use crate::state::State;
 
 /// The filters that are configured, found out once instead of for each message.
@@ -11,6 +11,35 @@ pub struct ConfiguredFilters {
     pub dns_lists: bool,
     /// SPF, DKIM and DMARC for all mail.
     pub authentication: bool,
+    /// The setting `sender.unknown_domain`.
+    pub unknown_domain: UnknownDomain,
+}
+
+/// What happens to mail from a domain that cannot receive any.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum UnknownDomain {
+    /// The domain is not looked up.
+    Accept,
+    /// It is rejected temporarily.
+    Defer,
+    /// It is rejected.
+    Reject,
+}
+
+impl UnknownDomain {
+    pub(super) const WORDS: &'static [&'static str] = &["accept", "defer", "reject"];
+}
+
+impl Value for UnknownDomain {
+    type Out<'a> = Self;
+    fn read(text: &str) -> Option<Self> {
+        match text {
+            "accept" => Some(Self::Accept),
+            "defer" => Some(Self::Defer),
+            "reject" => Some(Self::Reject),
+            _ => None,
+        }
+    }
 }
 
 impl Default for ConfiguredFilters {
@@ -25,6 +54,7 @@ impl ConfiguredFilters {
             text: settings.get(filter::RSPAMD).is_some() || settings.get(filter::MILTERS).is_some(),
             dns_lists: !settings.get(filter::DNS_LISTS).is_empty(),
             authentication: settings.get(filter::AUTHENTICATION) == AuthenticatedMail::All,
+            unknown_domain: settings.get(sender::UNKNOWN_DOMAIN),
         }
     }
 }

@@ -2,6 +2,7 @@
 
 mod catalog;
 mod commands;
+mod declare;
 mod dns_lists;
 mod filters;
 mod operators;
@@ -17,11 +18,11 @@ use serde::{Deserialize, Serialize};
 
 pub use catalog::{
     SETTINGS, blacklist, bounce, callout, cluster, console, customer, delivery, filter, host,
-    incident, mx, outage, queue, return_path, service, site, spool, trace,
+    incident, mx, outage, queue, return_path, sender, service, site, spool, trace,
 };
 pub use commands::SettingCommand;
 pub use dns_lists::{DnsList, Zone};
-pub use filters::ConfiguredFilters;
+pub use filters::{ConfiguredFilters, UnknownDomain};
 pub use value::{
     AuthenticatedMail, CopyRule, FilterFailure, FilterMode, NonCustomers, Rate, SettingKind, Tlsa,
     Value,

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::dns_lists::{DnsList, parse_dns_lists};
 use crate::duration::{parse_duration_ms, render_duration};
+use crate::state::Route;
 use crate::state::text::is_host_name;
 
 /// Which texts a setting accepts.
@@ -49,6 +50,8 @@ pub enum SettingKind {
         /// Maximum number.
         max: usize,
     },
+    /// A route other than `mx`, or empty.
+    Route,
     /// An `https://` URL, or empty.
     Url,
     /// One line of text.
@@ -96,6 +99,7 @@ impl SettingKind {
             Self::Url => text
                 .strip_prefix("https://")
                 .is_some_and(|rest| !rest.is_empty() && rest.bytes().all(|b| b.is_ascii_graphic())),
+            Self::Route => text.parse().is_ok_and(|route: Route| route != Route::Mx),
             Self::WebSite => is_web_site(text),
             Self::LocalServer => text.starts_with("http://") && is_web_site(text),
             Self::Sockets { max } => {
@@ -132,6 +136,7 @@ impl fmt::Display for SettingKind {
             Self::MailAddresses { max } => {
                 write!(f, "at most {max} mail addresses, separated by commas")
             }
+            Self::Route => write!(f, "host:port, such as smtp.example:587; several with commas"),
             Self::Url => write!(f, "a URL that begins with https://"),
             Self::Line { bytes_max } => write!(f, "one line of 1 to {bytes_max} bytes"),
             Self::WebSite => {
@@ -189,6 +194,13 @@ impl Value for Option<&'static str> {
     type Out<'a> = Option<&'a str>;
     fn read(text: &str) -> Option<Option<&str>> {
         Some(Some(text).filter(|text| !text.is_empty()))
+    }
+}
+
+impl Value for Option<Route> {
+    type Out<'a> = Self;
+    fn read(text: &str) -> Option<Self> {
+        if text.is_empty() { Some(None) } else { text.parse().ok().map(Some) }
     }
 }
 

@@ -1,0 +1,31 @@
+//! The macro with which `catalog.rs` declares the settings.
+
+macro_rules! settings {
+    ($($(#[$doc:meta])* $module:ident {
+        $($key:ident: $type:ty {
+            name: $name:literal,
+            default: $default:literal,
+            kind: $kind:expr,
+            about: $about:literal,
+            caution: $caution:literal,
+            $(since: $since:literal,)?
+        })*
+    })*) => {
+        $($(#[$doc])* pub mod $module {
+            use super::*;
+            $(#[doc = $about]
+            pub const $key: Key<$type> = Key::new(&Setting {
+                name: $name,
+                default: $default,
+                kind: $kind,
+                about: $about,
+                caution: $caution,
+                since: [$($since,)? 1][0],
+            });)*
+        })*
+
+        /// Every setting, in order of name.
+        pub const SETTINGS: &[&Setting] = &[$($($module::$key.setting,)*)*];
+    };
+}
+pub(super) use settings;

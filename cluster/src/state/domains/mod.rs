@@ -201,6 +201,11 @@ impl Domains {
         Arc::make_mut(&mut self.left).extend(rows);
     }
 
+    /// A domain's row as it is now, for a reader that needs it longer than its view.
+    pub fn shared(&self, domain: &Domain) -> Option<Arc<Domain>> {
+        self.rows.get(domain.name.as_str()).map(|row| Arc::clone(&row.value))
+    }
+
     /// The version of a domain's row for [`super::Request::expected_version`]; 0 if there is none.
     pub fn version(&self, name: &str) -> u64 {
         self.rows.get(name).map_or(0, |row| row.version)

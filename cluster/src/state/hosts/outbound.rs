@@ -30,6 +30,11 @@ pub struct Outbound {
 }
 
 impl Outbound {
+    /// The addresses that an operator has set. The host connects from those that are its own.
+    pub fn configured(&self) -> &[IpAddr] {
+        &self.set
+    }
+
     /// Whether the host has reported this before.
     pub fn is_reported(&self, hostname: &str, addresses: &[IpAddr]) -> bool {
         self.hostname == hostname && self.found == addresses

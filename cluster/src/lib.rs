@@ -89,6 +89,7 @@ pub use state::{
     SurveyRow, TRAFFIC_COUNTS_MAX, TlsPolicy, TrafficCount, Ttl, Verification, Verify,
     WaitingChange, WaitingRules, domain_of, settings, some_of,
 };
+pub use state::{PatternError, RuleTable, SenderCommand, Senders, sender_pattern};
 pub use tasks::results_of;
 pub use transport::wire::Topic;
 pub use transport::{Resolver, no_resolver};

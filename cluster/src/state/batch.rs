@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     Command, CommandError, CustomerCommand, DomainCommand, IncidentCommand, Outcome,
-    RecipientsCommand, ReturnPathCommand, SettingCommand, State,
+    RecipientsCommand, ReturnPathCommand, SenderCommand, SettingCommand, State,
 };
 
 /// Commands that the audit log names for a batch. It would cut a longer text.
@@ -42,6 +42,7 @@ edits! {
     Setting(SettingCommand),
     Incident(IncidentCommand),
     ReturnPath(ReturnPathCommand),
+    Sender(SenderCommand),
 }
 
 fn commands(edits: &[Edit]) -> impl Iterator<Item = Command> {

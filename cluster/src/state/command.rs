@@ -9,9 +9,9 @@ use super::{
     BlacklistCommand, CertificateCommand, ClusterCommand, ConnectionReport, CustomerCommand,
     DomainCommand, Edit, HostCommand, IncidentCommand, LinkCommand, LossCommand, MigrationCommand,
     NameCommand, NoticeCommand, OperatorCommand, RecipientObservation, RecipientsCommand,
-    ReturnPathCommand, RowKey, SettingCommand, TrafficCount, batch,
+    ReturnPathCommand, RowKey, SenderCommand, SettingCommand, TrafficCount, batch,
 };
-use crate::state::{HostId, settings};
+use crate::state::{HostId, senders, settings};
 
 /// The versions of a table's commands. Each command must be listed.
 macro_rules! since {
@@ -114,6 +114,8 @@ pub enum Command {
     Loss(LossCommand),
     /// Many changes; all or none.
     Batch(Vec<Edit>),
+    /// Rules about senders and clients for the whole fleet.
+    Sender(SenderCommand),
 }
 
 impl Command {
@@ -135,6 +137,7 @@ impl Command {
             Self::Link(command) => Some(command.summary()),
             Self::Operator(command) => Some(command.summary()),
             Self::Loss(command) => Some(command.summary()),
+            Self::Sender(command) => Some(command.summary()),
             Self::Incident(command) => command.summary(),
             Self::ReturnPath(command) => command.summary(),
             Self::Batch(edits) => Some(batch::summary(edits)),
@@ -162,6 +165,7 @@ impl Command {
             | Self::Link(_)
             | Self::Operator(_)
             | Self::Loss(_)
+            | Self::Sender(_)
             | Self::Incident(_)
             | Self::ReturnPath(_)
             | Self::Batch(_)
@@ -172,9 +176,14 @@ impl Command {
         }
     }
 
-    /// The cluster version that this command needs. A new command does not compile until it is
-    /// listed here, with the version of the next release.
+    /// The cluster version that this command needs.
     pub fn since(&self) -> u16 {
+        self.listed_since().max(senders::patterns_since(self))
+    }
+
+    /// A new command does not compile until it is listed here, with the version of the next
+    /// release.
+    fn listed_since(&self) -> u16 {
         match self {
             // A fleet needs the first ones to reach any version.
             Self::Cluster(command) => since!(command: ClusterCommand {
@@ -218,6 +227,7 @@ impl Command {
             }),
             Self::Operator(command) => since!(command: OperatorCommand { 1: Add Remove Record; }),
             Self::Loss(command) => since!(command: LossCommand { 1: Declare Return Succeed; }),
+            Self::Sender(command) => since!(command: SenderCommand { 3: Change; }),
             Self::Incident(IncidentCommand::Report { reports, .. }) => {
                 reports.iter().map(|report| report.since()).max().unwrap_or(1)
             }
@@ -255,6 +265,7 @@ from_commands_of_tables! {
     Link(LinkCommand),
     Operator(OperatorCommand),
     Loss(LossCommand),
+    Sender(SenderCommand),
     Incident(IncidentCommand),
     ReturnPath(ReturnPathCommand),
 }

@@ -45,6 +45,7 @@ impl State {
             Command::Recipients(
                 RecipientsCommand::Remove { .. } | RecipientsCommand::Change { .. },
             )
+            | Command::Sender(_)
             | Command::ReturnPath(ReturnPathCommand::Set { .. })
             | Command::Incident(IncidentCommand::SetWaiting { .. }) => {
                 self.clone().change(self.applied_index, command) == Ok(0)

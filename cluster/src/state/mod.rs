@@ -33,6 +33,7 @@ mod recipients;
 mod requests;
 mod return_paths;
 mod secrets;
+mod senders;
 pub mod settings;
 #[cfg(test)]
 mod tests;
@@ -91,6 +92,7 @@ pub use recipients::{
 };
 pub use return_paths::{ReturnKey, ReturnPathCommand, ReturnPaths};
 pub use secrets::SealedSecret;
+pub use senders::{PatternError, RuleTable, SenderCommand, Senders, sender_pattern};
 use settings::ConfiguredFilters;
 use settings::callout;
 pub use settings::{SettingCommand, Settings};
@@ -111,6 +113,7 @@ pub struct State {
     known: recipients::KnownRecipients,
     outage_rules: recipients::OutageRules,
     blacklist: Blacklist,
+    senders: Senders,
     /// Derived from the settings.
     default_policy: DefaultPolicy,
     /// Derived from the settings.
@@ -206,6 +209,7 @@ impl State {
             Command::Link(command) => command.apply(self),
             Command::Operator(command) => command.apply(self),
             Command::Loss(command) => command.apply(self),
+            Command::Sender(command) => command.apply(self),
             Command::Incident(command) => command.apply(self),
             Command::ReturnPath(command) => command.apply(self),
             Command::Traffic { counts } => names::count(self, counts),
@@ -282,6 +286,11 @@ impl State {
     fn blacklist_mut(&mut self) -> (Policies<'_>, &mut Blacklist) {
         let policies = Policies { default: self.default_policy, domains: &self.domains };
         (policies, &mut self.blacklist)
+    }
+
+    /// The fleet's rules about senders and clients.
+    pub fn senders(&self) -> &Senders {
+        &self.senders
     }
 
     /// The filters that are configured.

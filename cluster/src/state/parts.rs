@@ -20,7 +20,7 @@ use super::requests::AppliedRequest;
 use super::return_paths::ReturnPaths;
 use super::{
     AuditRecord, Certificate, Customer, Domain, Fault, HostShare, Migration, MigrationStep,
-    NextCertificate, Notice, Operator, RecipientAnswer, Settings, State,
+    NextCertificate, Notice, Operator, RecipientAnswer, SenderRule, Settings, State,
 };
 use crate::blob::Blob;
 use crate::state::HostId;
@@ -71,6 +71,7 @@ pub(crate) enum Part {
     AuthservIds(AuthservIds),
     KnownRecipients(Vec<KnownPiece>),
     OutageRules(Vec<(String, OutageRecipients)>),
+    Senders(Vec<(String, SenderRule)>),
 }
 
 impl State {
@@ -107,6 +108,7 @@ impl State {
             .chain([Part::AuthservIds(self.authserv_ids.clone())])
             .chain(in_pieces(self.known.pieces(), KNOWN_PIECES).map(Part::KnownRecipients))
             .chain(in_pieces(self.outage_rules.rows(), ROWS).map(Part::OutageRules))
+            .chain(in_pieces(self.senders.rows(), ROWS).map(Part::Senders))
     }
 
     /// Add a part to a state that is being restored.
@@ -158,6 +160,7 @@ impl State {
             Part::AuthservIds(ids) => self.authserv_ids = ids,
             Part::KnownRecipients(pieces) => self.known.absorb(pieces),
             Part::OutageRules(rows) => self.outage_rules.absorb(rows),
+            Part::Senders(rows) => self.senders.absorb(rows),
         }
     }
 }

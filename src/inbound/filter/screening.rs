@@ -7,7 +7,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use mxfleet_cluster::settings::{self, FilterMode};
-use mxfleet_cluster::{Domain, SenderRule, State};
+use mxfleet_cluster::{Domain, RuleTable, SenderRule, State};
 
 use super::milter::{Link, Opening, Session, Verdict};
 use super::rules::Rules;
@@ -154,7 +154,9 @@ impl Filters {
         client: Client<'_>,
         sender: &ReversePath,
     ) -> Option<SenderRule> {
-        let named = domain.filter.sender_rule(sender.as_ref().map_or("", Address::as_str));
+        let named = sender.as_ref().and_then(|sender| {
+            domain.filter.sender_rule(&sender.plain_local_part(), sender.domain(), "")
+        });
         let is_authentic = match (named, &self.authenticator, sender) {
             (Some(SenderRule::Allow), Some(authenticator), Some(sender)) => {
                 if screening.is_confirmed.is_none() {
@@ -164,6 +166,6 @@ impl Filters {
             }
             (named, ..) => named == Some(SenderRule::Block),
         };
-        named.filter(|_| is_authentic).or_else(|| domain.filter.client_rule(client.ip))
+        named.filter(|_| is_authentic).or_else(|| domain.filter.client_rule(client.ip, None))
     }
 }

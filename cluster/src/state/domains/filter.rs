@@ -2,18 +2,15 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::net::IpAddr;
 
-use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
 use crate::state::CommandError;
+use crate::state::senders::is_pattern;
 use crate::state::settings::{FilterFailure, FilterMode};
-use crate::state::text::is_host_name;
 
 /// Senders of one domain with rules of their own.
 const SENDERS_MAX: usize = 1000;
-const PATTERN_BYTES_MAX: usize = 254;
 /// The highest score, in tenths.
 const SCORE_MAX: u32 = 10_000;
 
@@ -28,7 +25,7 @@ pub struct FilterPolicy {
     pub tag_score: Option<u32>,
     /// The score from which on a message is rejected, in tenths; `None` is the filter's own.
     pub reject_score: Option<u32>,
-    /// Senders that are allowed or blocked, by pattern.
+    /// Senders and clients that are allowed or blocked; see [`crate::sender_pattern`].
     pub senders: BTreeMap<String, SenderRule>,
 }
 
@@ -57,25 +54,6 @@ pub struct FilterChange {
 }
 
 impl FilterPolicy {
-    /// The rule for the address of a sender, which comes before that for its domain.
-    pub fn sender_rule(&self, sender: &str) -> Option<SenderRule> {
-        if self.senders.is_empty() {
-            return None;
-        }
-        let sender = sender.to_ascii_lowercase();
-        let domain = sender.rsplit_once('@').map_or("", |(_, domain)| domain);
-        [sender.as_str(), domain].into_iter().find_map(|name| self.senders.get(name)).copied()
-    }
-
-    /// The rule for the smallest network that contains a client.
-    pub fn client_rule(&self, client: IpAddr) -> Option<SenderRule> {
-        let networks = self.senders.iter().filter_map(|(pattern, rule)| {
-            let network = network(pattern).filter(|network| network.contains(&client))?;
-            Some((network.prefix_len(), *rule))
-        });
-        networks.max_by_key(|(length, _)| *length).map(|(_, rule)| rule)
-    }
-
     pub(super) fn check(&self) -> Result<(), CommandError> {
         if let Some(pattern) = self.senders.keys().find(|pattern| !is_pattern(pattern)) {
             return Err(CommandError::invalid(format!(
@@ -92,18 +70,6 @@ impl FilterPolicy {
         }
         Ok(())
     }
-}
-
-fn network(pattern: &str) -> Option<IpNet> {
-    let address = || pattern.parse::<IpAddr>().ok().map(IpNet::from);
-    pattern.parse().ok().or_else(address)
-}
-
-fn is_pattern(pattern: &str) -> bool {
-    let is_lower = !pattern.bytes().any(|b| b.is_ascii_uppercase() || b.is_ascii_control());
-    let domain = pattern.rsplit_once('@').map_or(pattern, |(_, domain)| domain);
-    let is_name = !pattern.starts_with('@') && !pattern.contains(' ') && is_host_name(domain);
-    pattern.len() <= PATTERN_BYTES_MAX && is_lower && (is_name || network(pattern).is_some())
 }
 
 impl FilterChange {
@@ -146,37 +112,5 @@ impl fmt::Display for FilterChange {
             write!(f, " --{option}-sender {pattern}")?;
         }
         Ok(())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_most_specific_rule_for_a_sender_applies() {
-        let rules = [
-            ("sales@shop.test", SenderRule::Block),
-            ("shop.test", SenderRule::Allow),
-            ("192.0.2.0/24", SenderRule::Block),
-            ("192.0.2.7", SenderRule::Allow),
-            ("2001:db8::/32", SenderRule::Block),
-        ];
-        let senders = rules.map(|(pattern, rule)| (pattern.to_owned(), rule)).into();
-        let policy = FilterPolicy { senders, ..FilterPolicy::default() };
-        policy.check().unwrap();
-        assert_eq!(policy.sender_rule("Sales@Shop.test"), Some(SenderRule::Block));
-        assert_eq!(policy.sender_rule("a@shop.test"), Some(SenderRule::Allow));
-        assert_eq!(policy.sender_rule("a@sub.shop.test"), None);
-        assert_eq!(policy.sender_rule(""), None);
-        let client_rule = |client: &str| policy.client_rule(client.parse().unwrap());
-        assert_eq!(client_rule("192.0.2.7"), Some(SenderRule::Allow));
-        assert_eq!(client_rule("192.0.2.9"), Some(SenderRule::Block));
-        assert_eq!(client_rule("2001:db8::1"), Some(SenderRule::Block));
-        assert_eq!(client_rule("198.51.100.1"), None);
-        for invalid in ["", "A@b.test", "a b@c.test", "@b.test", "a@", "1.2.3.4/40", "a\n@b.test"] {
-            let senders = BTreeMap::from([(invalid.to_owned(), SenderRule::Allow)]);
-            assert!(FilterPolicy { senders, ..FilterPolicy::default() }.check().is_err());
-        }
     }
 }

@@ -2,7 +2,7 @@
 
 use mxfleet_cluster::{
     Domain, DomainChange, DomainCommand, IncidentCommand, RecipientsCommand, ReturnPathCommand,
-    Route, SenderRule, State, WaitingChange,
+    Route, SenderRule, State, WaitingChange, sender_pattern,
 };
 
 use super::super::own::{Own, own};
@@ -193,7 +193,14 @@ impl Draft {
 
 fn set_rules(domain: &mut Domain, senders: &[String], rule: Option<SenderRule>) -> Answer<()> {
     for sender in senders {
-        let pattern = sender.trim().to_ascii_lowercase();
+        let typed = sender.trim().to_ascii_lowercase();
+        // Older rules for networks are stored as they were typed.
+        let pattern = match domain.filter.senders.contains_key(&typed) {
+            true => typed,
+            false => {
+                sender_pattern(&typed).map_err(|error| ApiError::invalid(error.to_string()))?
+            }
+        };
         match rule {
             Some(rule) => domain.filter.senders.insert(pattern, rule),
             None => domain.filter.senders.remove(&pattern),

@@ -1,0 +1,89 @@
+//! Changes of the fleet's rules about senders and clients.
+
+use serde::{Deserialize, Serialize};
+
+use super::{BYTES_MAX, pattern};
+use crate::state::{
+    Command, CommandError, Domain, DomainCommand, LinkCommand, Outcome, SenderRule, State, some_of,
+};
+
+/// A change of the rules for the whole fleet.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum SenderCommand {
+    /// Add, replace and remove rules; all or none. The outcome is the number that differed.
+    Change {
+        /// Patterns as [`super::sender_pattern`] returns them, and their new rules; `None` removes
+        /// one.
+        rules: Vec<(String, Option<SenderRule>)>,
+    },
+}
+
+impl SenderCommand {
+    /// So that a command with the longest patterns fits into a request.
+    pub const RULES_MAX: usize = 1500;
+
+    pub(in crate::state) fn summary(&self) -> String {
+        let Self::Change { rules } = self;
+        let verbs = [
+            ("block", Some(SenderRule::Block)),
+            ("allow", Some(SenderRule::Allow)),
+            ("forget", None),
+        ];
+        let lines = verbs.into_iter().filter_map(|(verb, wanted)| {
+            let patterns = rules.iter().filter(|(_, rule)| *rule == wanted);
+            let patterns: Vec<&str> = patterns.map(|(pattern, _)| pattern.as_str()).collect();
+            match patterns[..] {
+                [] => None,
+                [one] => Some(format!("sender {verb} {one}")),
+                _ => Some(format!("sender {verb} of {}: {}", patterns.len(), some_of(&patterns))),
+            }
+        });
+        lines.collect::<Vec<_>>().join("; ")
+    }
+
+    pub(in crate::state) fn apply(&self, state: &mut State) -> Outcome {
+        let Self::Change { rules } = self;
+        let (mut senders, mut changed) = (state.senders.clone(), 0);
+        for (text, rule) in rules {
+            let is_found =
+                pattern::network(text).is_none_or(|n| pattern::network_pattern(n) == *text);
+            if !pattern::is_pattern(text) || !is_found {
+                return Err(CommandError::invalid(format!("{text:?} is not a normalized pattern")));
+            }
+            changed += u64::from(senders.set(text, *rule));
+        }
+        if senders.bytes > BYTES_MAX {
+            return Err(CommandError::conflict(format!(
+                "the fleet's rules about senders would need more than {} MiB; remove some with \
+                 `mxfleet sender forget`, or use a DNS list (filter.dns_lists)",
+                BYTES_MAX >> 20
+            )));
+        }
+        state.senders = senders;
+        Ok(changed)
+    }
+}
+
+/// The cluster version that the patterns need which a command adds to the rules of domains.
+pub(in crate::state) fn patterns_since(command: &Command) -> u16 {
+    let of_domains = |domains: &[Domain]| {
+        let patterns = domains.iter().flat_map(|domain| domain.filter.senders.keys());
+        patterns.map(|pattern| pattern::since(pattern)).max()
+    };
+    let since = match command {
+        Command::Domain(DomainCommand::Add(domain)) => of_domains(std::slice::from_ref(domain)),
+        Command::Domain(
+            DomainCommand::Import { domains } | DomainCommand::Stage { domains, .. },
+        ) => of_domains(domains),
+        Command::Domain(DomainCommand::Set { change, .. }) => {
+            let added = change.filter.senders.iter().filter(|(_, rule)| rule.is_some());
+            added.map(|(pattern, _)| pattern::since(pattern)).max()
+        }
+        Command::Link(LinkCommand::SetSender { sender, rule: Some(_), .. }) => {
+            Some(pattern::since(sender))
+        }
+        _ => None,
+    };
+    since.unwrap_or(0)
+}

@@ -3,7 +3,7 @@
 //! A letter is queued first and recorded after that. If the leader stops in between, the next one
 //! sends it again with the same Message-ID.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
 use mxfleet_cluster::{Cluster, Incident, IncidentCommand, Request, State, random_id};
@@ -14,7 +14,7 @@ use super::due::{Ended, started};
 use super::{letter, pace};
 use crate::base::smtp::Address;
 use crate::base::system::clock::wall_ms;
-use crate::service::customers::mail::{Letter, Mailer};
+use crate::service::customers::mail::{Letter, Mailer, are_letters_on};
 
 /// For the audit log.
 const ACTOR: &str = "incidents";
@@ -34,7 +34,11 @@ impl IncidentNotifier {
             let (after, interval) = pace(&state);
             if self.cluster.is_leader() {
                 let agreed = self.cluster.clock(wall_ms()).agreed();
-                let new = started(&state, after, agreed);
+                // Nothing is recorded meanwhile, so incidents that outlast a pilot are due then.
+                let new = match are_letters_on(&state) {
+                    true => started(&state, after, agreed),
+                    false => BTreeMap::new(),
+                };
                 unreachable.retain(|customer: &String| new.contains_key(customer.as_str()));
                 for (customer, incidents) in new {
                     self.start(&state, customer, &incidents, &mut unreachable).await;
@@ -83,9 +87,9 @@ impl IncidentNotifier {
     async fn end(&self, state: &State, customer: &str, domains: Vec<String>) {
         let Some(row) = state.customers().get(customer) else { return };
         let to = contacts_outside(state, row, &domains.iter().map(String::as_str));
-        // A removed domain needs no letter.
+        // A removed domain needs no letter. One that waited for `service.letters` would be stale.
         let is_served = domains.iter().any(|domain| state.domains().get(domain).is_some());
-        let is_needed = is_served && !to.is_empty();
+        let is_needed = is_served && !to.is_empty() && are_letters_on(state);
         if !is_needed || self.send(state, customer, &to, letter::end(state, row, &domains)).await {
             tracing::info!(customer, domain = domains[0], "a customer's server works again");
             self.record(customer, Vec::new(), domains).await;

@@ -115,6 +115,33 @@ fn failing_servers_are_named_everywhere_and_their_customers_notified() {
 }
 
 #[test]
+fn during_a_pilot_no_letter_is_sent_and_afterwards_only_those_that_still_matter() {
+    let fleet = Fleet::with(&[setup("mx1")]);
+    let (node, letters) = (&fleet.nodes[0], Sink::start());
+    hurry(node);
+    node.admin(&["settings", "set", "service.letters", "off"]);
+    node.serve("office.test", &letters.route());
+    let servers = [("short", free_address()), ("long", free_address())];
+    for (name, server) in servers {
+        let (domain, route) = (format!("{name}.test"), server.to_string());
+        node.admin(&["customer", "add", name, "--contact", &format!("{name}@office.test")]);
+        node.admin(&["domain", "add", &domain, "--customer", name, "--route", &route]);
+        send(node, &format!("jane@{domain}"));
+        eventually("an incident", SOON, || incident(node, &domain).is_some());
+    }
+    // Both letters are due after two seconds.
+    std::thread::sleep(std::time::Duration::from_secs(3));
+    let back = Sink::with(SinkOptions { listen: Some(servers[0].1), ..SinkOptions::default() });
+    back.await_count(1, SOON);
+    eventually("the end of an incident", SOON, || incident(node, "short.test").is_none());
+    assert_eq!(letters.count(), 0);
+    node.admin(&["settings", "set", "service.letters", "on"]);
+    letters.await_count(1, SOON);
+    let expected = "<long@office.test> Action required: we cannot reach your mail server";
+    assert_eq!(subjects(&letters), [expected]);
+}
+
+#[test]
 fn mail_waits_during_announced_maintenance_and_is_delivered_when_it_is_over() {
     let (fleet, server) = (Fleet::with(&[setup("mx1")]), Sink::start());
     let node = &fleet.nodes[0];

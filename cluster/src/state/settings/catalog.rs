@@ -426,6 +426,13 @@ settings! {
                       domain; when empty, only mail to these mailboxes at the hosts' hostnames is \
                       forwarded",
         }
+        LETTERS: str {
+            name: "service.letters", default: "on", kind: SettingKind::Choice(&["on", "off"]),
+            about: "whether the fleet writes to customers' contacts; `off` is for a pilot",
+            caution: "`off`: customers get no login links and no letters about incidents, and \
+                      migrations wait; `on`: letters about incidents that still last are sent",
+            since: 3,
+        }
         OPERATORS: str {
             name: "service.operators", default: "",
             kind: SettingKind::MailAddresses { max: 8 },

@@ -58,7 +58,7 @@ pub struct Setting {
 
 impl Setting {
     /// Check a value for this setting.
-    pub(super) fn check(&self, value: &str) -> Result<(), CommandError> {
+    pub fn check(&self, value: &str) -> Result<(), CommandError> {
         if value.len() <= VALUE_BYTES_MAX && self.kind.accepts(value) {
             return Ok(());
         }

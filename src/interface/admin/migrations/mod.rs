@@ -13,7 +13,7 @@ use super::names::{LoadRow, MoveRow, canonical};
 use super::protocol::{ApiError, CallOptions, Changed};
 use super::time::parse;
 use super::{Admin, Answer, run_blocking};
-use crate::service::customers::mail::{are_replies_read, moment};
+use crate::service::customers::mail::{are_letters_on, are_replies_read, moment};
 
 /// Calls about migrations.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema, Subcommand)]
@@ -185,6 +185,12 @@ answers! {
 async fn announcement(admin: &Admin) -> Result<MigrationCommand, ApiError> {
     let state = admin.view();
     let migration = state.migrations().newest().ok_or_else(no_migration)?;
+    if !are_letters_on(&state) {
+        return Err(ApiError::conflict(
+            "customers would not learn of the migration; run `mxfleet settings set \
+             service.letters on`, and announce again",
+        ));
+    }
     if !are_replies_read(&state) {
         return Err(ApiError::conflict(
             "nobody reads replies to the emails that ask customers to change their DNS; set \

@@ -11,6 +11,7 @@ use super::super::names::{LoadRow, move_rows, waits_for};
 use super::super::time::render;
 use super::{LetterState, MigrationCustomerRow, MigrationRow, MigrationState, MxRecords};
 use crate::base::system::clock::wall_ms;
+use crate::service::customers::mail::are_letters_on;
 
 pub(super) fn row(state: &State, migration: &Migration) -> MigrationRow {
     let now_ms = wall_ms();
@@ -73,6 +74,9 @@ pub(super) fn row(state: &State, migration: &Migration) -> MigrationRow {
 fn letters_wait_for(state: &State, migration: &Migration, now_ms: u64) -> Option<String> {
     if !matches!(migration.stage, MigrationStage::Announced { .. }) {
         return None;
+    }
+    if !are_letters_on(state) {
+        return Some("the setting service.letters, which is off".to_owned());
     }
     let missing = migration.introduce.iter().filter_map(|name| state.names().get(name));
     let missing = missing.filter(|row| row.observed_host.is_none()).max_by_key(|row| &row.name)?;

@@ -22,6 +22,7 @@ use super::around;
 use crate::base::smtp::Address;
 use crate::interface::admin::domain_name;
 use crate::interface::http::Visitor;
+use crate::service::customers::mail::are_letters_on;
 use crate::service::customers::portal::Recipient;
 
 /// The size of a form.
@@ -133,6 +134,11 @@ fn obstacle(shared: &Shared) -> Option<Refused> {
     if tables.settings().get(settings::site::URL).is_none() {
         let why = "Login links cannot be sent, because the address of this site is not configured \
                    (site.url). Please contact the operators.";
+        return Some((StatusCode::SERVICE_UNAVAILABLE, why));
+    }
+    if !are_letters_on(&tables) {
+        let why = "This service does not send login links at the moment (service.letters). Please \
+                   contact the operators.";
         return Some((StatusCode::SERVICE_UNAVAILABLE, why));
     }
     let is_cut_off = shared.pages.last().board.stale().is_some();

@@ -33,6 +33,14 @@ pub enum MailError {
     /// Neither the setting nor the hostname makes an address.
     #[error("mail to customers has no sender; set service.address")]
     NoSender,
+    /// An operator has switched letters off.
+    #[error("the setting service.letters is off")]
+    Off,
+}
+
+/// Whether the fleet writes to customers at all. During a pilot, it does not.
+pub fn are_letters_on(state: &State) -> bool {
+    state.settings().get(settings::service::LETTERS) == "on"
 }
 
 /// Whether people read the replies to letters: their sender is an address outside the fleet, or
@@ -90,6 +98,9 @@ impl Mailer {
     }
 
     fn sender(&self, state: &State) -> Result<Address, MailError> {
+        if !are_letters_on(state) {
+            return Err(MailError::Off);
+        }
         let address = state.settings().get(settings::service::ADDRESS).unwrap_or_default();
         let fallback = format!("postmaster@{}", self.hostname);
         let parsed = Address::parse(address, true).or_else(|_| Address::parse(&fallback, true));

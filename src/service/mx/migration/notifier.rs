@@ -17,7 +17,7 @@ use super::letter::{self, Facts};
 use crate::base::smtp::Address;
 use crate::base::system::clock::wall_ms;
 use crate::inbound::policy::contacts::contacts;
-use crate::service::customers::mail::{MailError, Mailer};
+use crate::service::customers::mail::{MailError, Mailer, are_letters_on};
 
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// Letters recorded with one command, and so the most that are sent twice.
@@ -36,7 +36,7 @@ impl MigrationNotifier {
     /// Run until a record is rejected: then the same letters would be sent again and again.
     pub(in crate::service::mx) async fn run(self) {
         loop {
-            let has_more = match self.cluster.is_leader() {
+            let has_more = match self.cluster.is_leader() && are_letters_on(&self.cluster.view()) {
                 true => self.notify_next().await,
                 false => Ok(false),
             };

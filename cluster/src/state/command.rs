@@ -195,9 +195,7 @@ impl Command {
             Self::Customer(command) => since!(command: CustomerCommand {
                 1: Add Set SetStatus Remove AssignNames;
             }),
-            Self::Domain(command) => since!(command: DomainCommand {
-                1: Add Set Remove Import Stage Commit;
-            }),
+            Self::Domain(command) => command.since(),
             Self::Recipients(command) => since!(command: RecipientsCommand {
                 1: Stage Commit Remove Change;
                 3: SetOutage;

@@ -59,7 +59,8 @@ pub use customers::{Customer, CustomerCommand, CustomerStatus, Customers};
 pub use domains::{
     Domain, DomainChange, DomainCommand, Domains, Extension, Extensions, FilterChange,
     FilterPolicy, NoExtension, RecipientChange, RecipientPolicy, Route, RouteError, SenderRule,
-    Server, SmtpChange, SmtpOptions, TlsPolicy, Verify,
+    Server, SmtpChange, SmtpOptions, TlsPolicy, Verify, address_of_key, recipient_key,
+    wildcard_parent,
 };
 pub use error::{CommandError, Outcome};
 pub use fault::Fault;

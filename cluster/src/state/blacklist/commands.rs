@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Exemption, RecipientEvent};
 use crate::state::recipients::{erase_known, record_known};
-use crate::state::{HostId, Outcome, State};
+use crate::state::{HostId, Outcome, State, address_of_key, domain_of, recipient_key};
 
 /// A change of the blacklist. Addresses have the domain as lowercase A-label, and the local part in
 /// NFC and case-folded.
@@ -53,9 +53,11 @@ impl BlacklistCommand {
     pub(in crate::state) fn summary(&self) -> Option<String> {
         Some(match self {
             Self::Report { .. } => return None,
-            Self::Remove { address } => format!("blacklist remove {address}"),
-            Self::Allow { address, reason, .. } => format!("blacklist allow {address}: {reason}"),
-            Self::Disallow { address } => format!("blacklist disallow {address}"),
+            Self::Remove { address } => format!("blacklist remove {}", address_of_key(address)),
+            Self::Allow { address, reason, .. } => {
+                format!("blacklist allow {}: {reason}", address_of_key(address))
+            }
+            Self::Disallow { address } => format!("blacklist disallow {}", address_of_key(address)),
             Self::Freeze { domain } => format!("blacklist freeze {domain}"),
             Self::Unfreeze { domain } => format!("blacklist unfreeze {domain}"),
             // Without the address: the audit log must not keep it either.
@@ -89,9 +91,13 @@ impl BlacklistCommand {
             Self::Freeze { domain } => set_frozen(state, domain, true),
             Self::Unfreeze { domain } => set_frozen(state, domain, false),
             Self::Erase { address } => {
-                let had_answer = state.answers.erase(address);
-                let erased = state.blacklist.erase(address)?;
-                Ok(erased + u64::from(had_answer) + u64::from(erase_known(state, address)))
+                let wildcard = state.domains.wildcard_over(domain_of(address));
+                let key = wildcard.map(|row| recipient_key(address.clone(), &row.name));
+                key.iter().chain([address]).try_fold(0, |before, key| {
+                    let had_answer = state.answers.erase(key);
+                    let erased = state.blacklist.erase(key)?;
+                    Ok(before + erased + u64::from(had_answer) + u64::from(erase_known(state, key)))
+                })
             }
         }
     }

@@ -3,11 +3,16 @@
 use super::leaf::{CLOCK_SKEW_MS, History, Times};
 use super::rules::ReportId;
 use super::{Blacklist, MessageKey, Policies, RecipientEvent, is_address, local_of};
-use crate::state::{CommandError, HostId, Outcome, domain_of};
+use crate::state::{CommandError, HostId, Outcome, address_of_key, domain_of};
 
 /// Trusted addresses of one domain. A server that accepts any address would have endless ones.
 pub(super) const TRUSTED_MAX: u64 = 200_000;
 const EVENTS_MAX: usize = 5_000;
+
+/// Whether this is the key of a postmaster, who is never listed (RFC 5321 section 4.5.1).
+fn is_postmaster(key: &str) -> bool {
+    local_of(&address_of_key(key)) == "postmaster"
+}
 
 impl Blacklist {
     /// Apply a node's report once. The outcome is the number of events that counted.
@@ -66,7 +71,7 @@ impl Blacklist {
     ) -> Option<usize> {
         let domain = domain_of(address);
         let (policy, thaw_ms) = (policies.of(domain), policies.thaw_ms());
-        if policy.is_off || !is_address(address) || local_of(address) == "postmaster" {
+        if policy.is_off || !is_address(address) || is_postmaster(address) {
             return None;
         }
         // A rejection during an exemption must not list the address afterwards.

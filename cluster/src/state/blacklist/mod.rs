@@ -47,7 +47,7 @@ const ADDRESS_BYTES_MAX: usize = 320;
 pub enum RecipientEvent {
     /// It rejected the recipient permanently as unknown.
     Rejected {
-        /// Domain as lowercase A-label; local part in NFC and case-folded.
+        /// The [`recipient_key`](crate::recipient_key) of the canonical address.
         address: String,
         /// When: milliseconds since 1970, UTC.
         at_ms: u64,

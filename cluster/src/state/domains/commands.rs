@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Domain, DomainChange};
+use super::{Domain, DomainChange, wildcard_parent};
 use crate::state::{CommandError, OutageRecipients, Outcome, RowKey, State};
 
 /// A change of domains.
@@ -46,8 +46,10 @@ impl DomainCommand {
     pub(in crate::state) fn summary(&self) -> Option<String> {
         Some(match self {
             Self::Add(domain) => format!(
-                "domain add {} --customer {} --route {}",
-                domain.name, domain.customer, domain.route
+                "domain add {} --customer {} {}",
+                domain.name,
+                domain.customer,
+                domain.route.as_option()
             ),
             Self::Set { name, change } => format!("domain set {name}{change}"),
             Self::Remove { name } => format!("domain remove {name}"),
@@ -55,6 +57,19 @@ impl DomainCommand {
             Self::Commit { .. } => "domain import, all of it".to_owned(),
             Self::Stage { .. } => return None,
         })
+    }
+
+    /// The cluster version that it needs.
+    pub(in crate::state) fn since(&self) -> u16 {
+        match self {
+            Self::Add(domain) => domain.since(),
+            Self::Set { name, .. } if wildcard_parent(name).is_some() => 3,
+            Self::Set { change, .. } => change.since(),
+            Self::Import { domains } | Self::Stage { domains, .. } => {
+                domains.iter().map(Domain::since).max().unwrap_or(1)
+            }
+            Self::Remove { .. } | Self::Commit { .. } => 1,
+        }
     }
 
     pub(in crate::state) fn row(&self) -> Option<RowKey<'_>> {

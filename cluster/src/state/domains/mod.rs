@@ -1,11 +1,15 @@
 //! The domains that the fleet relays mail for.
 
+mod aliases;
 mod commands;
 mod difference;
 mod filter;
+mod lookup;
 mod recipient_policy;
 mod route;
 mod smtp;
+#[cfg(test)]
+mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -17,6 +21,7 @@ use serde::{Deserialize, Serialize};
 
 pub use commands::DomainCommand;
 pub use filter::{FilterChange, FilterPolicy, SenderRule};
+pub use lookup::{address_of_key, recipient_key, wildcard_parent};
 pub use recipient_policy::{RecipientChange, RecipientPolicy, Verify};
 pub use route::{Route, RouteError, Server, TlsPolicy};
 pub use smtp::{Extension, Extensions, NoExtension, SmtpChange, SmtpOptions};
@@ -32,7 +37,7 @@ const CONNECTIONS_MAX: u32 = 1000;
 /// A domain of a customer.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Domain {
-    /// Lowercase A-label without a trailing dot.
+    /// Lowercase A-label without a trailing dot. With `*.` before it, it matches all subdomains.
     pub name: String,
     /// The ID of its customer.
     pub customer: String,
@@ -95,6 +100,22 @@ pub struct DomainChange {
     pub filter: FilterChange,
 }
 
+impl Domain {
+    /// The cluster version that a command with this row needs.
+    pub(super) fn since(&self) -> u16 {
+        let name = if self.is_wildcard() { 3 } else { 1 };
+        self.route.since().max(self.tls.since()).max(name)
+    }
+}
+
+impl DomainChange {
+    /// The cluster version that a command with these values needs.
+    pub(super) fn since(&self) -> u16 {
+        let tls = self.tls.as_ref().map_or(1, TlsPolicy::since);
+        self.route.as_ref().map_or(1, Route::since).max(tls)
+    }
+}
+
 impl fmt::Display for DomainChange {
     /// As options of a command line.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -102,7 +123,7 @@ impl fmt::Display for DomainChange {
             write!(f, " --customer {customer}")?;
         }
         if let Some(route) = &self.route {
-            write!(f, " --route {route}")?;
+            write!(f, " {}", route.as_option())?;
         }
         if let Some(tls) = &self.tls {
             write!(f, " --tls {tls}")?;
@@ -128,13 +149,20 @@ pub struct Domains {
     left_until_ms: u64,
     /// When domains left which customers, oldest first: milliseconds since 1970, UTC.
     left: Arc<BTreeMap<String, Vec<(u64, String)>>>,
+    /// The number of wildcards. Like the next two, it is derived from `rows`.
+    wildcards: usize,
+    /// The number of aliases.
+    aliases: usize,
+    /// The number of aliases of each domain that has any.
+    targets: Sharded<CompactString, u32>,
 }
 
 /// How long it matters that a domain had another customer: longer than records are kept.
 const LEFT_KEPT_MS: u64 = 400 * 86_400_000;
 
 impl Domains {
-    /// The domain of this name (lowercase A-label).
+    /// The row of exactly this name (lowercase A-label). For the domain of an address, see
+    /// [`State::row_of`](super::State::row_of).
     pub fn get(&self, name: &str) -> Option<&Domain> {
         self.rows.get(name).map(|row| row.value.as_ref())
     }
@@ -220,6 +248,7 @@ impl Domains {
         if let Some(existing) = self.get(&domain.name) {
             return Err(belongs_to(existing));
         }
+        self.check_aliases(domain)?;
         self.put(at, domain.clone())
     }
 
@@ -242,18 +271,20 @@ impl Domains {
         change.recipients.apply(&mut domain.recipients);
         change.filter.apply(&mut domain.filter);
         check(&domain)?;
+        self.check_aliases(&domain)?;
         self.put(at, domain)
     }
 
     fn remove(&mut self, name: &str) -> Outcome {
         self.require(name)?;
-        if let Some(old) = self.rows.remove(name) {
+        self.check_no_aliases(name, "be removed")?;
+if let Some(old) = self.rows.remove(name) { self.count_out(&old.value);
             self.disown(&old.value);
         }
         Ok(1)
     }
 
-    /// Checks all domains before the first row changes.
+    /// Changes all rows or none.
     pub(super) fn import(&mut self, at: u64, domains: &[Domain]) -> Outcome {
         for domain in domains {
             check(domain)?;
@@ -263,12 +294,16 @@ impl Domains {
                 return Err(belongs_to(existing));
             }
         }
-        let mut changed = 0;
-        for domain in domains {
-            if self.get(&domain.name) != Some(domain) {
-                changed += self.put(at, domain.clone())?;
+        let (mut next, mut changed) = (self.clone(), 0);
+        let with_alias =
+            |is_alias| domains.iter().filter(move |row| row.alias_of().is_some() == is_alias);
+        for domain in with_alias(false).chain(with_alias(true)) {
+            if next.get(&domain.name) != Some(domain) {
+                next.check_aliases(domain)?;
+                changed += next.put(at, domain.clone())?;
             }
         }
+        *self = next;
         Ok(changed)
     }
 
@@ -285,7 +320,9 @@ impl Domains {
 
     fn store(&mut self, at: u64, domain: Domain) {
         let (name, domain) = (CompactString::from(&domain.name), Arc::new(domain));
-        match self.rows.put(name.clone(), at, Arc::clone(&domain)) {
+        self.count_in(&domain);
+let old = self.rows.put(name.clone(), at, Arc::clone(&domain));
+match old.inspect(|old| self.count_out(&old.value)) {
             Some(old) if old.value.customer == domain.customer => return,
             Some(old) => self.disown(&old.value),
             None => {}
@@ -324,11 +361,20 @@ fn belongs_to(domain: &Domain) -> CommandError {
 
 fn check(domain: &Domain) -> Result<(), CommandError> {
     let name = &domain.name;
-    if !is_host_name(name) || name.bytes().any(|b| b.is_ascii_uppercase()) {
+    let parent = wildcard_parent(name);
+    if !is_host_name(parent.unwrap_or(name)) || name.bytes().any(|b| b.is_ascii_uppercase()) {
         return Err(CommandError::invalid(format!(
             "{} is not a domain name in lowercase A-label form",
             name.escape_debug()
         )));
+    }
+    if parent.is_some_and(|parent| !parent.contains('.')) {
+        return Err(CommandError::invalid(format!(
+            "{name} would match a whole top-level domain; a wildcard has the form *.acme.example"
+        )));
+    }
+    if domain.alias_of().is_some_and(|target| wildcard_parent(target).is_some()) {
+        return Err(CommandError::invalid(format!("{name} cannot be an alias of a wildcard")));
     }
     if !domain.route.is_valid() {
         return Err(CommandError::invalid(format!("the route of {name} is not valid")));
@@ -345,35 +391,4 @@ fn check(domain: &Domain) -> Result<(), CommandError> {
     }
     domain.filter.check()?;
     domain.recipients.check()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn pinned_names_are_at_most_20_host_names() {
-        let pinned = |names: Vec<String>| {
-            let tls = TlsPolicy::Pinned(names);
-            let (name, customer) = ("acme.test".to_owned(), "acme".to_owned());
-            let recipients = RecipientPolicy::default();
-            let route = Route::Mx;
-            check(&Domain {
-                name,
-                customer,
-                route,
-                tls,
-                connections_max: None,
-                copies: None,
-                smtp: SmtpOptions::default(),
-                recipients,
-                filter: FilterPolicy::default(),
-            })
-        };
-        assert!(pinned(vec!["mail.acme.test".to_owned(); 20]).is_ok());
-        assert!(pinned(vec!["mail.acme.test".to_owned(); 21]).is_err());
-        assert!(pinned(Vec::new()).is_err());
-        assert!(pinned(vec!["x y".to_owned()]).is_err());
-        assert!(pinned(vec!["x".repeat(500_000)]).is_err());
-    }
 }

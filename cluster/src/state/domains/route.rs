@@ -17,6 +17,17 @@ pub enum Route {
     Servers(Vec<Server>),
     /// To the domain's MX records that have a better preference than the fleet's.
     Mx,
+    /// To the MX records of another name, or to its address if it has none. Written `mx:NAME` or
+    /// `mx:NAME:PORT`.
+    MxOf {
+        /// Lowercase A-label.
+        name: String,
+        /// `None` is the port of MX hosts.
+        port: Option<u16>,
+    },
+    /// To the recipients with the same local parts in this other domain. For users this is no route
+    /// but the option `alias_of`, so no text is parsed to it.
+    Alias(String),
 }
 
 /// One server of a fixed route.
@@ -40,17 +51,22 @@ pub enum TlsPolicy {
     Require,
     /// STARTTLS with a certificate that is valid for one of these names.
     Pinned(Vec<String>),
+    /// STARTTLS with any certificate.
+    Encrypt,
 }
 
 /// Why a route or TLS policy is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RouteError {
     /// It has no server.
-    #[error("a route is `mx`, or one or more of host:port, separated by commas")]
+    #[error("a route is `mx`, mx:NAME[:PORT], or one or more of host:port, separated by commas")]
     Empty,
     /// A host is neither a name nor an IP address.
     #[error("{0:?} is neither a host name nor an IP address")]
     Host(String),
+    /// What follows `mx:` is no domain name.
+    #[error("{0:?} is not a domain name, which mx:NAME[:PORT] needs")]
+    Name(String),
     /// A port is not 1 to 65535.
     #[error("{0:?} is not a port (1 to 65535)")]
     Port(String),
@@ -58,7 +74,7 @@ pub enum RouteError {
     #[error("a route has at most {SERVERS_MAX} servers")]
     TooMany,
     /// The TLS policy does not exist.
-    #[error("a TLS policy is opportunistic, require, or pinned:NAME[,NAME]")]
+    #[error("a TLS policy is opportunistic, encrypt, require, or pinned:NAME[,NAME]")]
     Tls,
 }
 
@@ -68,6 +84,14 @@ impl FromStr for Route {
     fn from_str(text: &str) -> Result<Self, RouteError> {
         if text.eq_ignore_ascii_case("mx") {
             return Ok(Self::Mx);
+        }
+        // `mx:25` is a server with the name `mx`.
+        let is_port = |rest: &str| rest.split([',', '=']).next().is_some_and(is_number);
+        if let Some((kind, rest)) = text.split_once(':')
+            && kind.eq_ignore_ascii_case("mx")
+            && !is_port(rest)
+        {
+            return parse_mx_of(rest);
         }
         let mut servers = Vec::new();
         for (rank, group) in text.split(',').enumerate() {
@@ -85,7 +109,13 @@ impl FromStr for Route {
 
 impl fmt::Display for Route {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self::Servers(servers) = self else { return f.write_str("mx") };
+        let servers = match self {
+            Self::Servers(servers) => servers,
+            Self::Mx => return f.write_str("mx"),
+            Self::MxOf { name, port: None } => return write!(f, "mx:{name}"),
+            Self::MxOf { name, port: Some(port) } => return write!(f, "mx:{name}:{port}"),
+            Self::Alias(target) => return write!(f, "alias of {target}"),
+        };
         for (index, server) in servers.iter().enumerate() {
             if let Some(previous) = index.checked_sub(1).and_then(|i| servers.get(i)) {
                 f.write_str(if previous.preference == server.preference { "=" } else { "," })?;
@@ -112,6 +142,7 @@ impl FromStr for TlsPolicy {
     fn from_str(text: &str) -> Result<Self, RouteError> {
         match text {
             "opportunistic" => Ok(Self::Opportunistic),
+            "encrypt" => Ok(Self::Encrypt),
             "require" => Ok(Self::Require),
             _ => {
                 let names = text.strip_prefix("pinned:").ok_or(RouteError::Tls)?;
@@ -130,8 +161,48 @@ impl fmt::Display for TlsPolicy {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Opportunistic => f.write_str("opportunistic"),
+            Self::Encrypt => f.write_str("encrypt"),
             Self::Require => f.write_str("require"),
             Self::Pinned(names) => write!(f, "pinned:{}", names.join(",")),
+        }
+    }
+}
+
+fn is_number(text: &str) -> bool {
+    !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit())
+}
+
+fn parse_port(text: &str) -> Result<u16, RouteError> {
+    match text.parse::<u16>() {
+        Ok(port) if port != 0 && is_number(text) => Ok(port),
+        _ => Err(RouteError::Port(text.to_owned())),
+    }
+}
+
+/// What follows `mx:`.
+fn parse_mx_of(text: &str) -> Result<Route, RouteError> {
+    let (name, port) = text.split_once(':').map_or((text, None), |(name, port)| (name, Some(port)));
+    let name = name.strip_suffix('.').unwrap_or(name).to_ascii_lowercase();
+    if !is_host_name(&name) {
+        return Err(RouteError::Name(name));
+    }
+    Ok(Route::MxOf { name, port: port.map(parse_port).transpose()? })
+}
+
+impl TlsPolicy {
+    /// Whether the server's certificate must be valid.
+    pub fn verifies(&self) -> bool {
+        match self {
+            Self::Opportunistic | Self::Encrypt => false,
+            Self::Require | Self::Pinned(_) => true,
+        }
+    }
+
+    /// The first cluster version that has it.
+    pub(super) fn since(&self) -> u16 {
+        match self {
+            Self::Opportunistic | Self::Require | Self::Pinned(_) => 1,
+            Self::Encrypt => 3,
         }
     }
 }
@@ -144,11 +215,7 @@ fn parse_server(text: &str, preference: u16) -> Result<Server, RouteError> {
         Some((host, port)) => (host, port.strip_prefix(':').unwrap_or("25")),
         None => text.rsplit_once(':').unwrap_or((text, "25")),
     };
-    let is_number = !port.is_empty() && port.bytes().all(|b| b.is_ascii_digit());
-    let port = match port.parse::<u16>() {
-        Ok(port) if port != 0 && is_number => port,
-        _ => return Err(RouteError::Port(port.to_owned())),
-    };
+    let port = parse_port(port)?;
     let host = host.strip_suffix('.').unwrap_or(host).to_ascii_lowercase();
     if host.parse::<IpAddr>().is_err() && !is_host_name(&host) {
         return Err(RouteError::Host(host));
@@ -157,9 +224,30 @@ fn parse_server(text: &str, preference: u16) -> Result<Server, RouteError> {
 }
 
 impl Route {
+    /// The first cluster version that has it.
+    pub(super) fn since(&self) -> u16 {
+        match self {
+            Self::Servers(_) | Self::Mx => 1,
+            Self::MxOf { .. } | Self::Alias(_) => 3,
+        }
+    }
+
+    /// As an option of a command line.
+    pub(super) fn as_option(&self) -> String {
+        match self {
+            Self::Alias(target) => format!("--alias-of {target}"),
+            Self::Servers(_) | Self::Mx | Self::MxOf { .. } => format!("--route {self}"),
+        }
+    }
+
     /// Whether its servers are few enough and have valid hosts and ports.
     pub(super) fn is_valid(&self) -> bool {
-        let Self::Servers(servers) = self else { return true };
+        let servers = match self {
+            Self::Servers(servers) => servers,
+            Self::Mx => return true,
+            Self::MxOf { name, port } => return is_host_name(name) && *port != Some(0),
+            Self::Alias(target) => return is_host_name(target),
+        };
         let is_valid =
             |s: &Server| s.port != 0 && (s.host.parse::<IpAddr>().is_ok() || is_host_name(&s.host));
         (1..=SERVERS_MAX).contains(&servers.len()) && servers.iter().all(is_valid)
@@ -180,6 +268,11 @@ mod tests {
         for text in ["A.Test", "a.test.", "a.test.:25"] {
             assert_eq!(text.parse::<Route>().unwrap().to_string(), "a.test:25");
         }
+        for text in ["mx:a.test", "mx:a.test:2525", "mx:25", "mx:25,b.test:25"] {
+            let route = text.parse::<Route>().unwrap();
+            assert_eq!(route.to_string(), text);
+            assert_eq!(matches!(route, Route::MxOf { .. }), text.starts_with("mx:a"));
+        }
         assert!("mail_1.a.test:25".parse::<Route>().is_ok());
     }
 
@@ -196,6 +289,10 @@ mod tests {
             "a.test:+25",
             "-a.test:25",
             "[::1:25",
+            "mx:",
+            "mx:192.0.2.1",
+            "mx:a.test:0",
+            "mx:a.test,b.test",
         ] {
             assert!(text.parse::<Route>().is_err(), "{text:?}");
         }

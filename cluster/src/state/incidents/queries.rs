@@ -238,7 +238,7 @@ impl<'a> IncidentsView<'a> {
     fn server_of(self, domain: &str) -> Option<String> {
         let row = self.state.domains.get(domain)?;
         Some(match &row.route {
-            Route::Servers(_) => row.route.to_string(),
+            Route::Servers(_) | Route::MxOf { .. } | Route::Alias(_) => row.route.to_string(),
             Route::Mx => row.customer.clone(),
         })
     }

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::Link;
 use crate::state::{
     CommandError, CustomerStatus, DomainChange, DomainCommand, FilterChange, Outcome, SenderRule,
-    State, WaitingChange, blacklist, domain_of, incidents,
+    State, WaitingChange, address_of_key, blacklist, domain_of, incidents,
 };
 
 /// A change of login links, or one that the holder of a link makes.
@@ -76,7 +76,9 @@ impl LinkCommand {
             Self::Issue { customer, .. } => {
                 format!("customer link {customer}, to its contacts by mail")
             }
-            Self::Unlist { address, .. } => format!("blacklist remove {address}, by a link"),
+            Self::Unlist { address, .. } => {
+                format!("blacklist remove {}, by a link", address_of_key(address))
+            }
             Self::SetWaiting { domains, change, .. } => {
                 format!("{}, by a link", change.summary(domains))
             }

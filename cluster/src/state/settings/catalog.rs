@@ -384,6 +384,18 @@ settings! {
         }
     }
 
+    /// The recipients of customers' domains.
+    recipient {
+        DELIMITER: str {
+            name: "recipient.delimiter", default: "+",
+            kind: SettingKind::Delimiters,
+            about: "characters that begin an address extension, as in jane+shop; empty for none",
+            caution: "one that is missing: recipient lists reject addresses with it; one that \
+                      customers' servers do not use: mail is accepted that they reject",
+            since: 3,
+        }
+    }
+
     /// VERP return paths.
     return_path {
         LIFETIME: Duration {

@@ -64,7 +64,7 @@ impl State {
     pub fn is_filtered(&self, domain: &str) -> bool {
         let ConfiguredFilters { text, dns_lists, .. } = self.filters();
         let fleet_mode = || self.settings().get(filter::MODE);
-        let mode = || Some(self.domains().get(domain)?.filter.mode.unwrap_or_else(fleet_mode));
+        let mode = || Some(self.target_of(domain)?.filter.mode.unwrap_or_else(fleet_mode));
         (text || dns_lists) && mode().is_some_and(|mode| mode != FilterMode::Off)
     }
 }

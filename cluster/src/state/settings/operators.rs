@@ -38,7 +38,7 @@ pub(super) fn check_service(state: &State, name: &str, value: &str) -> Result<()
 fn check_operator(state: &State, operator: &str) -> Result<(), CommandError> {
     check_not_in_service_domain(operator, state.settings.service_domain().unwrap_or_default())?;
     let domain = domain_of(operator).to_ascii_lowercase();
-    if let Some(row) = state.domains.get(&domain) {
+    if let Some(row) = state.row_of(&domain) {
         return Err(CommandError::conflict(format!(
             "{operator} is in a domain of customer {}, which this fleet relays for; choose an \
              address whose mail does not depend on this fleet",

@@ -12,6 +12,9 @@ use crate::duration::{parse_duration_ms, render_duration};
 use crate::state::Route;
 use crate::state::text::is_host_name;
 
+/// The punctuation marks of a local part without quotes (RFC 5322 section 3.2.3).
+const DELIMITERS: &str = "!#$%&'*+-./=?^_`{|}~";
+
 /// Which texts a setting accepts.
 #[derive(Debug, Clone, Copy)]
 pub enum SettingKind {
@@ -52,6 +55,8 @@ pub enum SettingKind {
     },
     /// A route other than `mx`, or empty.
     Route,
+    /// Punctuation marks that may be in a local part, or empty.
+    Delimiters,
     /// An `https://` URL, or empty.
     Url,
     /// One line of text.
@@ -96,6 +101,7 @@ impl SettingKind {
             Self::MailAddresses { max } => {
                 text.split(',').count() <= max && text.split(',').all(is_mail_address)
             }
+            Self::Delimiters => text.chars().all(|c| DELIMITERS.contains(c)),
             Self::Url => text
                 .strip_prefix("https://")
                 .is_some_and(|rest| !rest.is_empty() && rest.bytes().all(|b| b.is_ascii_graphic())),
@@ -137,6 +143,7 @@ impl fmt::Display for SettingKind {
                 write!(f, "at most {max} mail addresses, separated by commas")
             }
             Self::Route => write!(f, "host:port, such as smtp.example:587; several with commas"),
+            Self::Delimiters => write!(f, "some of the characters {DELIMITERS}, such as + or +-"),
             Self::Url => write!(f, "a URL that begins with https://"),
             Self::Line { bytes_max } => write!(f, "one line of 1 to {bytes_max} bytes"),
             Self::WebSite => {

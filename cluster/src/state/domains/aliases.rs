@@ -1,0 +1,72 @@
+//! Keeps alias domains and their targets consistent.
+//!
+//! **Invariant:** the target of an alias exists, is neither an alias nor a wildcard, and has the
+//! same customer.
+//!
+//! It holds after each command. A series of commands reaches any valid state in this order:
+//!
+//! 1. Remove the aliases that go. Give those that get another customer, another target or a route
+//!    the route `mx` for the moment.
+//! 2. Add and change the domains that are no aliases in the end.
+//! 3. Add and change the aliases.
+//! 4. Remove the other domains that go.
+
+use super::{Domain, Domains};
+use crate::state::CommandError;
+use crate::state::text::some_of;
+
+impl Domains {
+    /// Check a row that is added or changed, against its target and its aliases.
+    pub(super) fn check_aliases(&self, row: &Domain) -> Result<(), CommandError> {
+        let Domain { name, customer, .. } = row;
+        if self.get(name).is_some_and(|old| old.customer != *customer) {
+            self.check_no_aliases(name, "move to another customer")?;
+        }
+        let Some(target) = row.alias_of() else { return Ok(()) };
+        self.check_no_aliases(name, "become an alias")?;
+        let refuse = |why: &str| format!("{name} cannot be an alias of {target}: {why}");
+        let Some(found) = self.get(target) else {
+            return Err(CommandError::not_found(refuse("there is no such domain")));
+        };
+        let why = match found.alias_of() {
+            _ if target == name => "it is the same domain".to_owned(),
+            Some(other) => format!("that is itself an alias of {other}"),
+            None if found.customer == *customer => return Ok(()),
+            None => format!("that belongs to customer {}, not to {customer}", found.customer),
+        };
+        Err(CommandError::conflict(refuse(&why)))
+    }
+
+    /// `action` completes the sentence "NAME cannot ...".
+    pub(super) fn check_no_aliases(&self, name: &str, action: &str) -> Result<(), CommandError> {
+        if self.targets.get(name).is_none() {
+            return Ok(());
+        }
+        let aliases = self.iter().filter(|row| row.alias_of() == Some(name));
+        let aliases: Vec<&str> = aliases.map(|row| row.name.as_str()).collect();
+        Err(CommandError::conflict(format!(
+            "{name} cannot {action} while it has aliases; change or remove {} first",
+            some_of(&aliases)
+        )))
+    }
+
+    /// Update the counts for a row that was put into the table.
+    pub(super) fn count_in(&mut self, row: &Domain) {
+        self.wildcards += usize::from(row.is_wildcard());
+        let Some(target) = row.alias_of() else { return };
+        self.aliases += 1;
+        if !self.targets.change(target, |count| *count += 1) {
+            self.targets.put(target.into(), 0, 1);
+        }
+    }
+
+    /// The same for a row that was removed or replaced.
+    pub(super) fn count_out(&mut self, row: &Domain) {
+        self.wildcards -= usize::from(row.is_wildcard());
+        let Some(target) = row.alias_of() else { return };
+        self.aliases -= 1;
+        if let Some(counted) = self.targets.remove(target).filter(|counted| counted.value > 1) {
+            self.targets.put(counted.key, 0, counted.value - 1);
+        }
+    }
+}

@@ -1,0 +1,114 @@
+//! Finds the row that a mail domain belongs to: by its name, by a wildcard, or through an alias.
+//!
+//! A row named `*.acme.test` matches the subdomains of `acme.test` at any depth. An exact row wins,
+//! and then the longest wildcard. [`Domains::get`] is for the *name of a row*; the domain of an
+//! *address* needs [`State::row_of`].
+//!
+//! **Invariant:** no wildcard matches a name of the fleet itself.
+
+use std::borrow::Cow;
+
+use super::{Domain, Domains, Route};
+use crate::state::settings::service;
+use crate::state::{State, domain_of};
+
+/// What the name of a wildcard begins with.
+const WILDCARD: &str = "*.";
+
+/// The domain whose subdomains a wildcard matches; `None` if this is not the name of a wildcard.
+pub fn wildcard_parent(name: &str) -> Option<&str> {
+    name.strip_prefix(WILDCARD)
+}
+
+/// The key of a recipient in the blacklist and in the results of callouts. `address` is canonical,
+/// and `row` is the name of the row that matches it.
+///
+/// It is the address, or `jane@shop@*.acme.test` for `jane@shop.acme.test` in `*.acme.test`. So
+/// [`domain_of`] a key is always the name of a row: policies, limits and access belong to that row,
+/// whichever rows are added later.
+pub fn recipient_key(address: String, row: &str) -> String {
+    let start = wildcard_parent(row).and_then(|to| address.strip_suffix(to)?.strip_suffix('.'));
+    match start {
+        Some(start) => format!("{start}@{row}"),
+        None => address,
+    }
+}
+
+/// The address that a [`recipient_key`] stands for.
+pub fn address_of_key(key: &str) -> Cow<'_, str> {
+    match (key.rsplit_once('@'), wildcard_parent(domain_of(key))) {
+        (Some((start, _)), Some(parent)) => Cow::Owned(format!("{start}.{parent}")),
+        _ => Cow::Borrowed(key),
+    }
+}
+
+impl Domain {
+    /// Whether it matches subdomains.
+    pub fn is_wildcard(&self) -> bool {
+        wildcard_parent(&self.name).is_some()
+    }
+
+    /// The domain whose recipients receive its mail, if it is an alias.
+    pub fn alias_of(&self) -> Option<&str> {
+        match &self.route {
+            Route::Alias(target) => Some(target),
+            Route::Servers(_) | Route::Mx | Route::MxOf { .. } => None,
+        }
+    }
+}
+
+impl Domains {
+    /// Whether there are wildcards or aliases. Without any, a domain is the name of its row.
+    pub fn has_indirect(&self) -> bool {
+        self.wildcards > 0 || self.aliases > 0
+    }
+
+    /// The row whose route and options apply: the target of an alias, or the row itself.
+    pub fn target<'a>(&'a self, row: &'a Domain) -> &'a Domain {
+        row.alias_of().and_then(|target| self.get(target)).unwrap_or(row)
+    }
+
+    /// The longest wildcard that matches a domain. A domain has at most 127 labels.
+    pub(in crate::state) fn wildcard_over(&self, domain: &str) -> Option<&Domain> {
+        if self.wildcards == 0 {
+            return None;
+        }
+        let mut name = String::with_capacity(domain.len() + WILDCARD.len());
+        domain.match_indices('.').find_map(|(dot, _)| {
+            name.clear();
+            name.extend([WILDCARD, domain.get(dot + 1..)?]);
+            self.get(&name)
+        })
+    }
+}
+
+impl State {
+    /// The row that matches the domain of an address (lowercase A-label). It may be an alias.
+    pub fn row_of(&self, domain: &str) -> Option<&Domain> {
+        let wildcard = || self.domains.wildcard_over(domain).filter(|_| !self.is_own(domain));
+        self.domains.get(domain).or_else(wildcard)
+    }
+
+    /// The row whose route and options apply to the domain of an address. It is no alias.
+    pub fn target_of(&self, domain: &str) -> Option<&Domain> {
+        self.row_of(domain).map(|row| self.domains.target(row))
+    }
+
+    /// The row for mail that was queued for the row `name`. If that was removed, a wildcard of the
+    /// same customer takes its place. Another customer's never does.
+    pub fn row_of_queue(&self, name: &str) -> Option<&Domain> {
+        self.domains.get(name).or_else(|| {
+            let (_, customer) = self.domains.left.get(name)?.last()?;
+            self.row_of(name).filter(|row| row.customer == *customer)
+        })
+    }
+
+    /// Whether this is the service's domain, the domain of its test messages, an MX name or the
+    /// name of a host.
+    fn is_own(&self, domain: &str) -> bool {
+        self.settings.service_domain() == Some(domain)
+            || self.settings.get(service::TEST_DOMAIN) == Some(domain)
+            || self.names.get(domain).is_some()
+            || self.hosts.iter().any(|host| host.outbound.hostname.eq_ignore_ascii_case(domain))
+    }
+}

@@ -16,7 +16,7 @@ use futures_util::future::BoxFuture;
 use mxfleet::base::authentication::Client;
 use mxfleet::base::config::Limits;
 use mxfleet::base::resolver::Dns;
-use mxfleet::base::smtp::{Address, Envelope};
+use mxfleet::base::smtp::{Address, Envelope, Recipient};
 use mxfleet::base::system::clock::wall_ms;
 use mxfleet::inbound::filter::{Arrived, Filters, Pieces, Screening, Source};
 use mxfleet::inbound::policy::{Decision, Policy};
@@ -116,8 +116,8 @@ async fn fill(cluster: &Cluster, keys: usize) {
 }
 
 fn ask(policy: &Policy, what: &str, keys: usize, which: impl Fn(usize) -> usize) {
-    let asked: Vec<Address> = (0..ASKED)
-        .map(|n| Address::parse(&address(which(n * 7919 % keys)), false).unwrap())
+    let asked: Vec<Recipient> = (0..ASKED)
+        .map(|n| Recipient::new(Address::parse(&address(which(n * 7919 % keys)), false).unwrap()))
         .collect();
     let now_ms = wall_ms();
     let start = Instant::now();

@@ -85,12 +85,9 @@ fn open(dir: &Path) -> (Spool, Recovered) {
 fn envelope(number: u64) -> Envelope {
     Envelope {
         mail_from: Some(Address::parse("sender@elsewhere.test", false).unwrap()),
-        recipients: vec![Recipient {
-            address: Address::parse(&format!("user{number}@d{}.test", number % 1000), false)
-                .unwrap(),
-            notify: None,
-            orcpt: None,
-        }],
+        recipients: vec![Recipient::new(
+            Address::parse(&format!("user{number}@d{}.test", number % 1000), false).unwrap(),
+        )],
         body: BodyType::SevenBit,
         smtputf8: false,
         ret: None,

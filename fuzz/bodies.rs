@@ -212,7 +212,7 @@ fn envelope() -> Envelope {
     let address = Address::parse("user@acme.test", false).expect("an address");
     Envelope {
         mail_from: None,
-        recipients: vec![Recipient { address, notify: None, orcpt: None }],
+        recipients: vec![Recipient::new(address)],
         body: BodyType::SevenBit,
         smtputf8: false,
         ret: None,

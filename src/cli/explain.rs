@@ -14,6 +14,12 @@ pub(super) fn run(call: ExplainCall, client: &AdminClient, output: Output) -> an
         let check = if row.check == "all" { "all checks" } else { &row.check };
         vec![vec![result.to_owned(), check.to_owned(), row.reply.clone()]]
     })?;
+    if let Explanation { domain: Some(domain), recipient: Some(to), route: Some(route), .. } =
+        &explanation
+        && output == Output::Table
+    {
+        write_out(&format!("\nDomain:     {domain}\nRecipient:  {to}\nRoute:      {route}\n"))?;
+    }
     match &explanation.last_check {
         Some(callout) if output == Output::Table => write_out(&callout_text(callout)),
         _ => Ok(()),

@@ -26,7 +26,7 @@ mod tests {
 
     fn recipient(notify: Option<Notify>) -> Recipient {
         let address = Address::parse("a@acme.test", false).unwrap();
-        Recipient { address, notify, orcpt: None }
+        Recipient { notify, ..Recipient::new(address) }
     }
 
     #[test]

@@ -75,10 +75,10 @@ impl Authenticator {
         let Some(sender) = sender else {
             return checks_all.then(|| self.evidence_of(""));
         };
-        let is_customer = view.domains().get(sender.domain()).is_some();
+        let is_customer = view.row_of(sender.domain()).is_some();
         let non_customers = view.settings().get(settings::bounce::NON_CUSTOMER);
         let reports_later = view.return_paths().is_used()
-            && recipients.iter().any(|to| view.return_paths().uses_verp(to.address.domain()));
+            && recipients.iter().any(|to| view.return_paths().uses_verp(to.row()));
         let needed =
             checks_all || must_check(is_customer, non_customers, reports_later, recipients);
         needed.then(|| self.evidence(sender))
@@ -202,7 +202,7 @@ impl Authenticator {
 
 /// Only customers' servers read the result.
 fn is_for_customer(view: &State, recipients: &[Recipient]) -> bool {
-    recipients.iter().any(|to| view.domains().get(to.address.domain()).is_some())
+    recipients.iter().any(|to| view.domains().get(to.row()).is_some())
 }
 
 fn count(method: &str, finding: Finding) {

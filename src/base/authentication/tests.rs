@@ -96,7 +96,7 @@ fn address(text: &str) -> Address {
 }
 
 fn recipient(notify: Option<crate::base::smtp::Notify>) -> Recipient {
-    Recipient { address: address("b@bravo.test"), notify, orcpt: None }
+    Recipient { notify, ..Recipient::new(address("b@bravo.test")) }
 }
 
 fn on_the_wire(text: &str) -> String {

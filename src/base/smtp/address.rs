@@ -129,6 +129,11 @@ impl Address {
         &self.domain
     }
 
+    /// The same local part in another domain; `None` if that is no domain name.
+    pub fn in_domain(&self, domain: &str) -> Option<Self> {
+        Self::parse(&format!("{}@{domain}", self.local_part()), true).ok()
+    }
+
     /// The address as written.
     pub fn as_str(&self) -> &str {
         &self.text

@@ -1,4 +1,5 @@
-//! Destinations: the queues that a message waits in, one for each domain of its recipients.
+//! Destinations: the queues that a message waits in, one for each domain of its recipients. All
+//! subdomains of a wildcard are one domain, unless they have MX records of their own.
 
 use std::fmt;
 use std::sync::Arc;
@@ -11,8 +12,10 @@ use super::{Envelope, OperatorMail, Recipient};
 /// must not delay the mail of customers.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Destination {
-    /// Mail from clients to this domain.
+    /// Mail from clients to the row of this name.
     Relayed(Arc<str>),
+    /// Mail from clients to a wildcard (first), for a subdomain with its own MX records (second).
+    Subdomain(Arc<(Box<str>, Box<str>)>),
     /// Generated mail to this domain.
     Generated(Arc<str>),
     /// Alerts to the operators' webhook.
@@ -23,29 +26,39 @@ const GENERATED: &str = "generated:";
 const WEBHOOK: &str = "webhook:";
 
 impl Destination {
-    /// The domain of the recipients; empty for the webhook.
+    /// The domain of the recipients, or their wildcard; empty for the webhook.
     pub fn domain(&self) -> &str {
         match self {
             Self::Relayed(domain) | Self::Generated(domain) => domain,
+            Self::Subdomain(names) => &names.0,
             Self::Webhook => "",
         }
     }
 
-    /// The domain, if this is mail from clients.
+    /// The name whose MX records lead to the recipients.
+    pub fn mx_domain(&self) -> &str {
+        match self {
+            Self::Subdomain(names) => &names.1,
+            Self::Relayed(_) | Self::Generated(_) | Self::Webhook => self.domain(),
+        }
+    }
+
+    /// The name of the row, if this is mail from clients.
     pub fn relayed_domain(&self) -> Option<&str> {
         match self {
-            Self::Relayed(domain) => Some(domain),
+            Self::Relayed(_) | Self::Subdomain(_) => Some(self.domain()),
             Self::Generated(_) | Self::Webhook => None,
         }
     }
 }
 
-/// The text form, as the command line shows it: `DOMAIN`, `generated:DOMAIN` or `webhook:`. No
-/// domain has a colon.
+/// The text form, as the command line shows it: `DOMAIN`, `WILDCARD:SUBDOMAIN`,
+/// `generated:DOMAIN` or `webhook:`. No domain has a colon.
 impl fmt::Display for Destination {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Relayed(domain) => f.write_str(domain),
+            Self::Subdomain(names) => write!(f, "{}:{}", names.0, names.1),
             Self::Generated(domain) => write!(f, "{GENERATED}{domain}"),
             Self::Webhook => f.write_str(WEBHOOK),
         }
@@ -57,8 +70,26 @@ impl From<&str> for Destination {
         match text.strip_prefix(GENERATED) {
             Some(domain) => Self::Generated(domain.into()),
             None if text == WEBHOOK => Self::Webhook,
-            None => Self::Relayed(text.into()),
+            None => match text.split_once(':') {
+                Some((row, name)) => Self::Subdomain(Arc::new((row.into(), name.into()))),
+                None => Self::Relayed(text.into()),
+            },
         }
+    }
+}
+
+impl Recipient {
+    /// The destination of mail from clients to this recipient.
+    pub fn destination(&self) -> Destination {
+        match self.queue() {
+            (row, Some(name)) => Destination::Subdomain(Arc::new((row.into(), name.into()))),
+            (row, None) => Destination::Relayed(row.into()),
+        }
+    }
+
+    /// Recipients of a message have the same destination if this is equal.
+    pub fn queue(&self) -> (&str, Option<&str>) {
+        (self.row(), self.has_own_mx.then(|| self.address.domain()))
     }
 }
 
@@ -68,11 +99,10 @@ impl Envelope {
         if self.operator_mail() == Some(OperatorMail::Alert) {
             return Destination::Webhook;
         }
-        let domain = recipient.address.domain().into();
         if self.is_generated() {
-            Destination::Generated(domain)
+            Destination::Generated(recipient.address.domain().into())
         } else {
-            Destination::Relayed(domain)
+            recipient.destination()
         }
     }
 
@@ -81,10 +111,8 @@ impl Envelope {
     pub fn by_destination(&self, is_wanted: impl Fn(u32) -> bool) -> Vec<(Destination, Vec<u32>)> {
         let recipients = (0_u32..).zip(&self.recipients).filter(|(index, _)| is_wanted(*index));
         let mut wanted: Vec<(u32, &Recipient)> = recipients.collect();
-        wanted.sort_by_key(|(_, recipient)| recipient.address.domain());
-        let is_same = |a: &(u32, &Recipient), b: &(u32, &Recipient)| {
-            a.1.address.domain() == b.1.address.domain()
-        };
+        wanted.sort_by_key(|(_, recipient)| recipient.queue());
+        let is_same = |a: &(u32, &Recipient), b: &(u32, &Recipient)| a.1.queue() == b.1.queue();
         let groups = wanted.chunk_by(is_same).map(|group| {
             let indexes = group.iter().map(|(index, _)| *index).collect();
             (self.destination(group[0].1), indexes)
@@ -115,7 +143,7 @@ mod tests {
 
     #[test]
     fn the_text_form_is_parsed_back() {
-        for text in ["b.test", "generated:b.test", "webhook:"] {
+        for text in ["b.test", "*.b.test:a.b.test", "generated:b.test", "webhook:"] {
             assert_eq!(Destination::from(text).to_string(), text);
         }
     }
@@ -125,7 +153,7 @@ mod tests {
         let mut envelope = Envelope::question(&Address::parse("a@b.test", false).unwrap());
         let recipient = |text: &str| {
             let address = Address::parse(text, false).unwrap();
-            Recipient { address, notify: None, orcpt: None }
+            Recipient::new(address)
         };
         envelope.recipients =
             ["a@b.test", "a@a.test", "b@b.test", "c@b.test"].map(recipient).into();

@@ -11,6 +11,7 @@ use super::address::Address;
 use super::authentication::Authentication;
 use super::generated::{Generated, GeneratedKind, OperatorMail};
 use super::insertion::{Inserter, Insertion};
+use super::recipient::Recipient;
 
 /// The envelope of a message.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -91,9 +92,8 @@ impl Envelope {
         smtputf8: bool,
     ) -> Self {
         let to = to.into_iter().map(|address| Recipient {
-            address: address.clone(),
             notify: Some(Notify::NEVER),
-            orcpt: None,
+            ..Recipient::new(address.clone())
         });
         Self {
             mail_from: None,
@@ -113,7 +113,7 @@ impl Envelope {
 
     /// The envelope of a callout, which has no message.
     pub fn question(recipient: &Address) -> Self {
-        let recipient = Recipient { address: recipient.clone(), notify: None, orcpt: None };
+        let recipient = Recipient::new(recipient.clone());
         Self {
             mail_from: None,
             recipients: vec![recipient],
@@ -181,19 +181,6 @@ pub struct HeaderFields {
     pub message_id: Option<String>,
     /// The first From field.
     pub from: Option<String>,
-}
-
-/// A recipient with its parameters.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Recipient {
-    /// The address as written by the client.
-    pub address: Address,
-    /// NOTIFY= of RFC 3461.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub notify: Option<Notify>,
-    /// ORCPT= of RFC 3461 (`type;xtext`), still encoded.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub orcpt: Option<String>,
 }
 
 /// BODY= of RFC 6152.

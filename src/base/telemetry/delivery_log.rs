@@ -119,6 +119,12 @@ impl Attempt<'_> {
         let recipient = self.envelope.recipients.get(self.recipient as usize);
         recipient.map_or("", |recipient| recipient.address.as_str())
     }
+
+    /// The address that the client gave, if it is in an alias domain.
+    pub fn orig_to(&self) -> Option<&str> {
+        let recipient = self.envelope.recipients.get(self.recipient as usize)?;
+        recipient.original.as_deref().map(Address::as_str)
+    }
 }
 
 /// A message that was accepted.

@@ -46,7 +46,11 @@ pub async fn send(
             }
             false => (None, std::mem::take(&mut untried)),
         };
-        let envelope = message.envelope_for(own.as_ref().unwrap_or(&message.envelope)).await;
+        let mut envelope = message.envelope_for(own.as_ref().unwrap_or(&message.envelope)).await;
+        if let Some(target) = &connection.hop().alias_of {
+            // Those of other destinations are not sent.
+            envelope.to_mut().recipients.iter_mut().for_each(|to| to.rewrite(target));
+        }
         let outgoing = Outgoing {
             envelope: &envelope,
             recipients: if is_separate { &[0] } else { &asked },

@@ -83,7 +83,8 @@ pub(crate) fn parameters(request: &Request<'_>, server: &Capabilities, stage: St
         ],
         Stage::Rcpt => &[(
             server.dsn
-                && recipients(request).any(|one| one.notify.is_some() || one.orcpt.is_some()),
+                && recipients(request)
+                    .any(|one| one.notify.is_some() || one.orcpt_to_send().is_some()),
             Extension::Dsn,
         )],
         _ => &[],
@@ -155,7 +156,7 @@ pub(crate) fn write_rcpt(
         if let Some(notify) = recipient.notify {
             write_notify(notify, out);
         }
-        write_parameter(b" ORCPT=", recipient.orcpt.as_deref(), envelope.smtputf8, out);
+        write_parameter(b" ORCPT=", recipient.orcpt_to_send().as_deref(), envelope.smtputf8, out);
     }
     out.extend_from_slice(b"\r\n");
 }

@@ -68,6 +68,11 @@ impl Client {
 }
 
 impl Connection {
+    /// The server at the other end.
+    pub fn hop(&self) -> &Hop {
+        &self.hop
+    }
+
     pub(super) fn new(client: Client, hop: Hop, opened: Opened) -> Self {
         let Opened { wire, capabilities, workarounds, is_trial, no_tls } = opened;
         Self {

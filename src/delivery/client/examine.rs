@@ -203,7 +203,7 @@ impl Examination<'_> {
         };
         let (grade, finding) = match self.client.tls.verify(&chain, self.hop) {
             Ok(name) => (Grade::Good, format!("valid for {name}")),
-            Err(why) if self.must_be_secure() => (Grade::Bad, why),
+            Err(why) if self.hop.tls.verifies() => (Grade::Bad, why),
             Err(why) => (Grade::Fair, why),
         };
         self.report(DialogStep::Certificate, grade, &finding);

@@ -57,6 +57,10 @@ pub struct Hop {
     pub tls: TlsPolicy,
     /// How it is addressed.
     pub smtp: SmtpOptions,
+    /// The domain that the server knows the recipients by, if their own is an alias of it. Mail
+    /// from clients is rewritten at RCPT. This is for generated mail, and for mail that was queued
+    /// before its domain became an alias.
+    pub alias_of: Option<Arc<str>>,
 }
 
 impl Hop {

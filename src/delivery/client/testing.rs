@@ -25,11 +25,7 @@ use crate::base::smtp::{
 
 /// An envelope from `sender@example.test` to these recipients.
 pub(crate) fn envelope(recipients: &[&str]) -> Envelope {
-    let recipient = |text: &&str| Recipient {
-        address: Address::parse(text, true).unwrap(),
-        notify: None,
-        orcpt: None,
-    };
+    let recipient = |text: &&str| Recipient::new(Address::parse(text, true).unwrap());
     Envelope {
         mail_from: Some(Address::parse("sender@example.test", false).unwrap()),
         recipients: recipients.iter().map(recipient).collect(),
@@ -154,6 +150,7 @@ impl Server {
     pub(crate) fn hop(&self, tls: TlsPolicy) -> Hop {
         let smtp = SmtpOptions::default();
         Hop {
+            alias_of: None,
             name: "mx.example.test".to_owned(),
             address: self.address,
             server: self.address,

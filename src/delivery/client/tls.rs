@@ -69,7 +69,7 @@ impl Tls {
         if is_old {
             let must_be_secure = hop.tls != TlsPolicy::Opportunistic;
             let stream = self.old.connect(name, must_be_secure, stream).await?;
-            if must_be_secure {
+            if hop.tls.verifies() {
                 self.verify(&old_chain(&stream), hop)?;
             }
             return Ok(Socket::OldTls(Box::new(stream)));
@@ -89,7 +89,9 @@ impl Tls {
 
     fn config(&self, hop: &Hop) -> Result<Arc<ClientConfig>, String> {
         match (&hop.tls, &self.verified) {
-            (TlsPolicy::Opportunistic, _) => Ok(Arc::clone(&self.opportunistic)),
+            (TlsPolicy::Opportunistic | TlsPolicy::Encrypt, _) => {
+                Ok(Arc::clone(&self.opportunistic))
+            }
             (_, None) => Err(NO_ROOTS.to_owned()),
             (TlsPolicy::Require, Some((config, _))) => Ok(Arc::clone(config)),
             (TlsPolicy::Pinned(names), Some((_, verifier))) => {
@@ -112,7 +114,9 @@ impl Tls {
         let (leaf, between) = chain.split_first().ok_or("the server has no certificate")?;
         let names = match &hop.tls {
             TlsPolicy::Pinned(names) => names.as_slice(),
-            TlsPolicy::Opportunistic | TlsPolicy::Require => std::slice::from_ref(&hop.name),
+            TlsPolicy::Opportunistic | TlsPolicy::Encrypt | TlsPolicy::Require => {
+                std::slice::from_ref(&hop.name)
+            }
         };
         let mut why = "the server has no name to verify".to_owned();
         for name in names {

@@ -7,8 +7,10 @@ use mxfleet_cluster::State;
 /// Whether connections for a domain are the same in both states: they lead to the same servers,
 /// with the same TLS policy and SMTP options.
 pub fn is_unchanged(domain: &str, old: &State, new: &State) -> bool {
-    let [old, new] = [old, new]
-        .map(|state| state.domains().get(domain).map(|row| (&row.route, &row.tls, &row.smtp)));
+    let [old, new] = [old, new].map(|state| {
+        let row = state.domains().target(state.row_of_queue(domain)?);
+        Some((&row.name, &row.route, &row.tls, &row.smtp))
+    });
     old == new
 }
 

@@ -1,7 +1,8 @@
 //! Finds the servers of a domain, in the order in which to try them.
 //!
 //! A fixed route is part of the domain's configuration. An `mx` route uses the domain's MX records
-//! that are better than our own. `plan` sorts and filters the results. It is pure.
+//! that are better than our own, and `mx:NAME` those of another name. An alias has the route of its
+//! target. `plan` sorts and filters the results. It is pure.
 //!
 //! **Invariant:** no route leads back to this node, or to another host of the fleet.
 //!
@@ -16,6 +17,7 @@ mod change;
 mod identity;
 mod ownership;
 mod plan;
+mod recipient;
 #[cfg(test)]
 mod tests;
 
@@ -35,8 +37,9 @@ use crate::delivery::client::{Hop, LoopDetector};
 pub use aliases::Aliases;
 pub use change::{RouteInUse, is_unchanged};
 pub use identity::{FleetIdentity, HostIdentity, interface_addresses};
-pub use ownership::{Ownership, PROOF_LABEL, ownership_record};
+pub use ownership::{Ownership, ownership_record, proof_name};
 use plan::{Exchanger, Located, PlanBounds, Target};
+pub use recipient::resolve;
 
 /// An alias must outlast the next lookup of the route, or the message would find it again.
 const ALIAS_LIFETIME_MIN: Duration = Duration::from_secs(1);
@@ -51,6 +54,9 @@ pub enum RouteFailure {
     /// The domain belongs to no customer any more.
     #[error("domain {0} belongs to no customer")]
     NotServed(String),
+    /// A subdomain of a wildcard with the route `mx` is not in DNS. Anybody can make one up.
+    #[error("the domain {0} has neither MX records nor an address")]
+    NoSubdomain(String),
     /// The domain accepts no mail (RFC 7505).
     #[error("the domain does not accept mail (null MX)")]
     NullMx,
@@ -81,6 +87,7 @@ impl RouteFailure {
         match self {
             // RFC 7505 section 4.
             Self::NullMx => Enhanced(5, 1, 10),
+            Self::NoSubdomain(_) => Enhanced(5, 1, 2),
             Self::LoopsBack | Self::RouteLoopsBack(_) => Enhanced::LOOP,
             Self::Dns(_) => Enhanced(4, 4, 3),
             Self::NotServed(_) | Self::NoAddress(_) | Self::NotPublic(_) => Enhanced(4, 4, 4),
@@ -107,6 +114,14 @@ pub struct ServerAt {
     pub name: String,
     /// Its usable addresses. None of them belongs to the fleet.
     pub addresses: Result<Vec<SocketAddr>, RouteFailure>,
+}
+
+/// Where the servers of a route are named.
+enum Source<'a> {
+    /// In the route itself.
+    Fixed(&'a [Server]),
+    /// In the MX records of this name. They have this port.
+    Mx(&'a str, u16),
 }
 
 /// How the address of a server is found.
@@ -156,18 +171,23 @@ impl Router {
     /// to any domain.
     pub async fn hops(&self, destination: &Destination) -> Result<Vec<Hop>, RouteFailure> {
         let view = self.cluster.view();
-        let domain = destination.domain();
-        let is_relayed = destination.relayed_domain().is_some();
-        let row = match view.domains().get(domain) {
-            Some(row) if is_relayed => return self.by_route(row, row.smtp, &view).await,
-            Some(row) => row,
-            None if is_relayed => return Err(RouteFailure::NotServed(domain.to_owned())),
-            None => return self.by_dns(domain, &view).await,
-        };
-        match self.ownership(row).await {
+        let domain = destination.mx_domain();
+        if let Some(name) = destination.relayed_domain() {
+            let row =
+                view.row_of_queue(name).ok_or_else(|| RouteFailure::NotServed(name.into()))?;
+            return match (self.by_route(row, domain, true, &view).await, destination) {
+                (Err(RouteFailure::NoAddress(host)), Destination::Subdomain(_))
+                    if host == domain && row.route == Route::Mx =>
+                {
+                    Err(RouteFailure::NoSubdomain(host))
+                }
+                (hops, _) => hops,
+            };
+        }
+        let Some(row) = view.row_of(domain) else { return self.by_dns(domain, &view).await };
+        match self.ownership_of(row, domain).await {
             Ok(Ownership::Mx | Ownership::Txt | Ownership::Assumed) => {
-                // Generated mail has no original client.
-                self.by_route(row, SmtpOptions { xclient: false, ..row.smtp }, &view).await
+                self.by_route(row, domain, false, &view).await
             }
             Ok(Ownership::Unverified) => self.by_dns(domain, &view).await,
             // The MX hosts of a domain may always have its mail. If there are none, it waits.
@@ -175,23 +195,49 @@ impl Router {
         }
     }
 
-    /// The servers of a customer's domain, with its options.
+    /// The servers of a customer's `domain`, with the options of the row that matches it. Generated
+    /// mail has no original client.
     async fn by_route(
         &self,
-        row: &Domain,
-        smtp: SmtpOptions,
+        matched: &Domain,
+        domain: &str,
+        has_client: bool,
         fleet: &State,
     ) -> Result<Vec<Hop>, RouteFailure> {
-        let targets = match &row.route {
-            Route::Servers(servers) => self.fixed(&row.name, servers, fleet).await?,
-            Route::Mx => self.by_mx(&row.name, fleet).await?,
+        let row = fleet.domains().target(matched);
+        let targets = match self.source(matched, domain, fleet) {
+            Source::Fixed(servers) => self.fixed(&row.name, servers, fleet).await?,
+            Source::Mx(name, port) => self.by_mx(name, port, fleet).await.map_err(|why| {
+                // The name is a mistake in the configuration, which can be repaired.
+                match (&why, &row.route) {
+                    (RouteFailure::NullMx, Route::MxOf { .. }) => {
+                        RouteFailure::NoAddress(name.into())
+                    }
+                    _ => why,
+                }
+            })?,
         };
-        Ok(targets.into_iter().map(|target| hop(target, &row.tls, smtp)).collect())
+        let smtp = SmtpOptions { xclient: has_client && row.smtp.xclient, ..row.smtp };
+        let alias_of: Option<Arc<str>> = matched.alias_of().map(Arc::from);
+        let hop = |target| Hop { alias_of: alias_of.clone(), ..hop(target, &row.tls, smtp) };
+        Ok(targets.into_iter().map(hop).collect())
+    }
+
+    /// Where the servers of `domain` are named, which the row `matched` matches.
+    fn source<'a>(&self, matched: &'a Domain, domain: &'a str, fleet: &'a State) -> Source<'a> {
+        match &fleet.domains().target(matched).route {
+            Route::Servers(servers) => Source::Fixed(servers),
+            Route::MxOf { name, port } => Source::Mx(name, port.unwrap_or(self.mx_port)),
+            // The target of an alias is no alias.
+            Route::Mx | Route::Alias(_) => {
+                Source::Mx(matched.alias_of().unwrap_or(domain), self.mx_port)
+            }
+        }
     }
 
     /// The servers that any sender would use.
     async fn by_dns(&self, domain: &str, fleet: &State) -> Result<Vec<Hop>, RouteFailure> {
-        let targets = self.by_mx(domain, fleet).await?;
+        let targets = self.by_mx(domain, self.mx_port, fleet).await?;
         let (tls, smtp) = (TlsPolicy::Opportunistic, SmtpOptions::default());
         Ok(targets.into_iter().map(|target| hop(target, &tls, smtp)).collect())
     }
@@ -199,15 +245,14 @@ impl Router {
     /// All servers of a customer's domain in order, including those without an address.
     pub async fn servers(&self, domain: &str) -> Result<Vec<ServerAt>, RouteFailure> {
         let view = self.cluster.view();
-        let row = view.domains().get(domain);
-        let row = row.ok_or_else(|| RouteFailure::NotServed(domain.to_owned()))?;
-        let mut located = match &row.route {
-            Route::Servers(servers) => {
+        let row = view.row_of(domain).ok_or_else(|| RouteFailure::NotServed(domain.to_owned()))?;
+        let mut located = match self.source(row, domain, &view) {
+            Source::Fixed(servers) => {
                 let mut exchangers: Vec<Exchanger> = servers.iter().map(exchanger).collect();
                 exchangers.sort_by_key(|exchanger| exchanger.preference);
                 self.locate(exchangers, Lookup::Configured).await
             }
-            Route::Mx => self.located_by_mx(domain, self.us(&view)).await?,
+            Source::Mx(name, port) => self.located_by_mx(name, port, self.us(&view)).await?,
         };
         located.truncate(self.bounds.targets_max);
         Ok(located.into_iter().map(|located| self.server_at(located, self.us(&view))).collect())
@@ -217,12 +262,14 @@ impl Router {
     /// `false` if the lookup fails.
     pub async fn is_server_of(&self, domain: &str, ip: IpAddr) -> bool {
         let view = self.cluster.view();
-        let located = match view.domains().get(domain).map(|row| &row.route) {
+        let located = match view.row_of(domain).map(|row| self.source(row, domain, &view)) {
             None => return false,
-            Some(Route::Servers(servers)) => {
+            Some(Source::Fixed(servers)) => {
                 self.locate(servers.iter().map(exchanger).collect(), Lookup::Configured).await
             }
-            Some(Route::Mx) => self.located_by_mx(domain, self.us(&view)).await.unwrap_or_default(),
+            Some(Source::Mx(name, port)) => {
+                self.located_by_mx(name, port, self.us(&view)).await.unwrap_or_default()
+            }
         };
         let mut addresses = located.iter().filter_map(|at| at.addresses.as_ref().ok()).flatten();
         addresses.any(|address| address.to_canonical() == ip.to_canonical())
@@ -283,19 +330,25 @@ impl Router {
         })
     }
 
-    async fn by_mx(&self, domain: &str, fleet: &State) -> Result<Vec<Target>, RouteFailure> {
+    async fn by_mx(
+        &self,
+        domain: &str,
+        port: u16,
+        fleet: &State,
+    ) -> Result<Vec<Target>, RouteFailure> {
         let us = self.us(fleet);
-        plan::targets(self.located_by_mx(domain, us).await?, us, self.bounds, random_u64())
+        plan::targets(self.located_by_mx(domain, port, us).await?, us, self.bounds, random_u64())
     }
 
     /// The MX hosts that are better than this fleet, by name and address, in order.
     async fn located_by_mx(
         &self,
         domain: &str,
+        port: u16,
         us: FleetIdentity<'_>,
     ) -> Result<Vec<Located>, RouteFailure> {
         let records = self.dns.exchangers(domain).await?;
-        let named = plan::exchangers(domain, records, self.mx_port)?;
+        let named = plan::exchangers(domain, records, port)?;
         let mut better = plan::better_than_us(named, |e| e.preference, |e| us.is_named(&e.host))?;
         plan::sort(&mut better, random_u64());
         // Look up more than will be tried: some may have no address, or belong to the fleet.
@@ -364,5 +417,6 @@ fn hop(target: Target, tls: &TlsPolicy, smtp: SmtpOptions) -> Hop {
         server: target.server,
         tls: tls.clone(),
         smtp,
+        alias_of: None,
     }
 }

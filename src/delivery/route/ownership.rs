@@ -6,12 +6,12 @@
 
 use std::net::SocketAddr;
 
-use mxfleet_cluster::{Domain, State, domain_of};
+use mxfleet_cluster::{Domain, State, domain_of, wildcard_parent};
 
 use super::{Lookup, RouteFailure, Router, plan};
 
 /// The name below a domain whose TXT records prove control of it.
-pub const PROOF_LABEL: &str = "_mxfleet";
+const PROOF_LABEL: &str = "_mxfleet";
 
 /// What shows that a domain is its customer's.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -28,7 +28,13 @@ pub enum Ownership {
 
 /// The TXT record that verifies a domain, as a line of a zone file.
 pub fn ownership_record(domain: &Domain) -> String {
-    format!("{PROOF_LABEL}.{}. IN TXT \"{}\"", domain.name, proof(domain))
+    format!("{}. IN TXT \"{}\"", proof_name(&domain.name), proof(domain))
+}
+
+/// The name whose TXT records prove control of a domain. Whoever controls a domain controls its
+/// subdomains, so a wildcard has the name of its parent.
+pub fn proof_name(domain: &str) -> String {
+    format!("{PROOF_LABEL}.{}", wildcard_parent(domain).unwrap_or(domain))
 }
 
 /// It names the customer, so that a record that is left over does not verify the next one.
@@ -45,15 +51,25 @@ impl Router {
 
     /// Look up whether a domain is verified. An `Err` means that this is unknown.
     pub async fn ownership(&self, domain: &Domain) -> Result<Ownership, RouteFailure> {
+        self.ownership_of(domain, &domain.name).await
+    }
+
+    /// The same for one `name` that the row matches. The MX records of a wildcard do not count for
+    /// a subdomain that has others.
+    pub(super) async fn ownership_of(
+        &self,
+        domain: &Domain,
+        name: &str,
+    ) -> Result<Ownership, RouteFailure> {
         if !self.verifies {
             return Ok(Ownership::Assumed);
         }
         let view = self.cluster.view();
-        let by_mx = self.ownership_by_mx(domain, &view).await;
+        let by_mx = self.ownership_by_mx(domain, name, &view).await;
         if by_mx == Ok(Ownership::Mx) {
             return by_mx;
         }
-        let texts = self.dns.texts(&format!("{PROOF_LABEL}.{}", domain.name)).await?;
+        let texts = self.dns.texts(&proof_name(&domain.name)).await?;
         let is_proven = texts.iter().any(|text| text.trim() == proof(domain));
         if is_proven { Ok(Ownership::Txt) } else { by_mx }
     }
@@ -61,11 +77,12 @@ impl Router {
     async fn ownership_by_mx(
         &self,
         domain: &Domain,
+        name: &str,
         fleet: &State,
     ) -> Result<Ownership, RouteFailure> {
-        let (records, us) = (self.dns.exchangers(&domain.name).await?, self.us(fleet));
+        let (records, us) = (self.dns.exchangers(name).await?, self.us(fleet));
         let has_records = !records.is_empty();
-        let Ok(mut exchangers) = plan::exchangers(&domain.name, records, self.mx_port) else {
+        let Ok(mut exchangers) = plan::exchangers(name, records, self.mx_port) else {
             return Ok(Ownership::Unverified); // a null MX
         };
         if has_records && exchangers.iter().any(|exchanger| us.is_named(&exchanger.host)) {
@@ -86,7 +103,7 @@ impl Router {
                 Ok(_) | Err(_) => {}
             }
         }
-        if is_absent && is_made_up(domain, fleet) {
+        if is_absent && is_made_up(domain, name, fleet) {
             return Ok(Ownership::Assumed);
         }
         failure.map_or(Ok(Ownership::Unverified), Err)
@@ -95,12 +112,12 @@ impl Router {
 
 /// Whether a domain without records is only there to try the fleet out: nobody can register it
 /// (RFC 6761 section 6.2), and no operator and no other customer has an address in it.
-fn is_made_up(domain: &Domain, fleet: &State) -> bool {
+fn is_made_up(domain: &Domain, name: &str, fleet: &State) -> bool {
     if !domain.name.ends_with(".test") {
         return false;
     }
     let others = fleet.customers().iter().filter(|customer| customer.id != domain.customer);
     let contacts = others.flat_map(|customer| &customer.contacts).map(String::as_str);
     let mut addresses = contacts.chain(fleet.settings().operators());
-    !addresses.any(|address| domain_of(address).eq_ignore_ascii_case(&domain.name))
+    !addresses.any(|address| domain_of(address).eq_ignore_ascii_case(name))
 }

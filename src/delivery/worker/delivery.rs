@@ -314,6 +314,7 @@ impl Engine {
         let (relay, began) = (Some(Arc::clone(&server.relay)), server.since.max(job.started));
         let domain = match permit.destination() {
             Destination::Relayed(domain) => Some(Arc::clone(domain)),
+            Destination::Subdomain(names) => Some(Arc::from(&*names.0)),
             Destination::Generated(_) | Destination::Webhook => None,
         };
         let offers_dsn = server.connection.offers_dsn();

@@ -297,7 +297,7 @@ impl Engine {
         let is_rerouted = |destination: &Destination| {
             let domain = destination.domain();
             // Mail of a new domain has just arrived, and nothing has delayed it.
-            known.domains().get(domain).is_some() && !is_unchanged(domain, known, &view)
+            known.row_of_queue(domain).is_some() && !is_unchanged(domain, known, &view)
         };
         self.update(|state, now| state.schedule.retry_where(is_rerouted, now));
         view
@@ -404,7 +404,7 @@ fn limit(view: &State, destination: &Destination) -> Limit {
     let Some(domain) = destination.relayed_domain() else {
         return Limit::Default(GENERATED_CONNECTIONS_MAX);
     };
-    let own = view.domains().get(domain).and_then(|row| row.connections_max);
+    let own = view.row_of_queue(domain).and_then(|row| view.domains().target(row).connections_max);
     own.map_or_else(
         || {
             let default = view.settings().get(settings::delivery::CONNECTIONS_MAX);

@@ -1,5 +1,7 @@
 //! Actions of operators on queued messages.
 
+use mxfleet_cluster::wildcard_parent;
+
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -49,7 +51,13 @@ impl QueueManager {
     /// The same for one destination.
     pub fn retry_destination(&self, destination: &Destination, by: &str) -> (usize, usize) {
         self.engine.parts.log.operated(None, &format!("retry of {destination}"), by);
-        self.engine.update(|state, now| state.schedule.retry_destination(destination, now))
+        self.engine.update(|state, now| match destination {
+            // Also its subdomains with their own MX records.
+            Destination::Relayed(row) if wildcard_parent(row).is_some() => {
+                state.schedule.retry_where(|to| to.relayed_domain() == Some(row), now)
+            }
+            _ => state.schedule.retry_destination(destination, now),
+        })
     }
 
     /// Make one message due at all its destinations. Returns `false` if it is held.

@@ -220,8 +220,7 @@ impl Engine {
         let is_done = remaining.is_none();
         // Most messages have one destination, which is done.
         let recipients = &attempt.message.envelope.recipients;
-        let has_others =
-            recipients.iter().any(|other| other.address.domain() != recipients[0].address.domain());
+        let has_others = recipients.iter().any(|other| other.queue() != recipients[0].queue());
         let destinations = match is_done && has_others {
             true => attempt.message.envelope.by_destination(|_| true),
             false => Vec::new(),

@@ -98,8 +98,7 @@ impl Engine {
             matches!(result.verdict, Verdict::Fail { reason: Reason::UnknownUser, .. });
         let seen = Observation {
             recipient: address.as_str(),
-            is_valid: !is_unknown
-                || is_valid(&self.parts.cluster.view(), &address.canonical(), now_ms),
+            is_valid: !is_unknown || is_valid(&self.parts.cluster.view(), &recipient.key(), now_ms),
             verdict: &result.verdict,
             age_ms: delays.total_us() / 1000,
             bytes: message.bytes,

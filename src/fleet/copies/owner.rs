@@ -75,7 +75,7 @@ impl Replica for Replicator {
 /// The strictest rule of the recipients' domains.
 pub(super) fn rule_for(state: &State, envelope: &Envelope) -> CopyRule {
     let default = state.settings().get(settings::spool::COPIES);
-    let domains = envelope.recipients.iter().map(|recipient| recipient.address.domain());
+    let domains = envelope.recipients.iter().map(|recipient| recipient.row());
     let own = domains.map(|domain| state.domains().get(domain).and_then(|row| row.copies));
     own.map(|own| own.unwrap_or(default)).max().unwrap_or(default)
 }

@@ -20,11 +20,11 @@ mod verifier;
 use std::sync::Arc;
 use std::time::Instant;
 
-use mxfleet_cluster::{Cluster, RecipientObservation, Verification};
+use mxfleet_cluster::{Cluster, RecipientObservation, Verification, settings};
 use parking_lot::Mutex;
 
 use crate::base::config::Limits;
-use crate::base::smtp::Address;
+use crate::base::smtp::Recipient;
 use crate::base::system::clock;
 use crate::base::telemetry::metrics::METRICS;
 use crate::delivery::client::Client;
@@ -103,22 +103,44 @@ impl Callout {
         let queue = Queue::new(limits.callout_connections_max, limits.callouts_waiting_max);
         let rechecks = RecheckQueue::new(limits);
         let inner = Inner { parts, queue: Mutex::new(queue), rechecks: Mutex::new(rechecks) };
-        Self { inner: Arc::new(inner) }
+        let inner = Arc::new(inner);
+        let weak = Arc::downgrade(&inner);
+        inner.parts.observations.verify_with(move |recipient| {
+            weak.upgrade().into_iter().for_each(|inner| Self { inner }.recheck(recipient));
+        });
+        Self { inner }
+    }
+
+    /// [`Router::share_queue`], within `callout_timeout`.
+    pub async fn share_queue(&self, recipient: &mut Recipient) {
+        let Parts { router, limits, .. } = &self.inner.parts;
+        // After a timeout the recipient keeps a queue of its own.
+        let _ = tokio::time::timeout(limits.callout_timeout, router.share_queue(recipient)).await;
     }
 
     /// Whether a recipient may be accepted: `false` only if its server does not know it. Returns
     /// within `callout_timeout`.
-    pub async fn accepts(&self, recipient: &Address) -> bool {
-        let key = recipient.canonical();
+    pub async fn accepts(&self, recipient: &Recipient) -> bool {
+        let key = recipient.key();
         let (result, accepts) = match self.cached(&key) {
             Some(accepts) => ("cached", accepts),
             None => {
                 let finding = self.verify(recipient, key).await;
+                if finding == Finding::Valid {
+                    self.try_any_extension(recipient);
+                }
                 (finding.as_str(), finding != Finding::Unknown)
             }
         };
         METRICS.callouts_total.with_label_values(&[result]).inc();
         accepts
+    }
+
+    /// If a mailbox accepts any extension, its other ones need no callouts.
+    fn try_any_extension(&self, recipient: &Recipient) {
+        let view = self.inner.parts.cluster.view();
+        let delimiters = view.settings().get(settings::recipient::DELIMITER);
+        recipient.with_any_extension(delimiters).iter().for_each(|any| self.recheck(any));
     }
 
     /// The result of an earlier callout, of this node or another.
@@ -134,16 +156,16 @@ impl Callout {
         }
     }
 
-    async fn verify(&self, recipient: &Address, key: String) -> Finding {
-        let (inner, domain) = (&self.inner, recipient.domain());
-        if (inner.parts.is_failing)(domain) {
+    async fn verify(&self, recipient: &Recipient, key: String) -> Finding {
+        let inner = &self.inner;
+        if (inner.parts.is_failing)(recipient.row()) {
             return Finding::Unreachable;
         }
         let queued = inner.queue.lock().push(recipient, key, Instant::now());
         let finding = match queued {
             Queued::Waiting { finding, needs_verifier } => {
                 if needs_verifier {
-                    tokio::spawn(verifier::run(Arc::clone(inner), domain.to_owned()));
+                    tokio::spawn(verifier::run(Arc::clone(inner), recipient.destination()));
                 }
                 finding
             }

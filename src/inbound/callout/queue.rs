@@ -7,7 +7,7 @@ use std::time::Instant;
 use tokio::sync::{Notify, oneshot};
 
 use super::Finding;
-use crate::base::smtp::Address;
+use crate::base::smtp::Recipient;
 
 /// All domains with callouts, verifiers, or a server that was unreachable recently.
 #[derive(Debug)]
@@ -51,7 +51,7 @@ struct DomainQueue {
 /// A callout for one recipient, and all sessions that wait for its result.
 #[derive(Debug)]
 struct PendingCallout {
-    recipient: Address,
+    recipient: Recipient,
     receivers: Vec<oneshot::Sender<Finding>>,
 }
 
@@ -69,8 +69,8 @@ impl Queue {
     }
 
     /// Add a callout, or join the one that is pending for the same recipient.
-    pub(super) fn push(&mut self, recipient: &Address, key: String, now: Instant) -> Queued {
-        let queue = self.domains.entry(recipient.domain().to_owned()).or_default();
+    pub(super) fn push(&mut self, recipient: &Recipient, key: String, now: Instant) -> Queued {
+        let queue = self.domains.entry(recipient.destination().to_string()).or_default();
         if queue.unreachable_until.is_some_and(|until| now < until) {
             return Queued::Unreachable;
         }
@@ -96,7 +96,7 @@ impl Queue {
     }
 
     /// The next callout that somebody still waits for.
-    pub(super) fn next(&mut self, domain: &str) -> Option<(String, Address)> {
+    pub(super) fn next(&mut self, domain: &str) -> Option<(String, Recipient)> {
         let queue = self.domains.get_mut(domain)?;
         while let Some(key) = queue.waiting.pop_front() {
             if let Some(callout) = queue.callouts.get(&key) {

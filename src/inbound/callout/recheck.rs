@@ -15,13 +15,14 @@ use std::collections::{HashMap, HashSet, VecDeque};
 use std::hash::BuildHasher as _;
 use std::time::{Duration, Instant};
 
-use mxfleet_cluster::{Domain, Route};
+use mxfleet_cluster::{Domain, Route, address_of_key};
 
 use super::{Callout, Finding};
 use crate::base::config::Limits;
-use crate::base::smtp::Address;
+use crate::base::smtp::{Address, Recipient};
 use crate::base::system::clock;
 use crate::base::telemetry::metrics::METRICS;
+use crate::delivery::route::resolve;
 
 /// Maximum number of servers with recipients to verify.
 const SERVERS_MAX: usize = 500;
@@ -41,7 +42,7 @@ pub(super) struct RecheckQueue {
     again_after: Duration,
 }
 
-/// A recipient to verify, by its canonical address.
+/// A recipient to verify, by its key.
 #[derive(Debug)]
 pub(super) struct Waiting {
     address: String,
@@ -64,7 +65,9 @@ impl RecheckQueue {
     fn server_of(&self, domain: &Domain) -> u64 {
         match &domain.route {
             Route::Mx => self.hasher.hash_one(&domain.name),
-            fixed @ Route::Servers(_) => self.hasher.hash_one(fixed),
+            fixed @ (Route::Servers(_) | Route::MxOf { .. } | Route::Alias(_)) => {
+                self.hasher.hash_one(fixed)
+            }
         }
     }
 
@@ -124,11 +127,11 @@ impl RecheckQueue {
 }
 
 impl Callout {
-    /// Verify a listed recipient in the background, because mail for it was just rejected. Returns
-    /// at once, and is cheap when the queue of its server is full.
-    pub fn recheck(&self, recipient: &Address) {
+    /// Verify a recipient in the background, usually a listed one whose mail was just rejected.
+    /// Returns at once, and is cheap when the queue of its server is full.
+    pub fn recheck(&self, recipient: &Recipient) {
         let view = self.inner.parts.cluster.view();
-        let Some(domain) = view.domains().get(recipient.domain()) else { return };
+        let Some(domain) = view.domains().get(recipient.row()) else { return };
         // Such a server accepts any recipient and reports failures later.
         if view.return_paths().uses_verp(&domain.name) {
             return;
@@ -138,7 +141,7 @@ impl Callout {
         if !queue.has_room(server, false) {
             return;
         }
-        let address = recipient.canonical();
+        let address = recipient.key();
         let interval_ms = clock::millis(self.inner.parts.limits.blacklist_check_interval);
         let last = view.recipients().last_answer(&address);
         let is_recent = last.is_some_and(|last| last.is_recent(clock::wall_ms(), interval_ms));
@@ -178,12 +181,18 @@ impl Callout {
 
     /// Verify one recipient; whether the server replied. The result is reported like that of any
     /// callout.
-    async fn is_answered(&self, address: &str) -> bool {
+    async fn is_answered(&self, key: &str) -> bool {
         // The canonical form, however the client has spelled it.
-        let Ok(recipient) = Address::parse(address, true) else { return true };
-        let finding = self.verify(&recipient, address.to_owned()).await;
+        let (address, view) = (&*address_of_key(key), self.inner.parts.cluster.view());
+        let found = Address::parse(address, true).ok().map(|address| resolve(&view, address));
+        // It may belong to another row by now.
+        let Some(mut recipient) = found.filter(|to| to.key() == key) else { return true };
+        if recipient.has_own_mx {
+            self.share_queue(&mut recipient).await;
+        }
+        let finding = self.verify(&recipient, key.to_owned()).await;
         METRICS.blacklist_rechecks_total.with_label_values(&[finding.as_str()]).inc();
-        if finding == Finding::Valid {
+        if finding == Finding::Valid && view.blacklist().is_listed(key, clock::wall_ms()) {
             tracing::info!(address, "removed from the blacklist because its server accepts it now");
         }
         matches!(finding, Finding::Valid | Finding::Unknown | Finding::Unclear)

@@ -5,14 +5,14 @@ use std::time::{Duration, Instant};
 
 use super::queue::{Queue, Queued};
 use super::{Finding, verifier};
-use crate::base::smtp::{Address, Cause, Enhanced, Failure, Reply, Response, Stage};
+use crate::base::smtp::{Address, Cause, Enhanced, Failure, Recipient, Reply, Response, Stage};
 
-fn recipient(n: usize) -> Address {
-    Address::parse(&format!("u{n}@acme.test"), false).unwrap()
+fn recipient(n: usize) -> Recipient {
+    Recipient::new(Address::parse(&format!("u{n}@acme.test"), false).unwrap())
 }
 
 fn ask(queue: &mut Queue, n: usize, now: Instant) -> Queued {
-    queue.push(&recipient(n), recipient(n).to_string(), now)
+    queue.push(&recipient(n), recipient(n).key(), now)
 }
 
 #[test]

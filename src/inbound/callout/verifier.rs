@@ -6,7 +6,7 @@ use std::time::Instant;
 use mxfleet_cluster::{RecipientObservation, Verify};
 
 use super::{Finding, Inner};
-use crate::base::smtp::{Address, Cause, Destination, Response, Stage};
+use crate::base::smtp::{Address, Cause, Destination, Recipient, Response, Stage};
 use crate::base::system::clock;
 use crate::base::system::random::random_u64;
 use crate::base::telemetry::metrics::METRICS;
@@ -16,9 +16,10 @@ use crate::delivery::verdict::{Class, classify};
 use crate::reports::blacklist::excerpt;
 
 /// Make callouts until there have been none for a while, or the server is unreachable.
-pub(super) async fn run(inner: Arc<Inner>, domain: String) {
+pub(super) async fn run(inner: Arc<Inner>, destination: Destination) {
+    let domain = destination.to_string();
     let route = RouteInUse::new(inner.parts.cluster.view());
-    let mut verifier = Verifier { inner, domain, connection: None, route };
+    let mut verifier = Verifier { inner, destination, domain, connection: None, route };
     loop {
         let next = verifier.inner.queue.lock().next(&verifier.domain);
         match next {
@@ -36,6 +37,8 @@ pub(super) async fn run(inner: Arc<Inner>, domain: String) {
 
 struct Verifier {
     inner: Arc<Inner>,
+    destination: Destination,
+    /// The text form of `destination`, which is its key in the queue.
     domain: String,
     connection: Option<Connection>,
     route: RouteInUse,
@@ -43,11 +46,11 @@ struct Verifier {
 
 impl Verifier {
     /// Make one callout, and send its result to the sessions that wait and to the fleet.
-    async fn verify(&mut self, key: &str, recipient: &Address) {
+    async fn verify(&mut self, key: &str, recipient: &Recipient) {
         // The result is valid for the domain as it was configured before the callout.
         let view = self.inner.parts.cluster.view();
-        let version = view.domains().version(&self.domain);
-        let (finding, reply) = self.ask(recipient).await;
+        let version = view.domains().version(recipient.row());
+        let (finding, reply) = self.ask(&recipient.address).await;
         let is_known = match finding {
             Finding::Valid => Some(true),
             Finding::Unknown => Some(false),
@@ -67,25 +70,26 @@ impl Verifier {
         }
         self.inner.queue.lock().finish(&self.domain, key, finding);
         match finding {
-            Finding::Valid => self.check_random(version).await,
+            Finding::Valid => self.check_random(recipient, version).await,
             Finding::Unreachable => self.give_up().await,
             Finding::Unknown | Finding::Unclear | Finding::Busy | Finding::Timeout => {}
         }
     }
 
-    /// Find out whether the server accepts any recipient, unless that is known.
-    async fn check_random(&mut self, version: u64) {
-        let parts = &self.inner.parts;
+    /// Find out whether the server accepts any recipient, unless that is known. It is asked in the
+    /// domain of a `valid` one, because it may not know other subdomains of a wildcard.
+    async fn check_random(&mut self, valid: &Recipient, version: u64) {
+        let (parts, row) = (&self.inner.parts, valid.row());
         let view = parts.cluster.view();
-        let verify = view.domains().get(&self.domain).map(|row| row.recipients.verify);
+        let verify = view.domains().get(row).map(|row| row.recipients.verify);
         if verify != Some(Verify::Callout)
-            || view.recipients().is_catch_all(&self.domain, clock::wall_ms()).is_some()
-            || parts.observations.get(&self.domain).is_some()
+            || view.recipients().is_catch_all(row, clock::wall_ms()).is_some()
+            || parts.observations.get(row).is_some()
             || !self.inner.queue.lock().begin_random(&self.domain)
         {
             return;
         }
-        let random = format!("{:016x}-nobody@{}", random_u64(), self.domain);
+        let random = format!("{:016x}-nobody@{}", random_u64(), valid.address.domain());
         let finding = match Address::parse(&random, false) {
             Ok(random) => self.ask(&random).await.0,
             Err(_) => Finding::Unclear,
@@ -93,7 +97,7 @@ impl Verifier {
         METRICS.callouts_total.with_label_values(&["random"]).inc();
         if let Finding::Valid | Finding::Unknown = finding {
             self.inner.parts.observations.report(RecipientObservation::CatchAll {
-                domain: self.domain.clone(),
+                domain: row.to_owned(),
                 is_catch_all: finding == Finding::Valid,
                 version,
                 at_ms: clock::wall_ms(),
@@ -134,7 +138,7 @@ impl Verifier {
     /// Send the commands on the connection, or on a new one; `None` if no server can be reached.
     async fn send(&mut self, recipient: &Address) -> Option<Response> {
         let view = self.inner.parts.cluster.view();
-        let is_current = self.route.is_current(&self.domain, Arc::clone(&view));
+        let is_current = self.route.is_current(self.destination.domain(), Arc::clone(&view));
         if !is_current || !self.connection.as_mut().is_some_and(Connection::is_usable) {
             (self.connection, self.route) = (None, RouteInUse::new(view));
             self.connection = self.connect().await;
@@ -145,8 +149,7 @@ impl Verifier {
     /// Connect to the first server that answers, as for a delivery.
     async fn connect(&self) -> Option<Connection> {
         let parts = &self.inner.parts;
-        let destination = Destination::Relayed(self.domain.as_str().into());
-        for hop in parts.router.hops(&destination).await.ok()? {
+        for hop in parts.router.hops(&self.destination).await.ok()? {
             match parts.client.connect(&hop).await {
                 Ok(connection) => return Some(connection),
                 Err(response) => {

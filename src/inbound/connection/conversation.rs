@@ -229,13 +229,18 @@ where
         let Rcpt { to, parameters } = rcpt;
         let policy = &self.inbound.policy;
         let decision = match policy.target(to) {
-            Ok(address) => {
-                let mut decision = policy.rcpt(self.session.sender(), &address, wall_ms());
+            Ok(mut to) => {
+                let mut decision = policy.rcpt(self.session.sender(), &to, wall_ms());
+                if to.has_own_mx && matches!(decision, Decision::Accept | Decision::Callout) {
+                    // In a box, because few sessions need this large future.
+                    Box::pin(policy.share_queue(&mut to)).await;
+                }
                 if decision == Decision::Callout {
                     // The callout takes time; send the earlier replies first.
                     self.send().await?;
-                    decision = self.inbound.policy.verify(&address).await;
+                    decision = self.inbound.policy.verify(&to).await;
                 }
+                let address = to.given();
                 let rejection = match decision {
                     Decision::OnlyBounces => {
                         let step = self.session.accept_without_message(&mut self.out);
@@ -243,17 +248,17 @@ where
                     }
                     Decision::Reject { reply, check } => Some((reply, check)),
                     Decision::Operators => {
-                        self.inbound.check_role_quota(&self.session, &address).await
+                        self.inbound.check_role_quota(&self.session, address).await
                     }
                     Decision::Accept | Decision::Callout => {
                         self.inbound
-                            .filter_recipient(&self.session, &mut self.screening, &address)
+                            .filter_recipient(&self.session, &mut self.screening, address)
                             .await
                     }
                 };
-                let rejection = rejection.or_else(|| self.inbound.check_share(&address));
+                let rejection = rejection.or_else(|| self.inbound.check_share(address));
                 let (notify, orcpt) = (parameters.notify, parameters.orcpt);
-                self.ask_milters(Recipient { address, notify, orcpt }, rejection).await
+                self.ask_milters(Recipient { notify, orcpt, ..to }, rejection).await
             }
             Err(reply) => {
                 self.out.rejections.recipient();
@@ -278,7 +283,7 @@ where
         }
         let Some((reply, check)) = rejection else { return Ok(to) };
         self.out.rejections.recipient();
-        self.inbound.log_recipient(&self.session, Some(&to.address), check, &reply);
+        self.inbound.log_recipient(&self.session, Some(&to), check, &reply);
         Err(reply)
     }
 

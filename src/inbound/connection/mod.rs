@@ -129,7 +129,7 @@ impl<I: Intake> Inbound<I> {
     fn log_recipient(
         &self,
         session: &Session,
-        to: Option<&Address>,
+        to: Option<&Recipient>,
         check: &'static str,
         reply: &Reply,
     ) {
@@ -141,7 +141,7 @@ impl<I: Intake> Inbound<I> {
             helo: session.helo(),
             tls: session.is_secured(),
             kind: RejectionKind { name: check, command: "RCPT", is_error: false },
-            addresses: Some((from, to.map_or("postmaster", Address::as_str))),
+            addresses: Some((from, to.map_or("postmaster", |to| to.given().as_str()))),
             reply: &reply.to_string(),
         });
     }
@@ -186,7 +186,7 @@ impl<I: Intake> Inbound<I> {
                 helo: session.helo(),
                 tls: session.is_secured(),
                 kind: RejectionKind { name: refusal.check, command: "DATA", is_error: false },
-                addresses: Some((from, recipient.address.as_str())),
+                addresses: Some((from, recipient.given().as_str())),
                 reply: &refusal.reply.to_string(),
             });
         }

@@ -183,7 +183,7 @@ impl Chain<'_> {
         check: &'static str,
         edits: Vec<EnvelopeEdit>,
     ) -> Result<(), Refusal> {
-        if envelope::apply(edits, self.envelope) {
+        if envelope::apply(edits, self.envelope, self.view) {
             return Ok(());
         }
         let reply = Reply::new(550, Enhanced(5, 7, 1), "the message is not accepted");

@@ -5,6 +5,7 @@ use mxfleet_cluster::State;
 use super::error::FilterError;
 use crate::base::smtp::parameters::RcptParameters;
 use crate::base::smtp::{Address, AddressError, Envelope, Recipient, ReversePath};
+use crate::delivery::route::resolve;
 
 /// One change.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -28,7 +29,7 @@ impl EnvelopeEdit {
         let address = valid(Address::parse(bare(path), true))?;
         let RcptParameters { notify, orcpt } =
             RcptParameters::parse(parameters, true).unwrap_or_default();
-        Ok(Self::Add(Recipient { address, notify, orcpt }))
+        Ok(Self::Add(Recipient { notify, orcpt, ..Recipient::new(address) }))
     }
 
     pub(super) fn remove(path: &str) -> Result<Self, FilterError> {
@@ -47,7 +48,7 @@ fn valid(address: Result<Address, AddressError>) -> Result<Address, FilterError>
 /// This relay accepts mail only for the domains of customers, also if a filter adds a recipient.
 pub(super) fn check(edits: &[EnvelopeEdit], state: &State) -> Result<(), FilterError> {
     edits.iter().try_for_each(|edit| match edit {
-        EnvelopeEdit::Add(to) if state.domains().get(to.address.domain()).is_none() => {
+        EnvelopeEdit::Add(to) if state.row_of(to.address.domain()).is_none() => {
             Err(FilterError::invalid(format!("no customer has the domain of <{}>", to.address)))
         }
         EnvelopeEdit::Add(_) | EnvelopeEdit::Remove(_) | EnvelopeEdit::Sender(_) => Ok(()),
@@ -55,7 +56,7 @@ pub(super) fn check(edits: &[EnvelopeEdit], state: &State) -> Result<(), FilterE
 }
 
 /// Change an envelope. Returns `false` and keeps the recipients if none would be left.
-pub(super) fn apply(edits: Vec<EnvelopeEdit>, envelope: &mut Envelope) -> bool {
+pub(super) fn apply(edits: Vec<EnvelopeEdit>, envelope: &mut Envelope, state: &State) -> bool {
     if edits.is_empty() {
         return true;
     }
@@ -70,10 +71,11 @@ pub(super) fn apply(edits: Vec<EnvelopeEdit>, envelope: &mut Envelope) -> bool {
             }
             EnvelopeEdit::Remove(to) => {
                 let removed = to.canonical();
-                recipients.retain(|(key, _)| *key != removed);
+                // Milters know the address that the client gave.
+                recipients.retain(|(key, other)| *key != removed && !other.given().is_same(&to));
             }
-            EnvelopeEdit::Add(to) => {
-                let added = keyed(to);
+            EnvelopeEdit::Add(Recipient { address, notify, orcpt, .. }) => {
+                let added = keyed(Recipient { notify, orcpt, ..resolve(state, address) });
                 if recipients.iter().all(|(key, _)| *key != added.0) {
                     recipients.push(added);
                 }
@@ -95,7 +97,7 @@ mod tests {
     fn changes_apply_in_their_order() {
         let found = |edits: Vec<EnvelopeEdit>| {
             let mut envelope = Envelope::question(&Address::parse("a@x.test", false).unwrap());
-            if !apply(edits, &mut envelope) {
+            if !apply(edits, &mut envelope, &State::default()) {
                 return String::new();
             }
             let names = envelope.recipients.iter().map(|to| to.address.as_str());

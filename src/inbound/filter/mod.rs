@@ -147,7 +147,7 @@ impl Filters {
 
 /// Whether a recipient belongs to a customer. Only those are filtered.
 fn has_domain(view: &State, to: &Recipient) -> bool {
-    view.domains().get(to.address.domain()).is_some()
+    view.domains().get(to.row()).is_some()
 }
 
 /// A filter's words for the client.

@@ -48,7 +48,7 @@ impl Filters {
         recipient: &Address,
     ) -> Option<Refusal> {
         let view = self.cluster.view();
-        let domain = view.domains().get(recipient.domain())?;
+        let domain = view.target_of(recipient.domain())?;
         let filters = view.filters();
         if domain.filter.senders.is_empty() && !filters.text && !filters.dns_lists {
             return None;

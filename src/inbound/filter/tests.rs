@@ -101,7 +101,7 @@ impl<'a> Transaction<'a> {
 
     async fn rcpt(&mut self, to: &str) -> Result<(), Refusal> {
         let Self { filters, screening, envelope } = self;
-        let to = Recipient { address: address(to), notify: None, orcpt: None };
+        let to = Recipient::new(address(to));
         let client = Client { ip: envelope.origin.ip.unwrap(), helo: &envelope.origin.helo };
         let mail = Mail { from: envelope.mail_from.clone(), parameters: Default::default() };
         let end = (client.ip, 25).into();

@@ -6,8 +6,7 @@ use mxfleet_cluster::{
     Cluster, CustomerStatus, Domain, FleetClock, State, Verification, Verify, domain_of, settings,
 };
 
-use super::list;
-use crate::base::smtp::{Address, Enhanced, Reply, Role};
+use crate::base::smtp::{Address, Enhanced, Recipient, Reply, Role};
 use crate::reports::bounce::verp::{VerpToken, is_verp_token, signing_keys};
 
 /// Hits of this check have a metric of their own.
@@ -26,19 +25,22 @@ pub(super) struct Facts<'a> {
     pub(super) own_names: &'a [String],
     /// A webhook receives alerts for mail to `trouble`.
     pub(super) has_webhook: bool,
+    /// The address that the client gave. Replies name this one.
     pub(super) recipient: &'a Address,
-    /// The recipient's domain, if it belongs to a customer.
+    /// The recipient that it stands for.
+    pub(super) to: &'a Recipient,
+    /// The row of `to`, if it belongs to a customer. It is no alias.
     pub(super) row: Option<&'a Domain>,
-    /// The canonical address, computed when a check needs it.
-    pub(super) canonical: OnceCell<String>,
+    /// The key of `to`, computed when a check needs it.
+    pub(super) key: OnceCell<String>,
     /// Entries expire by its latest time, even if this host's clock is years behind; return
     /// paths by its earliest, even if it is ahead.
     pub(super) clock: FleetClock,
 }
 
 impl Facts<'_> {
-    fn canonical(&self) -> &str {
-        self.canonical.get_or_init(|| self.recipient.canonical())
+    pub(super) fn key(&self) -> &str {
+        self.key.get_or_init(|| self.to.key())
     }
 }
 
@@ -138,7 +140,7 @@ pub(super) fn has_reader(
     state.settings().operators().any(is_elsewhere) || (has_webhook && role == Role::Trouble)
 }
 
-/// The domain must belong to a customer. Subdomains are separate domains.
+/// The domain must belong to a customer. A subdomain needs a row of its own, or a wildcard.
 fn served_domain(facts: &Facts<'_>) -> Option<Reply> {
     if is_return_path(facts) || role(facts).is_some() {
         return None;
@@ -172,15 +174,16 @@ fn not_blacklisted(facts: &Facts<'_>) -> Option<Reply> {
     if recipient.is_postmaster() {
         return None;
     }
-    let listed = facts.state.blacklist().is_listed(facts.canonical(), facts.clock.latest_ms());
+    let listed = facts.state.blacklist().is_listed(facts.key(), facts.clock.latest_ms())
+        || facts.blacklisted_mailbox().is_some();
     let text = || format!("<{recipient}>... too many failures for this recipient");
     listed.then(|| Reply::new(550, Enhanced(5, 7, 1), text()))
 }
 
 /// The recipient must be on the customer's recipient list, if there is one.
 fn on_recipient_list(facts: &Facts<'_>) -> Option<Reply> {
-    let list = facts.state.recipients().list(facts.recipient.domain())?;
-    let passes = facts.recipient.is_postmaster() || list.has(&list::folded(facts.recipient));
+    let list = facts.list()?;
+    let passes = facts.recipient.is_postmaster() || facts.is_on(list);
     (!passes).then(|| unknown(facts.recipient))
 }
 
@@ -195,7 +198,10 @@ pub(super) fn verification(facts: &Facts<'_>) -> Verification {
     if !asks || facts.recipient.is_postmaster() {
         return Verification::Passes;
     }
-    facts.state.recipients().verification(facts.canonical(), facts.clock.latest_ms())
+    match facts.state.recipients().verification(facts.key(), facts.clock.latest_ms()) {
+        Verification::Ask if facts.accepts_any_extension() => Verification::Passes,
+        found => found,
+    }
 }
 
 /// A temporary rejection in place of one that may be out of date.

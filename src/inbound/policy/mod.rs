@@ -7,19 +7,22 @@
 
 mod checks;
 pub mod contacts;
+mod extensions;
 pub mod list;
 mod rejection_monitor;
 mod spool_shares;
 
 use std::cell::OnceCell;
+use std::sync::Arc;
 use std::time::Instant;
 
-use mxfleet_cluster::{Cluster, State, Verification};
+use mxfleet_cluster::{Cluster, Domain, State, Verification, settings};
 use prometheus::IntCounter;
 
 use crate::base::config::Limits;
-use crate::base::smtp::{Address, Enhanced, Reply, ReversePath, Role};
+use crate::base::smtp::{Address, Enhanced, Recipient, Reply, ReversePath, Role};
 use crate::base::telemetry::metrics::METRICS;
+use crate::delivery::route::resolve;
 use crate::inbound::callout::Callout;
 use checks::{BLACKLIST, CALLOUT, CHECKS, CUSTOMER_ACTIVE, Facts, ROLE};
 pub use rejection_monitor::{RateChange, RejectionMonitor};
@@ -44,6 +47,31 @@ pub enum Decision {
     /// The recipient is a return path, and the sender is not null. The recipient is accepted, since
     /// customers' servers verify it this way, but no message for it.
     OnlyBounces,
+}
+
+/// What would happen to mail for an address.
+#[derive(Debug)]
+pub struct Explained {
+    /// The decision of the checks. Filters and quotas are not asked.
+    pub decision: Decision,
+    /// The recipient that the mail would be delivered to.
+    pub recipient: Recipient,
+    state: Arc<State>,
+}
+
+impl Explained {
+    /// The row that matches the address. It may be a wildcard or an alias.
+    pub fn matched(&self) -> Option<&Domain> {
+        match &self.recipient.original {
+            Some(given) => self.state.row_of(given.domain()),
+            None => self.row(),
+        }
+    }
+
+    /// The row whose route and options apply. It is no alias.
+    pub fn row(&self) -> Option<&Domain> {
+        self.state.domains().get(self.recipient.row())
+    }
 }
 
 /// The checks and their dependencies.
@@ -111,19 +139,23 @@ impl Policy {
 
     /// Decide about one recipient, and count it. The sender matters only for return paths: anybody
     /// may write to customers. `now_ms`: milliseconds since 1970, UTC.
-    pub fn rcpt(&self, sender: &ReversePath, recipient: &Address, now_ms: u64) -> Decision {
-        match self.check(sender, recipient, now_ms) {
+    pub fn rcpt(&self, sender: &ReversePath, recipient: &Recipient, now_ms: u64) -> Decision {
+        let state = self.cluster.view();
+        match self.check(&state, sender, recipient, now_ms) {
             Checked::Rejected(index, reply) => {
                 if CHECKS[index].name == BLACKLIST {
                     METRICS.blacklist_hits_total.inc();
                     if let Some(callout) = &self.callout {
+                        // Either may be listed, and either may work by now.
+                        let delimiters = state.settings().get(settings::recipient::DELIMITER);
+                        recipient.mailbox(delimiters).iter().for_each(|to| callout.recheck(to));
                         callout.recheck(recipient);
                     }
                 }
                 self.counted.rejected[index].inc();
                 // Suspended customers and missing operators are no sudden change of the domain.
                 if ![CUSTOMER_ACTIVE, ROLE].contains(&CHECKS[index].name) {
-                    self.monitor.count(recipient.domain(), false);
+                    self.monitor.count(recipient.row(), false);
                 }
                 Decision::Reject { reply, check: CHECKS[index].name }
             }
@@ -136,7 +168,7 @@ impl Policy {
             Checked::NeedsCallout if self.callout.is_some() => Decision::Callout,
             Checked::NeedsCallout | Checked::Passed => {
                 self.counted.accepted.inc();
-                self.monitor.count(recipient.domain(), true);
+                self.monitor.count(recipient.row(), true);
                 Decision::Accept
             }
         }
@@ -147,9 +179,12 @@ impl Policy {
         &self.monitor
     }
 
-    /// The decision of [`Policy::rcpt`], without counting it.
-    pub fn explain(&self, sender: &ReversePath, recipient: &Address, now_ms: u64) -> Decision {
-        match self.check(sender, recipient, now_ms) {
+    /// What [`Policy::target`] and [`Policy::rcpt`] would decide about an address. Nothing is
+    /// counted, and no server is asked.
+    pub fn explain(&self, sender: &ReversePath, address: Address, now_ms: u64) -> Explained {
+        let state = self.cluster.view();
+        let recipient = self.recipient(&state, address);
+        let decision = match self.check(&state, sender, &recipient, now_ms) {
             Checked::Rejected(index, reply) => {
                 Decision::Reject { reply, check: CHECKS[index].name }
             }
@@ -157,19 +192,21 @@ impl Policy {
             Checked::Role => Decision::Operators,
             Checked::OnlyBounces => Decision::OnlyBounces,
             Checked::Passed => Decision::Accept,
-        }
+        };
+        Explained { decision, recipient, state }
     }
 
-    fn check(&self, sender: &ReversePath, recipient: &Address, now_ms: u64) -> Checked {
-        let state = self.cluster.view();
+    fn check(&self, state: &State, sender: &ReversePath, to: &Recipient, now_ms: u64) -> Checked {
+        let recipient = to.given();
         let facts = Facts {
             cluster: &self.cluster,
-            state: &state,
+            state,
             own_names: &self.hostnames,
             has_webhook: self.has_webhook,
             recipient,
-            row: state.domains().get(recipient.domain()),
-            canonical: OnceCell::new(),
+            to,
+            row: state.domains().get(to.row()),
+            key: OnceCell::new(),
             clock: self.cluster.clock(now_ms),
         };
         let mut checks = CHECKS.iter().enumerate();
@@ -192,53 +229,73 @@ impl Policy {
 
     /// Ask the customer's server about a recipient and count the result. Takes at most
     /// `callout_timeout` and never returns [`Decision::Callout`].
-    pub async fn verify(&self, recipient: &Address) -> Decision {
+    pub async fn verify(&self, recipient: &Recipient) -> Decision {
         let passes = match &self.callout {
             Some(callout) => callout.accepts(recipient).await,
             None => true,
         };
         if passes {
             self.counted.accepted.inc();
-            self.monitor.count(recipient.domain(), true);
+            self.monitor.count(recipient.row(), true);
             return Decision::Accept;
         }
         let check = CHECKS.iter().position(|check| check.name == CALLOUT);
         if let Some(counter) = check.and_then(|index| self.counted.rejected.get(index)) {
             counter.inc();
         }
-        self.monitor.count(recipient.domain(), false);
+        self.monitor.count(recipient.row(), false);
         // The domain may have a new server that this host does not know yet.
         let reply = match self.cluster.is_current() {
-            true => checks::unknown(recipient),
-            false => checks::try_later(recipient),
+            true => checks::unknown(recipient.given()),
+            false => checks::try_later(recipient.given()),
         };
         Decision::Reject { reply, check: CALLOUT }
     }
 
+    /// Find the queue of a recipient with [`Recipient::has_own_mx`]. Takes at most
+    /// `callout_timeout`.
+    pub async fn share_queue(&self, recipient: &mut Recipient) {
+        if let Some(callout) = &self.callout {
+            callout.share_queue(recipient).await;
+        }
+    }
+
     /// The recipient that an address stands for. `None` is `<Postmaster>` without a domain, the one
-    /// of this host. A role address at a host or MX name becomes the one at the service's domain if
-    /// somebody reads it, so that any host can forward the mail.
-    pub fn target(&self, given: Option<Address>) -> Result<Address, Reply> {
+    /// of this host.
+    pub fn target(&self, given: Option<Address>) -> Result<Recipient, Reply> {
         let view = self.cluster.view();
-        let role = match &given {
-            None => Role::Postmaster,
-            Some(address) => match Role::of(address) {
-                Some(role) if checks::is_host(&view, &self.hostnames, address.domain()) => role,
-                _ => return given.ok_or_else(no_postmaster),
-            },
-        };
-        let domain =
-            view.settings().service_domain().or(self.hostnames.first().map(String::as_str));
-        let ours = domain.and_then(|domain| role_at(role, domain));
-        let target = match checks::has_reader(&view, &self.hostnames, self.has_webhook, role) {
-            true => ours.or(given),
-            false => given.or(ours),
-        };
-        target.ok_or_else(no_postmaster)
+        match given {
+            Some(address) => Ok(self.recipient(&view, address)),
+            None => {
+                let postmaster = self.role_address(&view, Role::Postmaster);
+                postmaster.map(|address| resolve(&view, address)).ok_or_else(no_postmaster)
+            }
+        }
+    }
+
+    /// A role address at a host or MX name becomes the one at the service's domain if somebody
+    /// reads it, so that any host can forward the mail.
+    fn recipient(&self, view: &State, address: Address) -> Recipient {
+        let role = Role::of(&address).filter(|role| {
+            checks::is_host(view, &self.hostnames, address.domain())
+                && checks::has_reader(view, &self.hostnames, self.has_webhook, *role)
+        });
+        let address = role.and_then(|role| self.role_address(view, role)).unwrap_or(address);
+        let to = resolve(view, address);
+        // The state learns the name of this host only after it has started.
+        let is_host =
+            |to: &Recipient| self.hostnames.iter().any(|name| name == to.given().domain());
+        let is_indirect = to.wildcard.is_some() || to.original.is_some();
+        if is_indirect && is_host(&to) { Recipient::new(to.given().clone()) } else { to }
+    }
+
+    fn role_address(&self, view: &State, role: Role) -> Option<Address> {
+        let own = self.hostnames.first().map(String::as_str);
+        role_at(role, view.settings().service_domain().or(own)?)
     }
 
     /// The replicated state as of now.
-    pub fn view(&self) -> std::sync::Arc<State> {
+    pub fn view(&self) -> Arc<State> {
         self.cluster.view()
     }
 }

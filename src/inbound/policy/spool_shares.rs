@@ -9,7 +9,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use mxfleet_cluster::{Cluster, State};
+use mxfleet_cluster::{Cluster, Domain, State};
 use parking_lot::Mutex;
 
 use crate::base::config::Limits;
@@ -138,7 +138,7 @@ impl SpoolShares {
             let view = cluster.view();
             for (queue, bytes) in queue_sizes() {
                 if let Some(domain) = queue.relayed_domain() {
-                    *usage.queued.entry(owner_of(&view, domain)).or_default() += bytes;
+                    *usage.queued.entry(owner_of(view.row_of_queue(domain))).or_default() += bytes;
                 }
             }
         }
@@ -221,15 +221,15 @@ fn share(free: u64, queued: u64, limits: &Limits) -> u64 {
 }
 
 fn owner(view: &State, recipient: &Address) -> Owner {
-    match owner_of(view, recipient.domain()) {
+    match owner_of(view.row_of(recipient.domain())) {
         Owner::Operators if is_verp_token(recipient.local_part()) => Owner::ReturnPaths,
         owner => owner,
     }
 }
 
 /// The owner of a domain's queue. Bounces to return paths leave it at once.
-fn owner_of(view: &State, domain: &str) -> Owner {
-    match view.domains().get(domain) {
+fn owner_of(row: Option<&Domain>) -> Owner {
+    match row {
         Some(row) => Owner::Customer(row.customer.clone()),
         None => Owner::Operators,
     }

@@ -48,8 +48,12 @@ fn address(text: &str) -> Address {
     Address::parse(text, true).unwrap()
 }
 
+fn target(policy: &Policy, given: Option<Address>) -> Result<Address, Reply> {
+    policy.target(given).map(|to| to.address)
+}
+
 fn decide(policy: &Policy, recipient: &str) -> String {
-    match policy.rcpt(&None, &address(recipient), NOW_MS) {
+    match policy.rcpt(&None, &resolve(&policy.view(), address(recipient)), NOW_MS) {
         Decision::Accept => "accept".to_owned(),
         Decision::Callout => "callout".to_owned(),
         Decision::Operators => "operators".to_owned(),
@@ -83,7 +87,7 @@ async fn a_decision_names_its_check() {
 
 /// The decision about an address as written by the client; `None` is `<Postmaster>`.
 fn decide_given(policy: &Policy, given: Option<&str>) -> String {
-    let target = policy.target(given.map(address)).unwrap();
+    let target = target(policy, given.map(address)).unwrap();
     decide(policy, &target.to_string())
 }
 
@@ -92,7 +96,7 @@ async fn mail_to_our_postmaster_is_always_accepted() {
     let policy = policy().await;
     let means = |policy: &Policy, given: Option<&str>| {
         assert_eq!(decide_given(policy, given), "operators", "{given:?}");
-        policy.target(given.map(address)).unwrap().to_string()
+        target(policy, given.map(address)).unwrap().to_string()
     };
     let own = ["Postmaster@MX1.relay.test", "postmaster@mx-a.relay.test"];
     name(&policy, "mx-a.relay.test").await;
@@ -107,14 +111,14 @@ async fn mail_to_our_postmaster_is_always_accepted() {
         assert_eq!(means(&policy, given), "postmaster@relay.test", "{given:?}");
     }
     let user = address("user@mx1.relay.test");
-    assert_eq!(policy.target(Some(user.clone())), Ok(user));
+    assert_eq!(target(&policy, Some(user.clone())), Ok(user));
 }
 
 #[tokio::test]
 async fn without_any_name_there_is_no_postmaster() {
     let policy = Policy::new(Cluster::detached(), Vec::new());
     assert_eq!(
-        policy.target(None).unwrap_err().to_string(),
+        target(&policy, None).unwrap_err().to_string(),
         "550 5.1.1 No postmaster is configured yet"
     );
 }
@@ -145,18 +149,19 @@ async fn a_blacklisted_recipient_is_rejected_unless_it_is_postmaster() {
     }
     assert_eq!(decide(&policy, "JÜRGEN.X@acme.test"), "accept", "only ASCII letters are folded");
     assert_eq!(decide(&policy, "ınfo@acme.test"), "accept", "a look-alike is another mailbox");
-    assert_eq!(decide(&policy, "jürgen.x+tag@acme.test"), "accept");
+    assert!(decide(&policy, "jürgen.x+tag@acme.test").starts_with("blacklist: 550"));
     assert_eq!(decide(&policy, "Postmaster@acme.test"), "accept");
-    let explained = policy.explain(&None, &address("jürgen.x@acme.test"), NOW_MS);
+    let explained = policy.explain(&None, address("jürgen.x@acme.test"), NOW_MS).decision;
     assert!(matches!(explained, Decision::Reject { check: "blacklist", .. }));
-    let later = policy.rcpt(&None, &address("jürgen.x@acme.test"), NOW_MS + 5 * 86_400_000);
+    let later =
+        policy.rcpt(&None, &Recipient::new(address("jürgen.x@acme.test")), NOW_MS + 5 * 86_400_000);
     assert_eq!(later, Decision::Accept);
 }
 
 #[tokio::test]
 async fn a_recipient_must_be_on_the_recipient_list_unless_it_is_postmaster() {
     let policy = policy().await;
-    let clock: mxfleet_cluster::Clock = std::sync::Arc::new(|| NOW_MS);
+    let clock: mxfleet_cluster::Clock = Arc::new(|| NOW_MS);
     let entries = ["jürgen.x", "sales-*"].map(str::to_owned);
     let request = |command| Request::new(77, "test", NOW_MS, command);
     let done = policy.cluster.set_recipients("acme.test", &entries, 77, &clock, request).await;
@@ -267,16 +272,16 @@ async fn a_role_address_of_a_host_becomes_one_of_the_service() {
     let policy = policy().await;
     set(&policy, "service.operators", "ops@off.test").await;
     let at_host = address("postmaster@mx1.relay.test");
-    assert_eq!(policy.target(None), Ok(at_host.clone()));
+    assert_eq!(target(&policy, None), Ok(at_host.clone()));
     set(&policy, "service.domain", "relay.test").await;
-    assert_eq!(policy.target(None), Ok(address("postmaster@relay.test")));
-    assert_eq!(policy.target(Some(at_host)), Ok(address("postmaster@relay.test")));
+    assert_eq!(target(&policy, None), Ok(address("postmaster@relay.test")));
+    assert_eq!(target(&policy, Some(at_host)), Ok(address("postmaster@relay.test")));
     let customers = address("postmaster@acme.test");
-    assert_eq!(policy.target(Some(customers.clone())), Ok(customers));
+    assert_eq!(target(&policy, Some(customers.clone())), Ok(customers));
     name(&policy, "mx-a.relay.test").await;
-    let abuse = policy.target(Some(address("abuse@mx-a.relay.test")));
+    let abuse = target(&policy, Some(address("abuse@mx-a.relay.test")));
     assert_eq!(abuse, Ok(address("abuse@relay.test")), "also at an MX name");
-    let noc = policy.target(Some(address("NOC@mx1.relay.test")));
+    let noc = target(&policy, Some(address("NOC@mx1.relay.test")));
     assert_eq!(noc, Ok(address("noc@relay.test")));
 }
 

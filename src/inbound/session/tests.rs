@@ -19,7 +19,7 @@ fn send(session: &mut Session, line: &str, facts: &Facts) -> (String, SessionAct
     let mut step = session.line(line.as_bytes(), facts, &mut out);
     if let SessionAction::Rcpt(Rcpt { to: Some(address), parameters }) = step {
         let (notify, orcpt) = (parameters.notify, parameters.orcpt);
-        step = session.decide(Ok(Recipient { address, notify, orcpt }), &mut out);
+        step = session.decide(Ok(Recipient { notify, orcpt, ..Recipient::new(address) }), &mut out);
     }
     (String::from_utf8(out.bytes().to_vec()).unwrap(), step)
 }

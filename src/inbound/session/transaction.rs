@@ -52,9 +52,10 @@ impl Transaction {
     /// server gets one copy.
     pub(super) fn add(&mut self, recipient: Recipient) {
         self.accepted += 1;
-        if !self.recipients.iter().any(|known| is_same(&known.address, &recipient.address)) {
+        if !self.recipients.iter().any(|known| is_same(known.given(), recipient.given())) {
             let orcpt = recipient.orcpt.as_ref().map_or(0, String::len);
-            self.memory.grow(recipient.address.as_str().len() + orcpt);
+            let original = recipient.original.as_ref().map_or(0, |given| given.as_str().len());
+            self.memory.grow(recipient.address.as_str().len() + orcpt + original);
             self.recipients.push(recipient);
         }
     }
@@ -118,7 +119,7 @@ impl Incoming {
     ) -> String {
         // With several recipients, `for` would disclose them to each other (RFC 5321 section 7.6).
         let only = match self.transaction.recipients.as_slice() {
-            [recipient] => Some(&recipient.address),
+            [recipient] => Some(recipient.given()),
             _ => None,
         };
         let trace = Trace {

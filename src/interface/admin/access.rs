@@ -130,6 +130,7 @@ fn setting(name: &str) -> Permission {
         | SettingKind::Choice(_)
         | SettingKind::Rate { .. }
         | SettingKind::DomainName
+        | SettingKind::Delimiters
         | SettingKind::MailAddresses { .. }
         | SettingKind::Line { .. } => Permission::Admin,
     }
@@ -229,7 +230,8 @@ async fn answer_to_customer(
             | DomainCall::Maintenance { name, .. },
         ) => owns(name),
         Call::Blacklist(BlacklistCall::Show { address } | BlacklistCall::Remove { address }) => {
-            owns(domain_of(address))
+            let domain = domain_name(domain_of(address)).ok();
+            domain.and_then(|name| state.row_of(&name)).is_some_and(|row| row.customer == customer)
         }
         _ => return Err(forbidden()),
     };

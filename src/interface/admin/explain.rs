@@ -38,7 +38,7 @@ pub enum ExplainCall {
 }
 
 /// The reply to a recipient.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Explanation {
     /// Whether the recipient would be accepted.
     pub accepted: bool,
@@ -46,6 +46,12 @@ pub struct Explanation {
     pub check: String,
     /// The reply that a client would receive.
     pub reply: String,
+    /// The domain that matches the address. It may be a wildcard or an alias.
+    pub domain: Option<String>,
+    /// The recipient that the mail would be delivered to. It differs in an alias domain.
+    pub recipient: Option<String>,
+    /// The route of that recipient.
+    pub route: Option<String>,
     /// The last callout for the recipient.
     pub last_check: Option<CalloutRow>,
 }
@@ -66,29 +72,43 @@ async fn rcpt(
     let from = from.filter(|text| *text != "<>").unwrap_or_default();
     let sender = parse(from, command::sender(from))?;
     let recipient = parse(address, command::recipient(address, true))?;
-    let ok = canned::RCPT_OK.to_string();
-    let (accepted, check, reply) = match (sender, recipient) {
-        (Err(reply), _) => (false, "sender_address", reply.to_string()),
-        (Ok(_), Err(reply)) => (false, "recipient_address", reply.to_string()),
-        (Ok(sender), Ok(recipient)) => match admin.policy.target(recipient) {
-            Err(reply) => (false, "postmaster", reply.to_string()),
-            Ok(target) => match admin.policy.explain(&sender, &target, wall_ms()) {
-                Decision::Accept => match filtered(admin, client, &sender, &target).await {
-                    None => (true, "all", ok),
-                    Some(refusal) => (false, refusal.check, refusal.reply.to_string()),
-                },
-                Decision::Operators => (true, "role_address", ok),
-                Decision::OnlyBounces => {
-                    (true, "return_path", format!("{ok}, but DATA: {}", canned::ONLY_BOUNCES))
-                }
-                Decision::Callout => (true, "callout", format!("{ok}{UNLESS_UNKNOWN}")),
-                Decision::Reject { reply, check } => (false, check, reply.to_string()),
-            },
+    let rejected = |check: &str, reply: String| Explanation {
+        check: check.to_owned(),
+        reply,
+        ..Explanation::default()
+    };
+    let (sender, address) = match (sender, recipient) {
+        (Err(reply), _) => return Ok(rejected("sender_address", reply.to_string())),
+        (Ok(_), Err(reply)) => return Ok(rejected("recipient_address", reply.to_string())),
+        (Ok(sender), Ok(Some(address))) => (sender, address),
+        (Ok(sender), Ok(None)) => match admin.policy.target(None) {
+            Ok(postmaster) => (sender, postmaster.address),
+            Err(reply) => return Ok(rejected("postmaster", reply.to_string())),
         },
     };
-    let key = Address::parse(address, true).map(|address| address.canonical());
-    let last_check = key.ok().and_then(|key| last_callout(&admin.view(), &key));
-    Ok(Explanation { accepted, check: check.to_owned(), reply, last_check })
+    let found = admin.policy.explain(&sender, address, wall_ms());
+    let (to, ok) = (&found.recipient, canned::RCPT_OK.to_string());
+    let (accepted, check, reply) = match &found.decision {
+        Decision::Accept => match filtered(admin, client, &sender, to.given()).await {
+            None => (true, "all", ok),
+            Some(refusal) => (false, refusal.check, refusal.reply.to_string()),
+        },
+        Decision::Operators => (true, "role_address", ok),
+        Decision::OnlyBounces => {
+            (true, "return_path", format!("{ok}, but DATA: {}", canned::ONLY_BOUNCES))
+        }
+        Decision::Callout => (true, "callout", format!("{ok}{UNLESS_UNKNOWN}")),
+        Decision::Reject { reply, check } => (false, *check, reply.to_string()),
+    };
+    Ok(Explanation {
+        accepted,
+        check: check.to_owned(),
+        reply,
+        domain: found.matched().map(|row| row.name.clone()),
+        recipient: found.row().map(|_| to.address.mailbox().into_owned()),
+        route: found.row().map(|row| row.route.to_string()),
+        last_check: last_callout(&admin.view(), &to.key()),
+    })
 }
 
 /// Whether filters reject this client or sender. Milters are not asked: they may record it.

@@ -38,7 +38,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use mxfleet_cluster::{AgreedTime, Cluster, Command, Request, State, random_id};
+use mxfleet_cluster::{AgreedTime, Cluster, Command, Request, State, random_id, wildcard_parent};
 use serde_json::Value;
 
 pub(crate) use self::answer::Answer;
@@ -176,7 +176,9 @@ async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'stat
 /// A domain in the form that tables use as their key, without a trailing dot.
 pub(crate) fn domain_name(text: &str) -> Result<String, ApiError> {
     let name = text.strip_suffix('.').unwrap_or(text);
-    domain_to_ascii(name)
-        .map(String::from)
-        .map_err(|_| ApiError::invalid(format!("{} is not a domain name", text.escape_debug())))
+    let (wildcard, name) = wildcard_parent(name).map_or(("", name), |parent| ("*.", parent));
+    domain_to_ascii(name).map(|name| format!("{wildcard}{name}")).map_err(|_| {
+        let hint = if text.starts_with('.') { "; subdomains are written *.DOMAIN" } else { "" };
+        ApiError::invalid(format!("{} is not a domain name{hint}", text.escape_debug()))
+    })
 }

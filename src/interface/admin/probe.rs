@@ -9,7 +9,7 @@ use super::protocol::ApiError;
 use super::{Admin, Answer, domain_name};
 use crate::base::smtp::Address;
 use crate::fleet::peers::QUERY_TIMEOUT;
-use crate::service::probe::{Finding, Requester, TestRequest, Tool};
+use crate::service::probe::{Finding, Requester, TestRequest, Tool, tested_domain};
 
 /// The test to run.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema, Args)]
@@ -53,11 +53,11 @@ pub(super) async fn probe(admin: &Admin, call: &ProbeCall) -> Answer<Vec<ProbeRo
         None => (None, call.domain.as_str()),
     };
     let domain = domain_name(domain)?;
-    if admin.view().domains().get(&domain).is_none() {
+    if admin.view().row_of(&domain).is_none() {
         return Err(no_such_domain(&domain));
     }
     if let Some(local_part) = &local_part
-        && Address::parse(&format!("{local_part}@{domain}"), true).is_err()
+        && Address::parse(&format!("{local_part}@{}", tested_domain(&domain)), true).is_err()
     {
         let address = call.domain.escape_debug();
         return Err(ApiError::invalid(format!("{address} is not a mail address")));

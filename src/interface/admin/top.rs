@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Admin;
 use super::protocol::OnHost;
+use crate::base::smtp::Destination;
 use crate::base::telemetry::metrics::{METRICS, counts};
 use crate::delivery::queue::DestinationView;
 use crate::delivery::worker::QueueManager;
@@ -102,7 +103,8 @@ pub(super) async fn load(admin: &Admin) -> FleetLoad {
             }
         };
         for destination in &row.destinations {
-            let domain = state.domains().get(&destination.domain);
+            let domain = Destination::from(destination.domain.as_str());
+            let domain = domain.relayed_domain().and_then(|name| state.row_of_queue(name));
             let customer = domain.map_or("(generated mail)", |domain| &domain.customer);
             *customers.entry(customer.to_owned()).or_default() += destination.messages as u64;
         }

@@ -8,7 +8,7 @@ use axum::extract::{Path, Query};
 use axum::response::{IntoResponse as _, Redirect};
 use axum::routing::{get, post};
 use maud::{Markup, html};
-use mxfleet_cluster::{CustomerStatus, State, domain_of};
+use mxfleet_cluster::{CustomerStatus, State, address_of_key, domain_of};
 use serde::Deserialize;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -49,7 +49,7 @@ async fn list(session: Session, Query(Wanted { find }): Query<Wanted>) -> Shown 
     let find = find.trim().to_lowercase();
     // A domain or an address stands for its customer.
     let view = session.admin.cluster.view();
-    if let Some(domain) = view.domains().get(domain_of(&find)).or(view.domains().get(&find)) {
+    if let Some(domain) = view.row_of(domain_of(&find)).or(view.row_of(&find)) {
         return Ok(Redirect::to(&format!("/customers/{}", domain.customer)).into_response());
     }
     let first = Page { after: None, limit: Some(SHOWN_MAX + 1) };
@@ -177,7 +177,8 @@ fn blocked(view: &State, customer: &str) -> Markup {
         ul .findings {
             @for row in rows.iter().take(SHOWN_MAX) {
                 li {
-                    a href={ "/recipients?address=" (query_value(row.address)) } { (row.address) }
+                    @let address = address_of_key(row.address);
+                    a href={ "/recipients?address=" (query_value(&address)) } { (address) }
                     span .detail { "last rejected on " (time(row.last_ms)) }
                 }
             }

@@ -27,7 +27,7 @@ use axum::middleware::map_response;
 use axum::response::{IntoResponse as _, Redirect, Response};
 use axum::routing::{get, post};
 use maud::{Markup, html};
-use mxfleet_cluster::{Customer, ProposeError, State as Tables, domain_of};
+use mxfleet_cluster::{Customer, ProposeError, State as Tables, address_of_key, domain_of};
 use parking_lot::Mutex;
 use serde::Deserialize;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -180,12 +180,13 @@ async fn unblock(
         let why = "This recipient is not in one of your domains.";
         return refusal(&shared, StatusCode::NOT_FOUND, why);
     }
+    let (address, key) = (address_of_key(&address), &address);
     // No change of the replicated state if the recipient is not blocked.
-    if !login.tables.blacklist().has_rejections(&address) {
+    if !login.tables.blacklist().has_rejections(key) {
         return done(&shared, &login, &format!("{address} is not blocked."));
     }
     let Some(_turn) = turn(&shared.work.changes).await else { return busy(&shared) };
-    match shared.portal.links.unblock(&login.secret, &login.customer, address.clone()).await {
+    match shared.portal.links.unblock(&login.secret, &login.customer, key.clone()).await {
         Ok(true) => done(&shared, &login, &format!("{address} can receive mail again.")),
         Ok(false) => done(&shared, &login, &format!("{address} is not blocked.")),
         Err(error) => not_done(&shared, &error),

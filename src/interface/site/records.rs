@@ -75,7 +75,7 @@ pub(super) fn asked_domain(
     let domain =
         domain_name(written.trim()).map_err(|_| no_domain(StatusCode::UNPROCESSABLE_ENTITY))?;
     // Domains of customers are not secret: their MX records are public.
-    if shared.cluster.view().domains().get(&domain).is_none() {
+    let Some(domain) = shared.cluster.view().row_of(&domain).map(|row| row.name.clone()) else {
         if !shared.cluster.is_current() {
             return Err((StatusCode::SERVICE_UNAVAILABLE, OUTDATED));
         }
@@ -83,7 +83,7 @@ pub(super) fn asked_domain(
             StatusCode::NOT_FOUND,
             "This domain does not belong to a customer of this service.",
         ));
-    }
+    };
     Ok(Asked { domain: Some(domain), code })
 }
 

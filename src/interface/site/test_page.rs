@@ -19,7 +19,7 @@ use super::records::{Asked, AskedQuery, asked_domain, wait};
 use super::side_by_side::{OPENING, conclusion, section};
 use super::{HTML, Shared, page, refusal};
 use crate::base::system::random::random_u64;
-use crate::delivery::route::PROOF_LABEL;
+use crate::delivery::route::proof_name;
 use crate::fleet::peers::{self, QUERY_TIMEOUT};
 use crate::interface::http::Visitor;
 use crate::service::probe::{Report, Requester, TestPermit, TestRequest, Tool, proof};
@@ -198,7 +198,7 @@ pub(super) fn tool_at(wanted: &str) -> Option<Tool> {
 }
 
 fn how_to_prove(tool: Tool, domain: &str, code: &str, fault: Option<&str>) -> Markup {
-    let record = format!("{PROOF_LABEL}.{domain}. IN TXT \"{}\"", proof(code));
+    let record = format!("{}. IN TXT \"{}\"", proof_name(domain), proof(code));
     html! {
         section aria-labelledby="prove" {
             h2 #prove { "Verify that you own the domain" }

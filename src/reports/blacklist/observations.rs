@@ -4,7 +4,7 @@
 //! same again. They are sent together, and kept until the fleet has applied them.
 
 use std::collections::HashMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use mxfleet_cluster::{Cluster, Command, ProposeError, RecipientObservation};
@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use crate::base::config::Limits;
+use crate::base::smtp::Recipient;
 use crate::base::system::clock;
 use crate::base::telemetry::metrics::METRICS;
 
@@ -26,13 +27,16 @@ const RETRY_PAUSE: Duration = Duration::from_millis(500);
 const ACTOR: &str = "node";
 
 /// Sends observations to the fleet. Clones share their state.
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub struct Observations {
     shared: Arc<Shared>,
 }
 
-#[derive(Debug)]
+/// Starts a callout in the background.
+type Verify = Box<dyn Fn(&Recipient) + Send + Sync>;
+
 struct Shared {
+    verify: OnceLock<Verify>,
     /// The newest observation of each address.
     pending: Mutex<HashMap<String, RecipientObservation>>,
     pending_max: usize,
@@ -44,12 +48,23 @@ struct Shared {
 impl Observations {
     pub(super) fn new(limits: &Limits) -> Self {
         let shared = Shared {
+            verify: OnceLock::new(),
             pending: Mutex::default(),
             pending_max: limits.observations_waiting_max,
             linger: limits.observations_batch_delay,
             added: Notify::new(),
         };
         Self { shared: Arc::new(shared) }
+    }
+
+    /// Set what starts a callout in the background. Only the first call counts.
+    pub fn verify_with(&self, verify: impl Fn(&Recipient) + Send + Sync + 'static) {
+        self.shared.verify.get_or_init(|| Box::new(verify));
+    }
+
+    /// Ask the server about a recipient soon. Its answer is an observation.
+    pub fn verify(&self, recipient: &Recipient) {
+        self.shared.verify.get().into_iter().for_each(|verify| verify(recipient));
     }
 
     /// Send an observation soon, or drop it if too many are pending.

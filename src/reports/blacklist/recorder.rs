@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use mxfleet_cluster::{
     BlacklistCommand, Cluster, Command, HostId, ProposeError, RecipientEvent, RecipientObservation,
-    Request, State, random_id,
+    Request, State, random_id, settings,
 };
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
@@ -21,6 +21,7 @@ use super::observations::Observations;
 use super::outbox::{Write, Writer};
 use super::record::{Batch, Event, EventKey};
 use crate::base::config::Limits;
+use crate::base::smtp::Recipient;
 use crate::base::system::clock;
 use crate::base::telemetry::metrics::METRICS;
 use crate::spool::{EntryId, Spool};
@@ -106,6 +107,28 @@ impl EventRecorder {
     pub fn is_suspect(&self, state: &State, address: &str) -> bool {
         state.blacklist().has_rejections(address)
             || self.shared.backlog.events.lock().has_rejection(address)
+    }
+
+    /// The key that a rejection of this recipient counts for.
+    ///
+    /// A server may reject `jane+x` and accept `jane`, so that is the full address. But an attacker
+    /// would then get a new count with each extension. So the server is asked about the mailbox,
+    /// and while its answer is that there is none, rejections count for the mailbox.
+    pub fn rejected_key(&self, state: &State, recipient: &Recipient, now_ms: u64) -> String {
+        let delimiters = state.settings().get(settings::recipient::DELIMITER);
+        let Some(mailbox) = recipient.mailbox(delimiters) else { return recipient.key() };
+        let key = mailbox.key();
+        let entry = state.blacklist().entry(&key, now_ms);
+        if entry.is_some_and(|it| it.exemption.is_some() || it.trusted_until_ms > Some(now_ms)) {
+            return recipient.key();
+        }
+        let lasts_ms = state.settings().ms(settings::callout::NEGATIVE_LIFETIME);
+        let answer = state.recipients().last_answer(&key);
+        if answer.is_some_and(|it| it.is_known == Some(false) && it.is_recent(now_ms, lasts_ms)) {
+            return key;
+        }
+        self.observations.verify(&mailbox);
+        recipient.key()
     }
 
     /// Queued messages with events from before this process started.

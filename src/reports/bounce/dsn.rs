@@ -172,7 +172,10 @@ fn write_explanation(out: &mut String, report: &Report<'_>, boundary: &str, utf8
     for (reported, recipient) in report.recipients() {
         out.push_str("\r\n");
         // Folded like a field: the address is its name.
-        let name = format!("<{}>", field::clean(recipient.address.as_str(), utf8));
+        let mut name = format!("<{}>", field::clean(recipient.address.as_str(), utf8));
+        if let Some(given) = &recipient.original {
+            let _ = write!(name, " (expanded from <{}>)", field::clean(&given.mailbox(), utf8));
+        }
         // Like the bounces of other mail servers, which programs parse.
         let diagnostic = match &reported.remote {
             Some(remote) if reported.is_reply => format!("{remote} said: {}", reported.diagnostic),
@@ -212,7 +215,7 @@ fn write_recipient(
     utf8: bool,
 ) {
     let mut add = |name: &str, value: &str| field::write(out, name, value, utf8);
-    if let Some(original) = recipient.orcpt.as_deref().and_then(original_recipient) {
+    if let Some(original) = recipient.orcpt_to_send().as_deref().and_then(original_recipient) {
         add("Original-Recipient", &original);
     }
     let kind = if recipient.address.is_ascii() { "rfc822" } else { "utf-8" };

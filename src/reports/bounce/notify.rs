@@ -237,7 +237,7 @@ impl Notifier {
         let sender = &message.envelope.mail_from;
         let domain = sender.as_ref().map_or("", |sender| sender.domain());
         let is_own = self.domains.is_hostname(domain);
-        let is_customer = view.domains().get(domain).is_some();
+        let is_customer = view.row_of(domain).is_some();
         let non_customers = view.settings().get(settings::bounce::NON_CUSTOMER);
         match message.envelope.recipients.get(recipient as usize) {
             None => Rule::Suppress(NoBounce::NotRequested),

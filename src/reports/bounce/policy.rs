@@ -166,7 +166,7 @@ mod tests {
     }
 
     fn recipient(notify: Option<Notify>) -> Recipient {
-        Recipient { address: address(), notify, orcpt: None }
+        Recipient { notify, ..Recipient::new(address()) }
     }
 
     #[test]

@@ -73,7 +73,7 @@ impl CrashRecovery {
                 continue;
             }
             let event = self.blacklist.earlier_event(message.id, index);
-            match result((message.id, index), recipient.address.canonical(), &dsns, event) {
+            match result((message.id, index), recipient.key(), &dsns, event) {
                 Some(found) => missing.push(found),
                 None => updates.extend(warned(index, state, &dsns)),
             }

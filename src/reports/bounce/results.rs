@@ -9,7 +9,7 @@ use super::notify::{Notifier, Original, RecipientReport};
 use super::policy::Cause;
 use crate::base::smtp::authentication::Finding;
 use crate::base::smtp::generated::GeneratedKind;
-use crate::base::smtp::{self, Authentication, Enhanced};
+use crate::base::smtp::{self, Authentication, Enhanced, Recipient};
 use crate::base::system::clock::{wall_ms, wall_us};
 use crate::base::telemetry::metrics::METRICS;
 use crate::delivery::attempt::{Attempt, LoadedMessage, RecipientResult};
@@ -48,10 +48,25 @@ impl ResultReporter {
         // Without a stored bounce there is no failure yet.
         if no_bounces.is_ok() {
             // They are on stable storage before the spool records the failures.
-            let rejections = results.iter().filter_map(|result| rejection(attempt, result));
+            let rejections = results.iter().filter_map(|result| self.rejection(attempt, result));
             self.blacklist.record(rejections.collect()).await;
         }
         Reported { no_bounces: no_bounces.map_err(|error| error.to_string()), generated }
+    }
+
+    /// The event for a recipient that does not exist. A message counts once for each mailbox, even
+    /// if it names the mailbox in several spellings.
+    fn rejection(&self, attempt: &Attempt, result: &RecipientResult) -> Option<Event> {
+        let (recipient, envelope) = (result.recipient, &attempt.message.envelope);
+        let Verdict::Fail { reason: Reason::UnknownUser, failure } = &result.verdict else {
+            return None;
+        };
+        if attempt.domain.is_none() || envelope.first_spelling(recipient) != recipient {
+            return None;
+        }
+        let (to, now_ms) = (envelope.recipients.get(recipient as usize)?, wall_ms());
+        let key = self.blacklist.rejected_key(&self.cluster.view(), to, now_ms);
+        Some(Event::rejected(attempt.id, recipient, key, now_ms, &failure.text))
     }
 }
 
@@ -109,7 +124,7 @@ impl Reporter for ResultReporter {
             return;
         }
         let recipient = attempt.message.envelope.recipients.get(result.recipient as usize);
-        let Some(address) = recipient.map(|recipient| recipient.address.canonical()) else {
+        let Some(address) = recipient.map(Recipient::key) else {
             return;
         };
         if self.blacklist.is_suspect(&view, &address) {
@@ -150,20 +165,6 @@ impl Reporter for ResultReporter {
             }
         })
     }
-}
-
-/// The event for a recipient that does not exist. A message counts once for each mailbox, even if
-/// it names the mailbox in several spellings.
-fn rejection(attempt: &Attempt, result: &RecipientResult) -> Option<Event> {
-    let (recipient, envelope) = (result.recipient, &attempt.message.envelope);
-    let Verdict::Fail { reason: Reason::UnknownUser, failure } = &result.verdict else {
-        return None;
-    };
-    if attempt.domain.is_none() || envelope.first_spelling(recipient) != recipient {
-        return None;
-    }
-    let address = envelope.recipients.get(recipient as usize)?.address.canonical();
-    Some(Event::rejected(attempt.id, recipient, address, wall_ms(), &failure.text))
 }
 
 /// Whether SPF denies that the sender's domain sent the message. No result denies nothing.

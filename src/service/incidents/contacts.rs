@@ -12,13 +12,12 @@ pub(super) fn contacts_outside<'a>(
     domains: &(impl Iterator<Item = &'a str> + Clone),
 ) -> Vec<Address> {
     // Another customer could add the domain of a contact, only to stop the letter.
-    let route = |domain: &str| {
-        let row = state.domains().get(domain).filter(|row| row.customer == customer.id);
-        row.map(|row| &row.route)
-    };
+    let row = |domain: &str| state.target_of(domain).filter(|row| row.customer == customer.id);
     let is_behind = |contact: &Address, domain: &str| {
-        let (here, there) = (route(contact.domain()), route(domain));
-        contact.domain() == domain || (here.is_some() && here != Some(&Route::Mx) && here == there)
+        let is_shared = row(contact.domain()).zip(row(domain)).is_some_and(|(here, there)| {
+            here.name == there.name || (here.route != Route::Mx && here.route == there.route)
+        });
+        contact.domain() == domain || is_shared
     };
     let mut found = contacts(customer);
     found.retain(|contact| !domains.clone().any(|domain| is_behind(contact, domain)));

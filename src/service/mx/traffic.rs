@@ -87,7 +87,7 @@ impl TrafficMeter {
         let view = self.cluster.view();
         let mut seen: Vec<&str> = Vec::with_capacity(1);
         for recipient in &envelope.recipients {
-            let Some(domain) = view.domains().get(recipient.address.domain()) else { continue };
+            let Some(domain) = view.domains().get(recipient.row()) else { continue };
             if !seen.contains(&domain.customer.as_str()) {
                 seen.push(&domain.customer);
             }

@@ -86,7 +86,7 @@ impl LocalDelivery for LocalMail {
         match destination {
             Destination::Webhook => true,
             Destination::Relayed(domain) => self.inbox.notifier.domains.contains(domain),
-            Destination::Generated(_) => false,
+            Destination::Subdomain(_) | Destination::Generated(_) => false,
         }
     }
 

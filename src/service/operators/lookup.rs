@@ -173,7 +173,7 @@ impl Found {
             },
         };
         let is_own = |failure: &&Failure| {
-            let row = view.domains().get(domain_of(&failure.to));
+            let row = view.row_of(domain_of(&failure.to));
             row.is_some_and(|row| row.customer == customer.id)
         };
         let rows = names.iter().filter_map(|name| view.domains().get(name));

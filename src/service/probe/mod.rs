@@ -30,7 +30,7 @@ use crate::base::resolver::Dns;
 use crate::base::smtp::{Address, Response};
 use crate::base::system::public_address::is_public;
 use crate::delivery::client::{Client, ClientError, Hop, Question, Roots};
-use crate::delivery::route::{PROOF_LABEL, RouteFailure, Router};
+use crate::delivery::route::{RouteFailure, Router, proof_name, resolve};
 use crate::fleet::peers::{QUERY_TIMEOUT, QueryAll, QueryHandler};
 
 pub use limiter::{LimitExceeded, TestLimiter, TestPermit};
@@ -132,9 +132,11 @@ impl Prober {
         let domain = &request.domain;
         let servers = self.router.servers(domain).await?.into_iter();
         let local_part = request.local_part.as_deref().unwrap_or(POSTMASTER);
-        let recipient = Address::parse(&format!("{local_part}@{domain}"), true)
+        let view = self.cluster.view();
+        let recipient = Address::parse(&format!("{local_part}@{}", tested_domain(domain)), true)
             .map_err(|_| RouteFailure::NotServed(domain.clone()))?;
-        let tls = self.cluster.view().domains().get(domain).map(|row| row.tls.clone());
+        let recipient = resolve(&view, recipient).address;
+        let tls = view.target_of(domain).map(|row| row.tls.clone());
         let tls = tls.unwrap_or(TlsPolicy::Opportunistic);
         let look = Arc::new(Look { request, recipient, tls });
         let places = servers.flat_map(|server| match server.addresses {
@@ -167,8 +169,14 @@ impl Prober {
             Err(why) => return ServerReport::nowhere(server, &why.to_string()),
         };
         let smtp = SmtpOptions::default();
-        let hop =
-            Hop { name: server.clone(), address, server: address, tls: look.tls.clone(), smtp };
+        let hop = Hop {
+            name: server.clone(),
+            address,
+            server: address,
+            tls: look.tls.clone(),
+            smtp,
+            alias_of: None,
+        };
         let is_postmaster = look.request.local_part.is_none();
         let judge = |response: &Response| judge::judge(response, is_postmaster);
         let question = Question { recipient: &look.recipient, judge: &judge };
@@ -207,7 +215,7 @@ impl Prober {
 
     /// Whether DNS has this code, which proves control of the domain.
     pub async fn is_proven(&self, domain: &str, code: &str) -> Result<bool, RouteFailure> {
-        let texts = self.dns.texts(&format!("{PROOF_LABEL}.{domain}")).await?;
+        let texts = self.dns.texts(&proof_name(domain)).await?;
         Ok(texts.iter().any(|text| text.trim() == proof(code)))
     }
 
@@ -221,6 +229,14 @@ impl Prober {
         let mut records = self.dns.exchangers(domain).await?;
         records.sort();
         Ok(records)
+    }
+}
+
+/// A domain that the row of this name matches. It is only used in RCPT.
+pub fn tested_domain(name: &str) -> String {
+    match mxfleet_cluster::wildcard_parent(name) {
+        Some(parent) => format!("mxfleet-test.{parent}"),
+        None => name.to_owned(),
     }
 }
 

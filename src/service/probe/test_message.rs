@@ -16,6 +16,7 @@ use crate::base::smtp::{Address, Envelope, Reply, Response, field};
 use crate::base::system::clock::wall_us;
 use crate::base::system::random::random_u64;
 use crate::delivery::client::{Hop, Outgoing, Text};
+use crate::delivery::route::resolve;
 use crate::delivery::verdict::{
     Class, Facts, Grounds, Reason, Scope, Verdict, classify_deferral, judge, names_greylisting,
 };
@@ -70,10 +71,11 @@ impl Prober {
     ) -> Result<TestResult, NotTested> {
         let state = self.cluster.view();
         let sender = self.test_sender(&state).await?;
+        let recipient = &resolve(&state, recipient.clone()).address;
         let domain = recipient.domain();
         let servers = self.router.servers(domain).await;
         let servers = servers.map_err(|why| NotTested(why.to_string()))?;
-        let options = state.domains().get(domain).map(|row| (row.tls.clone(), row.smtp));
+        let options = state.row_of(domain).map(|row| (row.tls.clone(), row.smtp));
         let (tls, smtp) = options.unwrap_or((TlsPolicy::Opportunistic, SmtpOptions::default()));
         let mut result = TestResult {
             sender: sender.to_string(),
@@ -95,6 +97,7 @@ impl Prober {
                     server: address,
                     tls: tls.clone(),
                     smtp,
+                    alias_of: None,
                 };
                 let (reply, obstacle) = self.offer(&hop, &envelope, &text).await;
                 result = TestResult { server: Some(hop.relay()), reply, obstacle, ..result };

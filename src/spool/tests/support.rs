@@ -44,11 +44,7 @@ pub(super) fn envelope(recipients: &[&str]) -> Envelope {
         mail_from: Some(Address::parse("sender@elsewhere.test", false).unwrap()),
         recipients: recipients
             .iter()
-            .map(|address| Recipient {
-                address: Address::parse(address, false).unwrap(),
-                notify: None,
-                orcpt: None,
-            })
+            .map(|address| Recipient::new(Address::parse(address, false).unwrap()))
             .collect(),
         body: BodyType::EightBitMime,
         smtputf8: false,

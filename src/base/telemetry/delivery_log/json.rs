@@ -53,6 +53,8 @@ pub(super) fn attempt(attempt: &Attempt<'_>, time: Time) -> String {
     #[derive(Serialize)]
     struct Content<'a> {
         to: &'a str,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        orig_to: Option<&'a str>,
         relay: Option<&'a str>,
         delay: f64,
         delays: [f64; 4],
@@ -66,6 +68,7 @@ pub(super) fn attempt(attempt: &Attempt<'_>, time: Time) -> String {
     let seconds = |us: u64| Duration::from_micros(us).as_secs_f64();
     let content = Content {
         to: attempt.to(),
+        orig_to: attempt.orig_to(),
         relay: attempt.relay,
         delay: seconds(attempt.delays.total_us()),
         delays: [due_us, queued_us, connect_us, transmit_us].map(seconds),

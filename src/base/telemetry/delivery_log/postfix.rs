@@ -61,10 +61,13 @@ impl PostfixFormat {
         let mut line = String::with_capacity(320);
         // `error` reports results without a server.
         self.begin(&mut line, time, if relay.is_some() { "smtp" } else { "error" });
+        let _ = write!(line, "{id}: to=<{}>, ", Clean(attempt.to()));
+        if let Some(original) = attempt.orig_to() {
+            let _ = write!(line, "orig_to=<{}>, ", Clean(original));
+        }
         let _ = writeln!(
             line,
-            "{id}: to=<{}>, relay={}, delay={}, delays={}/{}/{}/{}, dsn={dsn}, status={} ({})",
-            Clean(attempt.to()),
+            "relay={}, delay={}, delays={}/{}/{}/{}, dsn={dsn}, status={} ({})",
             Clean(relay.unwrap_or("none")),
             Seconds(delays.total_us()),
             Seconds(delays.due_us),

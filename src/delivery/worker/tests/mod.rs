@@ -303,7 +303,7 @@ fn open_spool(
 
 pub(crate) fn envelope(recipients: &[&str]) -> Envelope {
     let address = |text: &str| Address::parse(text, false).unwrap();
-    let recipient = |text: &&str| Recipient { address: address(text), notify: None, orcpt: None };
+    let recipient = |text: &&str| Recipient::new(address(text));
     Envelope {
         mail_from: Some(address("sender@elsewhere.test")),
         recipients: recipients.iter().map(recipient).collect(),

@@ -69,7 +69,7 @@ impl Dialog {
         opening: &Opening,
         to: &Recipient,
     ) -> Result<(), Stop> {
-        let context = Context { opening, recipient: Some(&to.address), id: None };
+        let context = Context { opening, recipient: Some(to.given()), id: None };
         self.step(context, packet::RCPT, &opening::rcpt(to)).await?;
         Ok(self.flush().await?)
     }

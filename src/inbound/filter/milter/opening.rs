@@ -116,7 +116,8 @@ pub(super) fn mail(Mail { from, parameters }: &Mail) -> Vec<u8> {
 }
 
 /// The data of the packet `RCPT`: the recipient and the parameters.
-pub(super) fn rcpt(Recipient { address, notify, orcpt }: &Recipient) -> Vec<u8> {
+pub(super) fn rcpt(to: &Recipient) -> Vec<u8> {
+    let (address, Recipient { notify, orcpt, .. }) = (to.given(), to);
     let notify = notify.map(|Notify { success, failure, delay }| {
         let events = [(success, "SUCCESS"), (failure, "FAILURE"), (delay, "DELAY")];
         let names: Vec<&str> = events.iter().filter(|event| event.0).map(|event| event.1).collect();

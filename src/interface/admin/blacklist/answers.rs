@@ -1,6 +1,8 @@
 //! Answers to calls about the blacklist.
 
-use mxfleet_cluster::{BlacklistCommand, Exemption, FrozenDomain, RejectionNote, State, domain_of};
+use mxfleet_cluster::{
+    BlacklistCommand, Exemption, FrozenDomain, RejectionNote, State, address_of_key, domain_of,
+};
 
 use super::super::answer::answers;
 use super::super::protocol::{ApiError, CallOptions, Changed};
@@ -12,6 +14,7 @@ use super::{
 };
 use crate::base::smtp::Address;
 use crate::base::system::clock::wall_ms;
+use crate::delivery::route::resolve;
 
 answers! {
     BlacklistCall(admin: &Admin, options: &CallOptions);
@@ -23,18 +26,18 @@ answers! {
         let domain = domain.as_deref().map(domain_name).transpose()?;
         allowed_recipients(&admin.view(), domain.as_deref(), limit)
     };
-    Show { address } => BlacklistEntryRow = entry_row(&admin.view(), key(&address)?);
+    Show { address } => BlacklistEntryRow = entry_row(&admin.view(), &key(admin, &address)?);
     Stats => BlacklistStats = {
         let (state, unreported) = (admin.view(), admin.blacklist.pending());
         run_blocking(move || stats(&state, unreported)).await?
     };
     Remove { address } => Changed = {
-        let address = key(&address)?;
+        let address = key(admin, &address)?;
         check_served(&admin.view(), domain_of(&address))?;
         admin.change(BlacklistCommand::Remove { address }, options).await?
     };
     Allow { address, reason, until_ms } => Changed = {
-        let address = key(&address)?;
+        let address = key(admin, &address)?;
         check_served(&admin.view(), domain_of(&address))?;
         if until_ms.is_some_and(|until_ms| until_ms <= wall_ms()) {
             return Err(ApiError::invalid("--until must be a time in the future"));
@@ -42,7 +45,7 @@ answers! {
         admin.change(BlacklistCommand::Allow { address, reason, until_ms }, options).await?
     };
     Disallow { address } => Changed =
-        admin.change(BlacklistCommand::Disallow { address: key(&address)? }, options).await?;
+        admin.change(BlacklistCommand::Disallow { address: key(admin, &address)? }, options).await?;
     Freeze { domain } => Changed = {
         let domain = domain_name(&domain)?;
         check_served(&admin.view(), &domain)?;
@@ -62,18 +65,18 @@ fn check_served(state: &State, domain: &str) -> Result<(), ApiError> {
     }
 }
 
-fn key(text: &str) -> Result<String, ApiError> {
+fn key(admin: &Admin, text: &str) -> Result<String, ApiError> {
     let address = Address::parse(text, true);
     address
-        .map(|address| address.canonical())
+        .map(|address| resolve(&admin.view(), address).key())
         .map_err(|why| ApiError::invalid(format!("{}: {why}", text.escape_debug())))
 }
 
-fn entry_row(state: &State, address: String) -> BlacklistEntryRow {
-    let now_ms = wall_ms();
-    let listed = state.blacklist().is_listed(&address, now_ms);
-    let last_check = last_callout(state, &address);
-    let Some(entry) = state.blacklist().entry(&address, now_ms) else {
+fn entry_row(state: &State, key: &str) -> BlacklistEntryRow {
+    let (now_ms, address) = (wall_ms(), address_of_key(key).into_owned());
+    let listed = state.blacklist().is_listed(key, now_ms);
+    let last_check = last_callout(state, key);
+    let Some(entry) = state.blacklist().entry(key, now_ms) else {
         return BlacklistEntryRow {
             address,
             listed,
@@ -105,7 +108,7 @@ fn entry_row(state: &State, address: String) -> BlacklistEntryRow {
     }
 }
 
-/// The last callout for the recipient with this canonical address.
+/// The last callout for the recipient with this key.
 pub(in crate::interface::admin) fn last_callout(
     state: &State,
     address: &str,
@@ -129,7 +132,7 @@ fn allowed_recipients(
     let is_in_domain = |address: &str| domain.is_none_or(|domain| domain_of(address) == domain);
     let allowed = state.blacklist().allowed(wall_ms()).filter(|(address, _)| is_in_domain(address));
     let row = |(address, exemption): (&str, &Exemption)| AllowedRecipientRow {
-        address: address.to_owned(),
+        address: address_of_key(address).into_owned(),
         allowed: allowed_row(exemption),
     };
     allowed.take(limit).map(row).collect()
@@ -142,7 +145,7 @@ fn list(state: &State, domain: Option<&str>, limit: usize) -> Vec<BlacklistRow> 
     rows.sort_unstable();
     rows.truncate(limit);
     let row = |(address, until): (&str, u64)| BlacklistRow {
-        address: address.to_owned(),
+        address: address_of_key(address).into_owned(),
         until: render(until),
     };
     rows.into_iter().map(row).collect()

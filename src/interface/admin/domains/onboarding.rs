@@ -11,7 +11,7 @@ use super::no_such_domain;
 use crate::base::smtp::Address;
 use crate::base::system::clock::wall_ms;
 use crate::service::customers::onboarding::{DeliveryHosts, Guide, guides, likely_first, solving};
-use crate::service::probe::{NotTested, Requester, TestResult};
+use crate::service::probe::{NotTested, Requester, TestResult, tested_domain};
 
 /// What the administrators of a domain need to allow our mail.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -37,7 +37,7 @@ pub(super) async fn answer(
     let (domain, state) = (domain_name(name)?, admin.view());
     let row = state.domains().get(&domain).ok_or_else(|| no_such_domain(&domain))?;
     let hosts = DeliveryHosts::of(&state, wall_ms());
-    let mut guides = guides_for(row, &hosts, server)?;
+    let mut guides = guides_for(state.domains().target(row), &hosts, server)?;
     let test = match test {
         Some(recipient) => Some(send(admin, recipient, &domain).await?),
         None => None,
@@ -77,10 +77,10 @@ async fn send(admin: &Admin, recipient: &str, domain: &str) -> Result<TestResult
     };
     let address = match recipient.contains('@') {
         true => Address::parse(recipient, true),
-        false => Address::parse(&format!("{recipient}@{domain}"), true),
+        false => Address::parse(&format!("{recipient}@{}", tested_domain(domain)), true),
     };
     let address = address.map_err(|_| invalid())?;
-    if address.domain() != domain {
+    if admin.view().row_of(address.domain()).is_none_or(|row| row.name != domain) {
         return Err(invalid());
     }
     let sent = admin.probes.local().send_test_message(&address, Requester::Operator).await;

@@ -208,6 +208,6 @@ fn destination(text: &str) -> Result<Destination, ApiError> {
     Ok(match Destination::from(text) {
         Destination::Relayed(domain) => Destination::Relayed(domain_name(&domain)?.into()),
         Destination::Generated(domain) => Destination::Generated(domain_name(&domain)?.into()),
-        Destination::Webhook => Destination::Webhook,
+        other @ (Destination::Subdomain(_) | Destination::Webhook) => other,
     })
 }

@@ -12,6 +12,7 @@ use super::super::Shared;
 use super::super::wanted::{Needs, Records};
 use super::Login;
 use super::records::Changes;
+use crate::base::smtp::Destination;
 use crate::base::system::clock::wall_ms;
 use crate::fleet::peers::NodeAnswer;
 use crate::interface::admin::domains::OwnershipRow;
@@ -158,7 +159,8 @@ fn add_up(domains: &mut [Domain], replies: &[NodeAnswer<MailSummary>]) {
         domains.iter_mut().map(|domain| (domain.name.clone(), domain)).collect();
     for found in replies.iter().filter_map(|one| one.answer.as_ref().ok()) {
         for row in &found.waiting {
-            let Some(domain) = at.get_mut(&row.domain) else { continue };
+            let destination = Destination::from(row.domain.as_str());
+            let Some(domain) = at.get_mut(destination.domain()) else { continue };
             domain.messages += row.messages;
             domain.oldest_seconds = domain.oldest_seconds.max(row.oldest_seconds);
             domain.error = domain.error.take().or_else(|| row.error.clone());

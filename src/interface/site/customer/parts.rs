@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use maud::{Markup, html};
+use mxfleet_cluster::address_of_key;
 
 use super::super::board::Level;
 use super::super::layout::{mark, time};
@@ -183,7 +184,7 @@ fn refusal(row: &Refusal, may_unblock: bool) -> Markup {
     html! {
         li {
             (mark(if row.until_ms.is_some() { Level::Issue } else { Level::Reduced }))
-            code { (row.address) }
+            code { (address_of_key(&row.address)) }
             span .detail {
                 @if let Some(until_ms) = row.until_ms { "until " (time(until_ms)) "; " }
                 @if row.times == 1 {
@@ -195,7 +196,7 @@ fn refusal(row: &Refusal, may_unblock: bool) -> Markup {
             }
             @if may_unblock {
                 button .quiet name="address" value=(row.address)
-                    aria-label={ "Unblock " (row.address) } { "Unblock" }
+                    aria-label={ "Unblock " (address_of_key(&row.address)) } { "Unblock" }
             }
         }
     }

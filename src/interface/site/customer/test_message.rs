@@ -17,6 +17,7 @@ use super::form::fields;
 use super::{Login, around, login, no_link};
 use crate::base::smtp::Address;
 use crate::base::system::clock::wall_ms;
+use crate::delivery::route::resolve;
 use crate::interface::http::Visitor;
 use crate::service::customers::onboarding::{
     DeliveryHosts, Guide, conclusion, guides, likely_first, solving,
@@ -65,7 +66,7 @@ pub(super) async fn send(
         return refusal(&shared, StatusCode::CONFLICT, "Your service is suspended.");
     }
     let address = Address::parse(recipient.trim(), true).ok().filter(|address| {
-        let row = login.tables.domains().get(address.domain());
+        let row = login.tables.row_of(address.domain());
         row.is_some_and(|row| row.customer == login.customer.id)
     });
     let Some(address) = address else {
@@ -73,14 +74,15 @@ pub(super) async fn send(
         return refusal(&shared, StatusCode::NOT_FOUND, why);
     };
     let prober = shared.probes.local();
+    let row = resolve(&login.tables, address.clone()).row().to_owned();
     let turn = prober.limiter.use_once(visitor, Instant::now());
-    let _turn = match turn.and_then(|()| prober.limiter.take(address.domain())) {
+    let _turn = match turn.and_then(|()| prober.limiter.take(&row)) {
         Ok(turn) => turn,
         Err(busy) => return records::wait(&shared, busy),
     };
     let content = match prober.send_test_message(&address, Requester::Visitor).await {
         Ok(result) => {
-            let steps = result.obstacle.map(|found| help(&login.tables, address.domain(), found));
+            let steps = result.obstacle.map(|found| help(&login.tables, &row, found));
             outcome(&login, &result, &steps.unwrap_or_default())
         }
         Err(NotTested(why)) => {

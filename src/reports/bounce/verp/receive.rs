@@ -7,6 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use mxfleet_cluster::recipient_key;
 use tokio_util::sync::CancellationToken;
 
 use super::processed::Denied;
@@ -144,10 +145,11 @@ impl VerpReceiver {
             Err(processed) => return processed,
         }
         if is_genuine {
-            let key = address.canonical();
+            let view = self.notifier.cluster.view();
+            let row = view.row_of(address.domain());
+            let key = recipient_key(address.canonical(), row.map_or("", |row| &row.name));
             self.records.reported(&key);
-            let is_customer =
-                self.notifier.cluster.view().domains().get(address.domain()).is_some();
+            let is_customer = row.is_some();
             if report.class == Class::UnknownUser && is_customer {
                 // Under the ID of the bounce, because the original message has left the queue.
                 let event = Event::rejected(*id, recipient, key, wall_ms(), &reply_of(report));

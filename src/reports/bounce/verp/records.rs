@@ -40,7 +40,7 @@ impl Sent {
         let address = address.to_lowercase();
         let is = |found: &Address| found.to_string().to_lowercase() == address;
         self.envelope.mail_from.as_ref().is_some_and(is)
-            || self.envelope.recipients.iter().any(|recipient| is(&recipient.address))
+            || self.envelope.recipients.iter().any(|to| is(&to.address) || is(to.given()))
             || self.header.to_lowercase().contains(&address)
     }
 }

@@ -128,7 +128,7 @@ impl ReturnPaths for VerpSender {
     fn applies(&self, message: &LoadedMessage) -> bool {
         let envelope = &message.envelope;
         let recipient = envelope.recipients.first();
-        let domain = recipient.map_or("", |recipient| recipient.address.domain());
+        let domain = recipient.map_or("", |recipient| recipient.row());
         !envelope.is_generated()
             && envelope.mail_from.is_some()
             && self.notifier.cluster.view().return_paths().uses_verp(domain)
@@ -149,7 +149,7 @@ impl ReturnPaths for VerpSender {
             return; // the sender's own return path
         }
         let Some(to) = sent.recipients.first() else { return };
-        let (address, at_ms) = (to.address.canonical(), wall_ms());
+        let (address, at_ms) = (to.key(), wall_ms());
         let view = self.notifier.cluster.view();
         if self.blacklist.is_suspect(&view, &address)
             || view.recipients().wants_accepted(&address, at_ms)

@@ -197,7 +197,7 @@ fn addresses(state: &State, recipient: &Recipient) -> Vec<(Customer, Vec<Address
     let found: Vec<_> = match recipient {
         Recipient::Domain(domain) => {
             let customer =
-                state.domains().get(domain).and_then(|row| state.customers().get(&row.customer));
+                state.row_of(domain).and_then(|row| state.customers().get(&row.customer));
             customer.into_iter().map(|row| (row.clone(), contacts(row))).collect()
         }
         Recipient::Contact(address) => {

@@ -35,6 +35,10 @@ impl PolicyReader {
     /// Whether a domain's policy allows mail to these MX hosts. An unreadable policy does not: many
     /// senders still have an earlier version, which is unknown.
     pub(super) async fn allows(&self, domain: &str, hosts: &[String]) -> bool {
+        // A policy is for one domain, and the subdomains of a wildcard are not known.
+        if mxfleet_cluster::wildcard_parent(domain).is_some() {
+            return true;
+        }
         let Ok(texts) = self.dns.texts(&format!("_mta-sts.{domain}")).await else { return true };
         let has_policy = texts.iter().any(|text| text.trim_start().starts_with("v=STSv1"));
         if !has_policy {

@@ -1,0 +1,70 @@
+//! Address extensions: `jane+shop` is the mailbox `jane` with the extension `shop` (RFC 5233).
+//!
+//! A local part is split like Postfix does with `recipient_delimiter`.
+
+use super::Recipient;
+
+/// Postfix never splits these.
+const WHOLE: [&str; 3] = ["postmaster", "mailer-daemon", "double-bounce"];
+/// Delimiters that are also common within the name of a mailbox, as in `mary-ann`.
+const AMBIGUOUS: [char; 3] = ['-', '.', '_'];
+/// An extension that nobody has set up. A server that accepts it accepts any.
+const SAMPLE: &str = "mxfleet7any7extension";
+
+/// The mailbox and the delimiter of a local part with an extension. It is split at the first of
+/// any of the `delimiters`.
+pub fn split<'a>(local: &'a str, delimiters: &str) -> Option<(&'a str, char)> {
+    let (at, delimiter) = local.char_indices().find(|(_, c)| delimiters.contains(*c))?;
+    let is = |part: Option<&str>, text| part.is_some_and(|part| part.eq_ignore_ascii_case(text));
+    let end = local.get(local.len().saturating_sub("-request".len())..);
+    // The addresses of mailing lists: `owner_request_special` in Postfix.
+    let is_of_list = is(local.get(.."owner-".len()), "owner-") || is(end, "-request");
+    let is_whole = at == 0
+        || local.starts_with('"')
+        || WHOLE.iter().any(|whole| local.eq_ignore_ascii_case(whole))
+        || (is_of_list && delimiters.contains('-'));
+    (!is_whole).then(|| (&local[..at], delimiter))
+}
+
+impl Recipient {
+    /// The recipient without its extension, if it cannot exist unless that one does. `mary-ann` may
+    /// well exist without `mary`, so it has none.
+    pub fn mailbox(&self, delimiters: &str) -> Option<Self> {
+        let local = self.address.plain_local_part();
+        let (mailbox, delimiter) = split(&local, delimiters)?;
+        if AMBIGUOUS.contains(&delimiter) { None } else { self.with_local_part(mailbox) }
+    }
+
+    /// The same mailbox with an extension that stands for all others, if the recipient has one.
+    pub fn with_any_extension(&self, delimiters: &str) -> Option<Self> {
+        let local = self.address.plain_local_part();
+        let (mailbox, delimiter) = split(&local, delimiters)?;
+        self.with_local_part(&format!("{mailbox}{delimiter}{SAMPLE}"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_local_part_is_split_at_the_first_delimiter_with_the_exceptions_of_postfix() {
+        for (local, delimiters, mailbox) in [
+            ("jane+shop", "+", Some("jane")),
+            ("jane+", "+", Some("jane")),
+            ("jane-a+b", "+-", Some("jane")),
+            ("jane-a+b", "+", Some("jane-a")),
+            ("jü+ß", "+", Some("jü")),
+            ("jane+shop", "", None),
+            ("+shop", "+", None),
+            ("MAILER-DAEMON", "-", None),
+            ("double-bounce", "-", None),
+            ("Owner-list", "+-", None),
+            ("list+a-request", "+-", None),
+            ("owner-list+a", "+", Some("owner-list")),
+            ("\"a +b\"", "+", None),
+        ] {
+            assert_eq!(split(local, delimiters).map(|(found, _)| found), mailbox, "{local}");
+        }
+    }
+}

@@ -1,0 +1,113 @@
+//! A recipient of a message: its address, its parameters, and the row that it was accepted for.
+
+use std::borrow::Cow;
+use std::fmt::Write as _;
+
+use mxfleet_cluster::recipient_key;
+use serde::{Deserialize, Serialize};
+
+use super::{Address, Notify, xtext};
+
+/// A recipient with its parameters.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Recipient {
+    /// The address that the message is delivered to: as written by the client, unless that is in
+    /// an alias domain.
+    pub address: Address,
+    /// NOTIFY= of RFC 3461.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub notify: Option<Notify>,
+    /// The client's ORCPT= of RFC 3461 (`type;xtext`), still encoded.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub orcpt: Option<String>,
+    /// The address that the client gave, if it is in an alias domain.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub original: Option<Box<Address>>,
+    /// The wildcard that matched the address. It is recorded, so that the mail stays with this row
+    /// and its customer, whichever rows are added later.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub wildcard: Option<Box<str>>,
+    /// The wildcard has the route `mx`, and this subdomain has other MX records than the wildcard.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_own_mx: bool,
+}
+
+impl Recipient {
+    /// A recipient without parameters, in a domain that is the name of its row or has none.
+    pub fn new(address: Address) -> Self {
+        let (notify, orcpt, original, wildcard) = (None, None, None, None);
+        Self { address, notify, orcpt, original, wildcard, has_own_mx: false }
+    }
+
+    /// The address that the client gave. Replies name this one.
+    pub fn given(&self) -> &Address {
+        self.original.as_deref().unwrap_or(&self.address)
+    }
+
+    /// The name of the row that its mail belongs to, if the domain is a customer's.
+    pub fn row(&self) -> &str {
+        self.wildcard.as_deref().unwrap_or(self.address.domain())
+    }
+
+    /// Its key in the blacklist and in the results of callouts.
+    pub fn key(&self) -> String {
+        recipient_key(self.address.canonical(), self.row())
+    }
+
+    /// Move it from an alias domain to the target, which the state has checked to be a domain name.
+    pub fn rewrite(&mut self, target: &str) {
+        if let Some(rewritten) = self.address.in_domain(target) {
+            let given = std::mem::replace(&mut self.address, rewritten);
+            self.original.get_or_insert_with(|| Box::new(given));
+        }
+    }
+
+    /// Another recipient in the same domain; `None` if the local part is not valid.
+    pub fn with_local_part(&self, local: &str) -> Option<Self> {
+        let address = Address::parse(&format!("{local}@{}", self.address.domain()), true).ok()?;
+        let (wildcard, has_own_mx) = (self.wildcard.clone(), self.has_own_mx);
+        Some(Self { wildcard, has_own_mx, ..Self::new(address) })
+    }
+
+    /// The ORCPT= for the next server: the client's, or else the address in an alias domain (RFC
+    /// 3461 section 5.2.7.2).
+    pub fn orcpt_to_send(&self) -> Option<Cow<'_, str>> {
+        let own = || Some(Cow::Owned(as_orcpt(&self.original.as_ref()?.mailbox())));
+        self.orcpt.as_deref().map(Cow::Borrowed).or_else(own)
+    }
+}
+
+/// An address outside ASCII gets the form that needs no SMTPUTF8 (RFC 6533 section 3).
+fn as_orcpt(address: &str) -> String {
+    if address.is_ascii() {
+        return format!("rfc822;{}", xtext::encode(address));
+    }
+    address.chars().fold("utf-8;".to_owned(), |mut orcpt, c| {
+        if c.is_ascii_graphic() && !matches!(c, '+' | '=' | '\\') {
+            orcpt.push(c);
+        } else {
+            let _ = write!(orcpt, "\\x{{{:02X}}}", u32::from(c)); // cannot fail
+        }
+        orcpt
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_address_in_an_alias_domain_is_the_orcpt_unless_the_client_gave_one() {
+        let address = |text| Address::parse(text, true).unwrap();
+        for (given, orcpt, expected) in [
+            ("a+b@other.test", None, "rfc822;a+2Bb@other.test"),
+            ("a@bücher.test", None, "rfc822;a@xn--bcher-kva.test"),
+            ("jü+x@other.test", None, r"utf-8;j\x{FC}\x{2B}x@other.test"),
+            ("a@other.test", Some("rfc822;first@x.test"), "rfc822;first@x.test"),
+        ] {
+            let (original, orcpt) = (Some(Box::new(address(given))), orcpt.map(str::to_owned));
+            let to = Recipient { original, orcpt, ..Recipient::new(address("a@acme.test")) };
+            assert_eq!(to.orcpt_to_send().as_deref(), Some(expected));
+        }
+    }
+}

@@ -1,0 +1,34 @@
+//! Finds the row and the queue of a recipient, and rewrites addresses in alias domains.
+
+use mxfleet_cluster::{Route, State};
+
+use super::Router;
+use crate::base::smtp::{Address, Recipient};
+
+/// The recipient that mail to this address is checked, queued and delivered for.
+pub fn resolve(state: &State, address: Address) -> Recipient {
+    let mut to = Recipient::new(address);
+    let row = state.domains().has_indirect().then(|| state.row_of(to.address.domain())).flatten();
+    let Some(row) = row else { return to };
+    if let Some(target) = row.alias_of() {
+        to.rewrite(target);
+    } else if row.is_wildcard() {
+        (to.wildcard, to.has_own_mx) = (Some(row.name.as_str().into()), row.route == Route::Mx);
+    }
+    to
+}
+
+impl Router {
+    /// Move a recipient into the queue of its wildcard if its subdomain has the MX records of the
+    /// wildcard in DNS (RFC 4592). Anybody can make up such subdomains, so they must not get a
+    /// queue each. If DNS does not answer, its own queue is still right.
+    pub async fn share_queue(&self, to: &mut Recipient) {
+        let (own, shared) =
+            tokio::join!(self.dns.exchangers(to.address.domain()), self.dns.exchangers(to.row()));
+        if let (Ok(mut own), Ok(mut shared)) = (own, shared) {
+            own.sort();
+            shared.sort();
+            to.has_own_mx = own.is_empty() || own != shared;
+        }
+    }
+}

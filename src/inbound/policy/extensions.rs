@@ -1,0 +1,58 @@
+//! What is known about a mailbox also decides about its addresses with extensions.
+//!
+//! The full address always comes first. A server may reject `jane+shop` and accept `jane`, so
+//! nothing that is known about an extension is ever held against its mailbox.
+
+use mxfleet_cluster::{RecipientList, Verification, settings};
+
+use super::checks::Facts;
+use super::list;
+use crate::base::smtp::{Recipient, extension};
+
+impl Facts<'_> {
+    fn delimiters(&self) -> &str {
+        self.state.settings().get(settings::recipient::DELIMITER)
+    }
+
+    /// The recipient list that applies. That of an alias domain replaces that of its target.
+    pub(super) fn list(&self) -> Option<&RecipientList> {
+        let lists = self.state.recipients();
+        let alias = self.to.original.as_ref().and_then(|given| self.state.row_of(given.domain()));
+        alias.and_then(|alias| lists.list(&alias.name)).or_else(|| lists.list(self.to.row()))
+    }
+
+    /// Whether a list has the recipient, with or without its extension.
+    pub(super) fn is_on(&self, list: &RecipientList) -> bool {
+        let local = list::folded(&self.to.address);
+        list.has(&local)
+            || extension::split(&local, self.delimiters()).is_some_and(|(name, _)| list.has(name))
+    }
+
+    /// The mailbox of a recipient with an extension, if it is blacklisted and nothing shows that
+    /// the full address works.
+    pub(super) fn blacklisted_mailbox(&self) -> Option<Recipient> {
+        let (blacklist, now_ms) = (self.state.blacklist(), self.clock.latest_ms());
+        let mailbox = self.to.mailbox(self.delimiters())?;
+        if !blacklist.is_listed(&mailbox.key(), now_ms) {
+            return None;
+        }
+        let entry = blacklist.entry(self.key(), now_ms);
+        let answer = self.state.recipients().last_answer(self.key());
+        // A pattern that also matches the mailbox shows nothing.
+        let is_named = |list: &RecipientList| {
+            list.has(&list::folded(&self.to.address)) && !list.has(&list::folded(&mailbox.address))
+        };
+        let works = entry.is_some_and(|it| it.exemption.is_some() || it.trusted_until_ms.is_some())
+            || answer.is_some_and(|answer| answer.is_known == Some(true))
+            || self.list().is_some_and(is_named);
+        (!works).then_some(mailbox)
+    }
+
+    /// Whether a callout has shown that the recipient's mailbox accepts any extension.
+    pub(super) fn accepts_any_extension(&self) -> bool {
+        self.to.with_any_extension(self.delimiters()).is_some_and(|any| {
+            let found = self.state.recipients().verification(&any.key(), self.clock.latest_ms());
+            found == Verification::Passes
+        })
+    }
+}

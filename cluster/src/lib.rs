@@ -87,7 +87,8 @@ pub use state::{
     ReturnPathCommand, ReturnPaths, Route, RouteError, SealedSecret, SenderRule, Server,
     ServerProblem, ServerReport, SettingCommand, Settings, SmtpChange, SmtpOptions, State, Survey,
     SurveyRow, TRAFFIC_COUNTS_MAX, TlsPolicy, TrafficCount, Ttl, Verification, Verify,
-    WaitingChange, WaitingRules, address_of_key, domain_of, recipient_key, settings, some_of, wildcard_parent,
+    WaitingChange, WaitingRules, address_of_key, domain_of, recipient_key, settings, some_of,
+    wildcard_parent,
 };
 pub use state::{PatternError, RuleTable, SenderCommand, Senders, sender_pattern};
 pub use tasks::results_of;

@@ -278,7 +278,8 @@ impl Domains {
     fn remove(&mut self, name: &str) -> Outcome {
         self.require(name)?;
         self.check_no_aliases(name, "be removed")?;
-if let Some(old) = self.rows.remove(name) { self.count_out(&old.value);
+        if let Some(old) = self.rows.remove(name) {
+            self.count_out(&old.value);
             self.disown(&old.value);
         }
         Ok(1)
@@ -321,8 +322,8 @@ if let Some(old) = self.rows.remove(name) { self.count_out(&old.value);
     fn store(&mut self, at: u64, domain: Domain) {
         let (name, domain) = (CompactString::from(&domain.name), Arc::new(domain));
         self.count_in(&domain);
-let old = self.rows.put(name.clone(), at, Arc::clone(&domain));
-match old.inspect(|old| self.count_out(&old.value)) {
+        let old = self.rows.put(name.clone(), at, Arc::clone(&domain));
+        match old.inspect(|old| self.count_out(&old.value)) {
             Some(old) if old.value.customer == domain.customer => return,
             Some(old) => self.disown(&old.value),
             None => {}

@@ -53,7 +53,7 @@ pub enum SettingKind {
         /// Maximum number.
         max: usize,
     },
-    /// A route other than `mx`, or empty.
+    /// A route with fixed servers, or empty.
     Route,
     /// Punctuation marks that may be in a local part, or empty.
     Delimiters,
@@ -105,7 +105,9 @@ impl SettingKind {
             Self::Url => text
                 .strip_prefix("https://")
                 .is_some_and(|rest| !rest.is_empty() && rest.bytes().all(|b| b.is_ascii_graphic())),
-            Self::Route => text.parse().is_ok_and(|route: Route| route != Route::Mx),
+            Self::Route => {
+                text.parse().is_ok_and(|route: Route| matches!(route, Route::Servers(_)))
+            }
             Self::WebSite => is_web_site(text),
             Self::LocalServer => text.starts_with("http://") && is_web_site(text),
             Self::Sockets { max } => {

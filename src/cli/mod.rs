@@ -28,6 +28,7 @@ mod pages;
 mod probe;
 mod queue;
 mod run;
+mod sender;
 mod settings;
 mod top;
 mod trace;
@@ -181,6 +182,7 @@ fn run_call(call: Call, client: &AdminClient, output: Output) -> anyhow::Result<
         Call::Queues(call) => queue::run(call, client, output),
         Call::Queue(call) => queue::run(QueuesCall { host: None, call }, client, output),
         Call::Blacklist(call) => blacklist::run(call, client, output),
+        Call::Sender(call) => sender::run(call, client, output),
         Call::Explain(call) => explain::run(call, client, output),
         Call::Probe(call) => probe::run(call, client, output),
         Call::Host(call) => host::run(call, client, output),

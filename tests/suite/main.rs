@@ -95,6 +95,7 @@ mod smtp {
     mod milters;
     mod recipient_list;
     mod results;
+    mod senders;
     mod tls;
 }
 

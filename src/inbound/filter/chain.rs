@@ -15,7 +15,7 @@ use super::rspamd::About;
 use super::rules::{self, Accepted, Rules};
 use super::screening::{Milters, Screening};
 use super::text::{Pieces, Source, Text};
-use super::{Filters, MILTER, RSPAMD, Refusal, has_domain};
+use super::{Filters, MILTER, RSPAMD, Refusal, has_domain, unreadable};
 use crate::base::smtp::{Enhanced, Envelope, Recipient, Reply};
 
 /// How much longer milters can make a message.
@@ -49,8 +49,11 @@ impl Filters {
     pub async fn message(
         &self,
         screening: Screening,
-        arrived: Arrived<'_>,
+        mut arrived: Arrived<'_>,
     ) -> Result<Option<Box<dyn Pieces>>, Refusal> {
+        if !screening.authors.is_empty() {
+            Box::pin(self.check_authors(&screening.authors, &mut arrived)).await?;
+        }
         match screening.rules.filter(|rules| rules.mode != FilterMode::Off) {
             // Otherwise each session would need 11 KB more.
             Some(rules) => Box::pin(self.ask_all(rules, screening, arrived)).await,
@@ -81,11 +84,7 @@ impl Filters {
         let has_readers = rspamd.is_some() || screening.milters.is_some();
         let Some(bytes) = bytes.filter(|_| has_readers) else { return Ok(None) };
         let check = if screening.milters.is_some() { MILTER } else { RSPAMD };
-        let unreadable = |error| {
-            tracing::warn!("cannot read the message {id} for filters: {error}");
-            let why = "the message could not be stored, try again later";
-            Refusal { reply: Reply::new(451, Enhanced(4, 3, 0), why), check }
-        };
+        let unreadable = |error| unreadable(id, check, &error);
         let text = Text::read(text, bytes).await.map_err(unreadable)?;
         let wait = view.settings().get(settings::filter::TIMEOUT);
         let mut chain = Chain { filters: self, view: &view, rules, wait, id, envelope, text };

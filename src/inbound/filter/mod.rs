@@ -1,10 +1,11 @@
-//! Filters mail before it is accepted: rules of customers about senders, DNS lists and milters at
+//! Filters mail before it is accepted: rules about senders and clients, DNS lists and milters at
 //! RCPT, and milters and Rspamd at the end of the text. What is rejected is rejected during the
 //! session, so this relay never has to return it.
 //!
 //! A filter that fails never loses mail. While it fails its health test, mail is accepted and
 //! marked, or deferred if the domain wants that. After any other failure the message is deferred.
 
+mod authors;
 mod body;
 mod breaker;
 mod chain;
@@ -21,6 +22,7 @@ mod reachable;
 mod rspamd;
 mod rules;
 mod screening;
+mod senders;
 #[cfg(test)]
 mod tests;
 mod text;
@@ -37,7 +39,7 @@ use tokio::sync::Semaphore;
 use crate::base::authentication::Authenticator;
 use crate::base::config::Limits;
 use crate::base::resolver::Dns;
-use crate::base::smtp::{Recipient, Reply};
+use crate::base::smtp::{Enhanced, Recipient, Reply};
 
 use breaker::Breaker;
 use dns_lists::DnsLists;
@@ -54,7 +56,6 @@ pub use text::{Pieces, Source, whole};
 const REPLY_BYTES_MAX: usize = 400;
 
 /// The names of the checks in logs, metrics and `mxfleet explain rcpt`.
-const BLOCKED_SENDER: &str = "blocked_sender";
 const DNS_LIST: &str = "dns_list";
 const RSPAMD: &str = "rspamd";
 const MILTER: &str = "milter";
@@ -65,6 +66,7 @@ const RULES: &str = "filter_rules";
 pub struct Filters {
     cluster: Cluster,
     authenticator: Option<Authenticator>,
+    dns: Dns,
     dns_lists: DnsLists,
     rspamd: Arc<Rspamd>,
     /// The name of this host.
@@ -99,7 +101,8 @@ impl Filters {
         Self {
             cluster,
             authenticator,
-            dns_lists: DnsLists::new(dns),
+            dns_lists: DnsLists::new(dns.clone()),
+            dns,
             rspamd: Arc::new(Rspamd::new()),
             hostname: hostname.into(),
             rspamd_breaker: Arc::default(),
@@ -148,6 +151,13 @@ impl Filters {
 /// Whether a recipient belongs to a customer. Only those are filtered.
 fn has_domain(view: &State, to: &Recipient) -> bool {
     view.domains().get(to.row()).is_some()
+}
+
+/// The message `id` cannot be read for this check.
+fn unreadable(id: &str, check: &'static str, error: &std::io::Error) -> Refusal {
+    tracing::warn!("cannot read the message {id} for filters: {error}");
+    let why = "the message could not be stored, try again later";
+    Refusal { reply: Reply::new(451, Enhanced(4, 3, 0), why), check }
 }
 
 /// A filter's words for the client.

@@ -1,7 +1,7 @@
 //! What happens to a message, given the report of a filter. Pure.
 
 use mxfleet_cluster::settings::{self, FilterFailure, FilterMode};
-use mxfleet_cluster::{Domain, SenderRule, State};
+use mxfleet_cluster::{Domain, State};
 
 use super::Refusal;
 use super::breaker::Failure;
@@ -25,13 +25,13 @@ pub(super) struct Rules {
     /// Scores in tenths; `None` follows the filter.
     pub(super) tag_score: Option<u32>,
     pub(super) reject_score: Option<u32>,
-    /// Whether the domain allows the sender. Then only milters check the message.
+    /// Whether a rule allows the sender. Then only milters check the message.
     pub(super) is_allowed: bool,
 }
 
 impl Rules {
-    /// The rules of a domain. `rule`: its own rule for the sender of this message.
-    pub(super) fn new(state: &State, domain: &Domain, rule: Option<SenderRule>) -> Self {
+    /// The rules of a domain for a sender that is allowed or not.
+    pub(super) fn new(state: &State, domain: &Domain, is_allowed: bool) -> Self {
         let (own, settings) = (&domain.filter, state.settings());
         let mode = own.mode.unwrap_or_else(|| settings.get(settings::filter::MODE));
         let on_failure = own.on_failure;
@@ -40,7 +40,7 @@ impl Rules {
             on_failure: on_failure.unwrap_or_else(|| settings.get(settings::filter::ON_FAILURE)),
             tag_score: own.tag_score,
             reject_score: own.reject_score,
-            is_allowed: rule == Some(SenderRule::Allow),
+            is_allowed,
         }
     }
 

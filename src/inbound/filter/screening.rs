@@ -6,12 +6,14 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use mxfleet_cluster::settings::{self, FilterMode};
-use mxfleet_cluster::{Domain, RuleTable, SenderRule, State};
+use mxfleet_cluster::State;
+use mxfleet_cluster::settings::{self, FilterMode, UnknownDomain};
 
+use super::authors::AuthorRules;
 use super::milter::{Link, Opening, Session, Verdict};
 use super::rules::Rules;
-use super::{BLOCKED_SENDER, DNS_LIST, Filters, MILTER, RULES, Refusal, has_domain};
+use super::senders::{Known, Objection, Ruling};
+use super::{DNS_LIST, Filters, MILTER, RULES, Refusal, has_domain};
 use crate::base::authentication::Client;
 use crate::base::smtp::command::Mail;
 use crate::base::smtp::{Address, Enhanced, Recipient, Reply, ReversePath};
@@ -22,8 +24,9 @@ use crate::base::telemetry::metrics::METRICS;
 pub struct Screening {
     /// The rules for the message; `None` if nothing is to be checked.
     pub(super) rules: Option<Rules>,
-    /// Whether SPF confirms the sender, once that was needed.
-    is_confirmed: Option<bool>,
+    /// The rules for its From field.
+    pub(super) authors: AuthorRules,
+    known: Known,
     /// The result of the DNS lists, once that was needed.
     listing: Option<Option<String>>,
     /// The milters, from the first recipient that they were asked about.
@@ -50,28 +53,33 @@ impl Filters {
         let view = self.cluster.view();
         let domain = view.target_of(recipient.domain())?;
         let filters = view.filters();
-        if domain.filter.senders.is_empty() && !filters.text && !filters.dns_lists {
+        let has_rules = !domain.filter.senders.is_empty()
+            || !view.senders().is_empty()
+            || filters.unknown_domain != UnknownDomain::Accept;
+        if !has_rules && !filters.text && !filters.dns_lists && screening.authors.is_empty() {
             return None;
         }
-        let rule = self.sender_rule(screening, domain, client, sender).await;
-        let rules = Rules::new(&view, domain, rule);
-        let objection = match rule {
-            // Rejected senders can ask the postmaster (RFC 5321 section 4.5.1).
-            _ if recipient.is_postmaster() => None,
-            Some(SenderRule::Block) => {
-                Some((BLOCKED_SENDER, "the recipient does not accept mail from this sender"))
+        let ruling = self.ruling(&mut screening.known, &view, domain, client, sender).await;
+        let rules = Rules::new(&view, domain, matches!(ruling, Ruling::Allowed(_)));
+        // Rejected senders can ask the postmaster (RFC 5321 section 4.5.1).
+        if !recipient.is_postmaster() {
+            let mut objection = ruling.objection();
+            if ruling == Ruling::NoRule {
+                objection = self.check_sender_domain(&mut screening.known, &view, sender).await;
             }
-            None if rules.mode == FilterMode::Reject => {
-                self.listing(screening, &view, client.ip).await.map(|why| (DNS_LIST, why))
+            if objection.is_none() && !rules.is_allowed && rules.mode == FilterMode::Reject {
+                let why = self.listing(screening, &view, client.ip).await;
+                objection = why.map(|why| Objection::policy(DNS_LIST, why));
             }
-            Some(SenderRule::Allow) | None => None,
-        };
-        if let Some((check, why)) = objection {
-            METRICS.policy_decisions_total.with_label_values(&[check, "reject"]).inc();
-            let text = format!("<{recipient}>... {why}");
-            return Some(Refusal { reply: Reply::new(550, Enhanced(5, 7, 1), text), check });
+            if let Some(objection) = objection {
+                let labels = [objection.check, "reject"];
+                METRICS.policy_decisions_total.with_label_values(&labels).inc();
+                return Some(objection.to_recipient(recipient));
+            }
         }
-        let earlier = screening.rules.filter(|_| accepted.iter().any(|to| has_domain(&view, to)));
+        let has_earlier = accepted.iter().any(|to| has_domain(&view, to));
+        let earlier = screening.rules.filter(|_| has_earlier);
+        let authors = AuthorRules::new(&view, domain, ruling);
         let differs = match earlier {
             None => false,
             Some(earlier) if filters.text => earlier != rules,
@@ -81,11 +89,12 @@ impl Filters {
                     && self.listing(screening, &view, client.ip).await.is_some()
             }
         };
-        if differs {
+        if differs || (has_earlier && !authors.is_same(&screening.authors)) {
             let text = format!("<{recipient}>... has other filter rules, send a separate message");
             return Some(Refusal { reply: Reply::new(452, Enhanced(4, 5, 3), text), check: RULES });
         }
         screening.rules = earlier.or(Some(rules));
+        screening.authors = authors;
         None
     }
 
@@ -143,29 +152,5 @@ impl Filters {
             screening.listing = Some(self.listed(view, client).await);
         }
         screening.listing.as_ref()?.as_deref()
-    }
-
-    /// What a domain has decided about a sender or its client. Anybody can write the name of an
-    /// allowed sender, so it counts only if SPF confirms it.
-    async fn sender_rule(
-        &self,
-        screening: &mut Screening,
-        domain: &Domain,
-        client: Client<'_>,
-        sender: &ReversePath,
-    ) -> Option<SenderRule> {
-        let named = sender.as_ref().and_then(|sender| {
-            domain.filter.sender_rule(&sender.plain_local_part(), sender.domain(), "")
-        });
-        let is_authentic = match (named, &self.authenticator, sender) {
-            (Some(SenderRule::Allow), Some(authenticator), Some(sender)) => {
-                if screening.is_confirmed.is_none() {
-                    screening.is_confirmed = Some(authenticator.confirms(client, sender).await);
-                }
-                screening.is_confirmed == Some(true)
-            }
-            (named, ..) => named == Some(SenderRule::Block),
-        };
-        named.filter(|_| is_authentic).or_else(|| domain.filter.client_rule(client.ip, None))
     }
 }

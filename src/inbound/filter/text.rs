@@ -35,20 +35,29 @@ pub(super) struct Text<'a> {
     new_body: Option<Bytes>,
 }
 
+/// The header of a text, what was read after it from the empty line on, and the rest.
+pub(super) async fn read_header(
+    source: &mut dyn Source,
+) -> io::Result<(Bytes, Bytes, Box<dyn Pieces>)> {
+    let (mut pieces, mut start, mut end) = (source.open().await?, BytesMut::new(), None);
+    while end.is_none()
+        && let Some(piece) = pieces.next().await?
+    {
+        let from = start.len().saturating_sub(3);
+        start.unsplit(piece.into());
+        end = memchr::memmem::find(&start[from..], b"\r\n\r\n").map(|at| from + at + 2);
+    }
+    let mut rest = start.freeze();
+    Ok((rest.split_to(end.unwrap_or(rest.len())), rest, pieces))
+}
+
 impl<'a> Text<'a> {
     /// Read the header, whose size was limited when it arrived. `bytes`: the size of the text
     /// without dot-stuffing.
     pub(super) async fn read(source: &'a mut dyn Source, bytes: u64) -> io::Result<Self> {
-        let (mut pieces, mut start, mut end) = (source.open().await?, BytesMut::new(), None);
-        while end.is_none()
-            && let Some(piece) = pieces.next().await?
-        {
-            let from = start.len().saturating_sub(3);
-            start.unsplit(piece.into());
-            end = memchr::memmem::find(&start[from..], b"\r\n\r\n").map(|at| from + at + 2);
-        }
-        let mut rest = start.freeze();
-        let header = Header::new(rest.split_to(end.unwrap_or(rest.len())));
+        let (header, mut rest, pieces) = read_header(source).await?;
+        let end = (!rest.is_empty()).then_some(header.len());
+        let header = Header::new(header);
         let gap = rest.len().min(2);
         rest.advance(gap);
         let fields = header.seen_by(Reader::Rspamd).map(|field| field.unstuffed().len());

@@ -19,6 +19,7 @@ use super::notices::NoticeCall;
 use super::operators::OperatorCall;
 use super::protocol::{ApiError, CallOptions};
 use super::queue::{QueueCall, QueuesCall};
+use super::senders::SenderCall;
 use super::settings::SettingsCall;
 use super::trace;
 use super::{Admin, Answer, domain_name};
@@ -59,13 +60,9 @@ pub fn needed(call: &Call) -> Permission {
             QueueCall::Hold(_) | QueueCall::Release(_) => Support,
             QueueCall::Delete { .. } | QueueCall::Bounce { .. } => Admin,
         },
-        Call::Blacklist(call) => match call {
-            BlacklistCall::List { .. } | BlacklistCall::Show { .. } | BlacklistCall::Stats => Read,
-            BlacklistCall::Remove { .. }
-            | BlacklistCall::Allow { .. }
-            | BlacklistCall::Disallow { .. } => Support,
-            BlacklistCall::Freeze { .. } | BlacklistCall::Unfreeze { .. } => Admin,
-        },
+        Call::Blacklist(call) => blacklist(call),
+        Call::Sender(SenderCall::List { .. }) => Read,
+        Call::Sender(_) => Admin,
         Call::Probe(_) => Support,
         Call::Host(call) => match call {
             HostCall::List | HostCall::Show { .. } | HostCall::OkToStop { .. } => Read,
@@ -133,6 +130,17 @@ fn setting(name: &str) -> Permission {
         | SettingKind::Delimiters
         | SettingKind::MailAddresses { .. }
         | SettingKind::Line { .. } => Permission::Admin,
+    }
+}
+
+fn blacklist(call: &BlacklistCall) -> Permission {
+    use Permission::{Admin, Read, Support};
+    match call {
+        BlacklistCall::List { .. } | BlacklistCall::Show { .. } | BlacklistCall::Stats => Read,
+        BlacklistCall::Remove { .. }
+        | BlacklistCall::Allow { .. }
+        | BlacklistCall::Disallow { .. } => Support,
+        BlacklistCall::Freeze { .. } | BlacklistCall::Unfreeze { .. } => Admin,
     }
 }
 

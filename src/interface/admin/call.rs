@@ -28,6 +28,7 @@ use super::notices::NoticeCall;
 use super::operators::OperatorCall;
 use super::probe::ProbeCall;
 use super::queue::{QueueCall, QueuesCall};
+use super::senders::SenderCall;
 use super::settings::SettingsCall;
 use super::trace::TraceCall;
 
@@ -54,6 +55,9 @@ pub enum Call {
     /// Blacklist: recipients that are rejected because their server keeps rejecting them
     #[command(subcommand)]
     Blacklist(BlacklistCall),
+    /// Senders and clients that are blocked or allowed for all domains
+    #[command(subcommand)]
+    Sender(SenderCall),
     /// Explain a decision of this host
     #[command(subcommand)]
     Explain(ExplainCall),

@@ -13,7 +13,7 @@ use super::top::FleetLoad;
 use super::trace::FleetTrace;
 use super::{
     Admin, blacklist, cluster, customers, desired, domains, explain, forget, hosts, migrations,
-    names, notices, operators, probe, queue, settings, top, trace,
+    names, notices, operators, probe, queue, senders, settings, top, trace,
 };
 
 answers! {
@@ -36,6 +36,7 @@ answers! {
     ..Queue(call) => queue::local(call, &admin.deliveries, &admin.copies, &options.actor);
     ..Queues(QueuesCall { host, call }) =>
         queue::fleet(call, &Hosts { admin, host: host.as_deref(), actor: &options.actor });
+    ..Sender(call) => senders(call, admin, options);
     ..Settings(call) => settings(call, admin, options);
 }
 

@@ -31,7 +31,7 @@ pub enum ExplainCall {
         /// Sender address; the null sender by default
         #[arg(long, value_name = "ADDRESS")]
         from: Option<String>,
-        /// Address of the sending server, for DNS lists and the rules of the domain
+        /// Address of the sending server, for DNS lists and the rules about clients
         #[arg(long, value_name = "IP")]
         client: Option<IpAddr>,
     },

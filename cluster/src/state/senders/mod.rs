@@ -75,6 +75,17 @@ impl Senders {
         self.rows.sorted().into_iter().map(|row| (row.key.as_str(), row.value))
     }
 
+    /// The first `count` rules whose patterns come after `after` and contain `text`.
+    pub fn page(
+        &self,
+        after: &str,
+        count: usize,
+        text: &str,
+    ) -> impl Iterator<Item = (&str, SenderRule)> {
+        let rows = self.rows.first(count, |row| row.key.as_str() > after && row.key.contains(text));
+        rows.into_iter().map(|row| (row.key.as_str(), row.value))
+    }
+
     /// Add, replace or remove a rule. Returns whether it differed.
     fn set(&mut self, pattern: &str, rule: Option<SenderRule>) -> bool {
         let old = self.get(pattern);

@@ -24,6 +24,7 @@ use crate::interface::admin::operators::OperatorCall;
 use crate::interface::admin::probe::ProbeCall;
 use crate::interface::admin::protocol::ApiError;
 use crate::interface::admin::queue::QueueCall;
+use crate::interface::admin::senders::SenderCall;
 use crate::interface::admin::settings::SettingsCall;
 use crate::interface::admin::trace::TraceCall;
 
@@ -48,6 +49,7 @@ fn description() -> Value {
     paths.with_verbs::<DomainCall>("domain");
     paths.with_verbs::<QueueCall>("queue");
     paths.with_verbs::<BlacklistCall>("blacklist");
+    paths.with_verbs::<SenderCall>("sender");
     paths.with_verbs::<ExplainCall>("explain");
     paths.with_verbs::<HostCall>("host");
     paths.with_verbs::<NameCall>("name");

@@ -4,7 +4,7 @@ use axum::extract::{Path, Request, State};
 use axum::http::StatusCode;
 use axum::response::Response;
 use maud::{Markup, html};
-use mxfleet_cluster::SenderRule;
+use mxfleet_cluster::{SenderRule, sender_pattern};
 use serde::Deserialize;
 
 use super::super::board::Level;
@@ -43,7 +43,8 @@ pub(super) fn section(login: &Login, gathered: &Gathered) -> Markup {
             h2 #senders { "Allowed and blocked senders" }
             p {
                 "If we reject legitimate mail as spam, add its sender here. Enter an email \
-                 address, a domain, or the IP address of the sender's server."
+                 address, a domain, *.example.org for subdomains, or the IP address of the \
+                 sender's server."
             }
             @if !rules.is_empty() {
                 ul .findings {
@@ -92,18 +93,21 @@ pub(super) async fn save(
         Ok(opened) => opened,
         Err(answer) => return *answer,
     };
-    let sender = sender.trim().to_ascii_lowercase();
-    if sender.is_empty() {
+    let (domains, typed) = (theirs(&login, domain), sender.trim().to_ascii_lowercase());
+    // Older rules for networks are stored as they were typed.
+    let mut rows = domains.iter().filter_map(|name| login.tables.domains().get(name));
+    let is_stored = rows.any(|row| row.filter.senders.contains_key(&typed));
+    let Some(sender) = (if is_stored { Some(typed) } else { sender_pattern(&typed).ok() }) else {
         let why = "Please enter an email address, a domain or an IP address.";
         return refusal(&shared, StatusCode::UNPROCESSABLE_ENTITY, why);
-    }
+    };
     let (rule, result) = match rule {
         Rule::Allow => (Some(SenderRule::Allow), "is never treated as spam"),
         Rule::Block => (Some(SenderRule::Block), "is always rejected"),
         Rule::Forget => (None, "is filtered as usual"),
     };
     let Some(_turn) = turn(&shared.work.changes).await else { return busy(&shared) };
-    let (links, domains) = (&shared.portal.links, theirs(&login, domain));
+    let links = &shared.portal.links;
     let set = links.set_sender(&login.secret, &login.customer, domains, sender.clone(), rule);
     match set.await {
         Ok(()) => done(&shared, &login, &format!("Mail from {sender} {result}.")),

@@ -1,0 +1,30 @@
+//! `mxfleet sender`.
+
+use super::{Output, pages};
+use crate::interface::admin::call::Call;
+use crate::interface::admin::client::AdminClient;
+use crate::interface::admin::protocol::{Changed, word};
+use crate::interface::admin::senders::{SenderCall, SenderRow};
+
+pub(super) fn run(call: SenderCall, client: &AdminClient, output: Output) -> anyhow::Result<()> {
+    let (done, unchanged) = match &call {
+        SenderCall::Block { .. } => ("blocked", "already blocked"),
+        SenderCall::Allow { .. } => ("allowed", "already allowed"),
+        SenderCall::Forget { .. } => ("forgotten", "no such rule; see `mxfleet sender list`"),
+        SenderCall::List { search, page } => {
+            let call = |page| Call::Sender(SenderCall::List { search: search.clone(), page });
+            let rows: Vec<SenderRow> =
+                pages::read(client, page, call, |row: &SenderRow| &row.pattern)?;
+            return output.print(&rows, &["PATTERN", "RULE"], |rows| {
+                rows.iter().map(|row| vec![row.pattern.clone(), word(row.rule)]).collect()
+            });
+        }
+    };
+    let changed: Changed = client.call(&Call::Sender(call))?;
+    let message = match changed.changed {
+        0 => format!("nothing changed: {unchanged}"),
+        1 => format!("1 pattern {done}"),
+        count => format!("{count} patterns {done}"),
+    };
+    output.changed(&changed, &message)
+}

@@ -1,0 +1,94 @@
+//! Applies the rules that block senders to the From field, which is what people see of a sender.
+//!
+//! Anybody can write anything there, so it never allows a message.
+
+use std::sync::Arc;
+
+use mail_parser::{HeaderName, MessageParser};
+use mxfleet_cluster::{Domain, RuleTable, SenderRule, State};
+
+use super::senders::{Ruling, Table, rule_for};
+use super::text::read_header;
+use super::{Arrived, Filters, Refusal, has_domain, unreadable};
+use crate::base::smtp::{Address, Enhanced, Recipient, Reply};
+use crate::base::telemetry::metrics::METRICS;
+
+/// Addresses in From fields that are checked. Genuine mail has one, rarely a few.
+const AUTHORS_MAX: usize = 100;
+/// The name of the check if the header cannot be read.
+const CHECK: &str = "blocked_sender";
+
+/// The tables that can reject a message for its From field.
+#[derive(Debug, Clone, Default)]
+pub(super) struct AuthorRules {
+    /// The domain as it was at RCPT: later changes must not affect other customers' recipients.
+    domain: Option<Arc<Domain>>,
+    has_fleet: bool,
+}
+
+impl AuthorRules {
+    /// For a recipient in this domain.
+    pub(super) fn new(view: &State, domain: &Domain, ruling: Ruling) -> Self {
+        let own = Some(domain).filter(|domain| domain.filter.blocks_senders());
+        Self {
+            domain: own.and_then(|domain| view.domains().shared(domain)),
+            has_fleet: view.senders().blocks_senders() && ruling != Ruling::Allowed(Table::Domain),
+        }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.domain.is_none() && !self.has_fleet
+    }
+
+    /// Whether both reject the same messages.
+    pub(super) fn is_same(&self, other: &Self) -> bool {
+        let [one, two] =
+            [self, other].map(|rules| rules.domain.as_ref().map(|row| &row.filter.senders));
+        one == two && self.has_fleet == other.has_fleet
+    }
+
+    /// The table that blocks one of the authors.
+    fn blocking(&self, view: &State, authors: &[Address]) -> Option<Table> {
+        let blocks = |rules: &dyn RuleTable| {
+            authors.iter().any(|from| rule_for(view, rules, from) == Some(SenderRule::Block))
+        };
+        if self.domain.as_ref().is_some_and(|domain| blocks(&domain.filter)) {
+            return Some(Table::Domain);
+        }
+        (self.has_fleet && blocks(view.senders())).then_some(Table::Fleet)
+    }
+}
+
+impl Filters {
+    /// Reject a message with a blocked author, unless it is only for postmasters and operators.
+    pub(super) async fn check_authors(
+        &self,
+        rules: &AuthorRules,
+        arrived: &mut Arrived<'_>,
+    ) -> Result<(), Refusal> {
+        let view = self.cluster.view();
+        let is_protected = |to: &Recipient| has_domain(&view, to) && !to.address.is_postmaster();
+        if !arrived.envelope.recipients.iter().any(is_protected) {
+            return Ok(());
+        }
+        let read = read_header(arrived.text).await;
+        let (header, ..) = read.map_err(|error| unreadable(arrived.id, CHECK, &error))?;
+        let table = rules.blocking(&view, &authors(&header));
+        let Some(objection) = table.and_then(|table| Ruling::BlockedSender(table).objection())
+        else {
+            return Ok(());
+        };
+        METRICS.policy_decisions_total.with_label_values(&[objection.check, "reject"]).inc();
+        let reply = Reply::new(550, Enhanced(5, 7, 1), format!("{} (From field)", objection.why));
+        Err(Refusal { reply, check: objection.check })
+    }
+}
+
+/// The addresses in all From fields. Display names and comments are not among them.
+fn authors(header: &[u8]) -> Vec<Address> {
+    let parser = MessageParser::new().header_address(HeaderName::From).default_header_ignore();
+    let Some(message) = parser.parse_headers(header) else { return Vec::new() };
+    let fields = message.header_values(HeaderName::From).filter_map(|value| value.as_address());
+    let texts = fields.flat_map(|field| field.iter()).filter_map(|author| author.address());
+    texts.take(AUTHORS_MAX).filter_map(|text| Address::parse_sender(text.trim()).ok()).collect()
+}

@@ -1,0 +1,213 @@
+//! Applies the rules about senders and clients at RCPT, and checks that the sender's domain exists.
+//!
+//! | Order | Check | If it decides |
+//! | --- | --- | --- |
+//! | 1 | The rules of the recipient's domain | rejected, or allowed |
+//! | 2 | The rules of the fleet | rejected, or allowed |
+//! | 3 | `sender.unknown_domain` | rejected |
+//!
+//! In each table, a blocked sender or client outweighs an allowed one of the other kind.
+//!
+//! **Invariant:** a sender is allowed only if SPF confirms it. Without that, its rule is only an
+//! exception from wider rules in the same table and from check 3. A forger gains nothing by that:
+//! any other name passes them, too.
+
+use std::net::IpAddr;
+
+use mxfleet_cluster::settings::{self, UnknownDomain};
+use mxfleet_cluster::{Domain, RuleTable, SenderRule, State};
+
+use super::{Filters, Refusal};
+use crate::base::authentication::Client;
+use crate::base::resolver::{Dns, LookupError};
+use crate::base::smtp::{Address, Enhanced, Reply, ReversePath};
+
+/// The names of the checks in logs, metrics and `mxfleet explain rcpt`.
+const BLOCKED_SENDER: &str = "blocked_sender";
+const FLEET_BLOCKED_SENDER: &str = "fleet_blocked_sender";
+const FLEET_BLOCKED_CLIENT: &str = "fleet_blocked_client";
+const SENDER_DOMAIN: &str = "sender_domain";
+
+/// What DNS has shown in one transaction. Each value is looked up when it is first needed.
+#[derive(Default)]
+pub(super) struct Known {
+    /// Whether SPF confirms the sender.
+    is_confirmed: Option<bool>,
+    client_name: Option<Option<String>>,
+    sender_domain: Option<SenderDomain>,
+}
+
+/// Whose rules they are.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Table {
+    Domain,
+    Fleet,
+}
+
+/// What the rules make of a sender and its client.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Ruling {
+    BlockedSender(Table),
+    BlockedClient(Table),
+    /// DNS lists and Rspamd do not check its mail.
+    Allowed(Table),
+    /// A rule allows the sender, but SPF does not confirm it.
+    Unconfirmed,
+    NoRule,
+}
+
+/// Whether mail can be sent to the domain of a sender.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum SenderDomain {
+    Exists,
+    /// It has no MX record and no address.
+    Missing,
+    /// RFC 7505.
+    NullMx,
+    /// The lookup failed.
+    Unknown,
+}
+
+/// Why mail is not accepted, for any recipient.
+pub(super) struct Objection {
+    pub(super) check: &'static str,
+    code: u16,
+    enhanced: Enhanced,
+    pub(super) why: String,
+}
+
+impl Objection {
+    /// A permanent rejection by a policy.
+    pub(super) fn policy(check: &'static str, why: &str) -> Self {
+        Self { check, code: 550, enhanced: Enhanced(5, 7, 1), why: why.to_owned() }
+    }
+
+    pub(super) fn to_recipient(&self, recipient: &Address) -> Refusal {
+        let text = format!("<{recipient}>... {}", self.why);
+        Refusal { reply: Reply::new(self.code, self.enhanced, text), check: self.check }
+    }
+}
+
+impl Ruling {
+    pub(super) fn objection(self) -> Option<Objection> {
+        let (check, why) = match self {
+            Self::BlockedSender(Table::Domain) | Self::BlockedClient(Table::Domain) => {
+                (BLOCKED_SENDER, "the recipient does not accept mail from this sender")
+            }
+            Self::BlockedSender(Table::Fleet) => {
+                (FLEET_BLOCKED_SENDER, "this relay does not accept mail from this sender")
+            }
+            Self::BlockedClient(Table::Fleet) => {
+                (FLEET_BLOCKED_CLIENT, "this relay does not accept mail from your server")
+            }
+            Self::Allowed(_) | Self::Unconfirmed | Self::NoRule => return None,
+        };
+        Some(Objection::policy(check, why))
+    }
+}
+
+/// The rule of a table for an address.
+pub(super) fn rule_for(view: &State, rules: &dyn RuleTable, from: &Address) -> Option<SenderRule> {
+    let delimiters = view.settings().get(settings::recipient::DELIMITER);
+    rules.sender_rule(&from.plain_local_part(), from.domain(), delimiters)
+}
+
+impl Filters {
+    /// Checks 1 and 2.
+    pub(super) async fn ruling(
+        &self,
+        known: &mut Known,
+        view: &State,
+        domain: &Domain,
+        client: Client<'_>,
+        sender: &ReversePath,
+    ) -> Ruling {
+        let tables: [(Table, &(dyn RuleTable + Sync), bool); 2] = [
+            (Table::Domain, &domain.filter, domain.filter.senders.is_empty()),
+            (Table::Fleet, view.senders(), view.senders().is_empty()),
+        ];
+        let mut ruling = Ruling::NoRule;
+        for (table, rules, is_empty) in tables {
+            if is_empty {
+                continue;
+            }
+            let named = sender.as_ref().and_then(|sender| rule_for(view, rules, sender));
+            if named == Some(SenderRule::Block) {
+                return Ruling::BlockedSender(table);
+            }
+            match (self.client_rule(known, rules, client.ip).await, named.and(sender.as_ref())) {
+                (Some(SenderRule::Block), _) => return Ruling::BlockedClient(table),
+                (Some(SenderRule::Allow), _) => return Ruling::Allowed(table),
+                (None, Some(sender)) => match self.confirms(known, client, sender).await {
+                    true => return Ruling::Allowed(table),
+                    false => ruling = Ruling::Unconfirmed,
+                },
+                (None, None) => {}
+            }
+        }
+        ruling
+    }
+
+    async fn client_rule(
+        &self,
+        known: &mut Known,
+        rules: &(dyn RuleTable + Sync),
+        client: IpAddr,
+    ) -> Option<SenderRule> {
+        // An operator may ask about a recipient without a client.
+        if client.is_unspecified() {
+            return None;
+        }
+        if known.client_name.is_none() && rules.has_client_names() {
+            known.client_name = Some(self.client_name(client).await);
+        }
+        rules.client_rule(client, known.client_name.as_ref().and_then(Option::as_deref))
+    }
+
+    async fn confirms(&self, known: &mut Known, client: Client<'_>, sender: &Address) -> bool {
+        if let (None, Some(authenticator)) = (known.is_confirmed, &self.authenticator) {
+            known.is_confirmed = Some(authenticator.confirms(client, sender).await);
+        }
+        known.is_confirmed == Some(true)
+    }
+
+    /// Check 3, with the status codes of Postfix. The null sender and address literals pass.
+    pub(super) async fn check_sender_domain(
+        &self,
+        known: &mut Known,
+        view: &State,
+        sender: &ReversePath,
+    ) -> Option<Objection> {
+        let is_final = match view.filters().unknown_domain {
+            UnknownDomain::Accept => return None,
+            UnknownDomain::Defer => false,
+            UnknownDomain::Reject => true,
+        };
+        let domain = sender.as_ref().map(Address::domain).filter(|name| !name.starts_with('['))?;
+        if known.sender_domain.is_none() {
+            let found = look_up(&self.dns, domain).await;
+            known.sender_domain = Some(found.unwrap_or(SenderDomain::Unknown));
+        }
+        let (is_final, (subject, detail), why) = match known.sender_domain? {
+            SenderDomain::Exists => return None,
+            SenderDomain::Missing => (is_final, (1, 8), "has no MX record and no address"),
+            SenderDomain::NullMx => (is_final, (7, 27), "does not accept mail (null MX)"),
+            SenderDomain::Unknown => (false, (1, 8), "cannot be looked up, try again later"),
+        };
+        let (code, class) = if is_final { (550, 5) } else { (450, 4) };
+        let (enhanced, why) =
+            (Enhanced(class, subject, detail), format!("the sender's domain {why}"));
+        Some(Objection { check: SENDER_DOMAIN, code, enhanced, why })
+    }
+}
+
+/// As a server would that sends a bounce (RFC 5321 section 5.1).
+async fn look_up(dns: &Dns, domain: &str) -> Result<SenderDomain, LookupError> {
+    let exchangers = dns.exchangers(domain).await?;
+    if !exchangers.is_empty() {
+        let is_null = exchangers.iter().all(|(_, host)| host.trim_end_matches('.').is_empty());
+        return Ok(if is_null { SenderDomain::NullMx } else { SenderDomain::Exists });
+    }
+    let (_, addresses) = dns.leads_to(domain).await?;
+    Ok(if addresses.is_empty() { SenderDomain::Missing } else { SenderDomain::Exists })
+}

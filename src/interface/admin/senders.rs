@@ -1,0 +1,116 @@
+//! Calls about the fleet's rules for senders and clients.
+
+use clap::Subcommand;
+use mxfleet_cluster::{SenderCommand, SenderRule, State, sender_pattern};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::answer::answers;
+use super::page::Page;
+use super::protocol::{ApiError, CallOptions, Changed};
+use super::{Admin, Answer, run_blocking};
+
+const PATTERNS: &str = "Patterns:\n  \
+    jane@shop.example        this sender, also with an address extension\n  \
+    shop.example             senders in this domain\n  \
+    *.shop.example           senders in its subdomains\n  \
+    192.0.2.7, 192.0.2.0/24  clients with this address, or in this network\n  \
+    client:mx.shop.example   clients with this name in DNS; client:*.shop.example for subdomains\n\n\
+    The most specific rule for the sender applies, and the most specific one for the client. If \
+    either blocks, the mail is rejected. A domain's own rules come first. To test a rule, run \
+    `mxfleet explain rcpt`.";
+
+/// Calls about the rules for the whole fleet.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema, Subcommand)]
+#[serde(tag = "verb", rename_all = "snake_case")]
+pub enum SenderCall {
+    /// Reject mail from senders or clients; senders are also looked for in the From field
+    #[command(after_help = PATTERNS)]
+    Block {
+        /// Addresses, domains, networks or names of clients
+        #[arg(required = true, value_name = "PATTERN")]
+        patterns: Vec<String>,
+    },
+    /// Exempt senders or clients from wider rules, DNS lists and Rspamd; for the last two, a sender
+    /// must pass SPF
+    #[command(after_help = PATTERNS)]
+    Allow {
+        /// Addresses, domains, networks or names of clients
+        #[arg(required = true, value_name = "PATTERN")]
+        patterns: Vec<String>,
+    },
+    /// Remove rules
+    Forget {
+        /// The patterns of the rules
+        #[arg(required = true, value_name = "PATTERN")]
+        patterns: Vec<String>,
+    },
+    /// List the rules, in order of pattern
+    List {
+        /// Only patterns that contain this text
+        #[arg(long, value_name = "TEXT")]
+        search: Option<String>,
+        /// A part of the list
+        #[command(flatten)]
+        #[serde(flatten)]
+        page: Page,
+    },
+}
+
+/// A rule for the whole fleet.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct SenderRow {
+    /// The senders or clients that it matches.
+    pub pattern: String,
+    pub rule: RuleName,
+}
+
+/// What happens to mail that a rule matches.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum RuleName {
+    Allow,
+    Block,
+}
+
+answers! {
+    SenderCall(admin: &Admin, options: &CallOptions);
+    Block { patterns } => Changed = set(admin, &patterns, Some(SenderRule::Block), options).await?;
+    Allow { patterns } => Changed = set(admin, &patterns, Some(SenderRule::Allow), options).await?;
+    Forget { patterns } => Changed = set(admin, &patterns, None, options).await?;
+    List { search, page } => Vec<SenderRow> = {
+        let (view, search) = (admin.view(), search.unwrap_or_default());
+        run_blocking(move || page.rows(|after, count| list(&view, &search, after, count))).await??
+    };
+}
+
+/// Give all patterns this rule, or none.
+async fn set(
+    admin: &Admin,
+    texts: &[String],
+    rule: Option<SenderRule>,
+    options: &CallOptions,
+) -> Answer<Changed> {
+    if texts.len() > SenderCommand::RULES_MAX {
+        return Err(ApiError::invalid(format!(
+            "one call changes at most {} rules; use `mxfleet apply` for more",
+            SenderCommand::RULES_MAX
+        )));
+    }
+    let patterns: Result<Vec<_>, _> = texts.iter().map(|text| sender_pattern(text)).collect();
+    let patterns = patterns.map_err(|error| ApiError::invalid(error.to_string()))?;
+    let rules = patterns.into_iter().map(|pattern| (pattern, rule)).collect();
+    admin.change(SenderCommand::Change { rules }, options).await
+}
+
+fn list(view: &State, search: &str, after: &str, count: usize) -> Vec<SenderRow> {
+    let search = sender_pattern(search).unwrap_or_else(|_| search.to_ascii_lowercase());
+    let row = |(pattern, rule): (&str, SenderRule)| {
+        let rule = match rule {
+            SenderRule::Allow => RuleName::Allow,
+            SenderRule::Block => RuleName::Block,
+        };
+        SenderRow { pattern: pattern.to_owned(), rule }
+    };
+    view.senders().page(after, count, &search).map(row).collect()
+}

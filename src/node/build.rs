@@ -29,7 +29,7 @@ use crate::inbound::filter::Filters;
 use crate::inbound::policy::{Policy, RejectionMonitor, SpoolShares};
 use crate::interface::admin::Admin;
 use crate::interface::admin::desired::Drafts;
-use crate::interface::admin::queue::QueueHandler;
+use crate::interface::admin::queue::{QueueHandler, retry_for_clients};
 use crate::interface::admin::top::LoadHandler;
 use crate::interface::admin::trace::{TraceHandler, Turns};
 use crate::interface::site::Site;
@@ -204,6 +204,8 @@ impl Node {
             hostname,
             Arc::clone(&limits),
         );
+        let queues = QueueHandler { queue: queue.clone(), copies: copies.clone() };
+        let queues = QueryAll::new(cluster.clone(), name, queues);
         let inbound = Inbound::new(connection::Parts {
             hostname: hostname.clone(),
             limits: Arc::clone(&limits),
@@ -214,6 +216,8 @@ impl Node {
             accepted: accepted(delivery.clone(), controllers.traffic()),
             tls: Some(Arc::clone(&tls)),
             unlimited_networks: config.smtp.exempt_networks.clone(),
+            proxies: config.smtp.proxies.clone(),
+            retry: retry_for_clients(queues.clone()),
             serving: serving.clone(),
             shares: Some(spool_shares(&cluster, &spool, &limits, queue.clone())),
             log: Some(log.clone()),
@@ -227,11 +231,11 @@ impl Node {
             turns: Turns::default(),
         };
         let traces = QueryAll::new(cluster.clone(), name, traces);
-        let queues = QueueHandler { queue: queue.clone(), copies: copies.clone() };
+
         let admin = Admin {
             node: name.clone(),
             loads: QueryAll::new(cluster.clone(), name, LoadHandler { queue: queue.clone() }),
-            queues: QueryAll::new(cluster.clone(), name, queues),
+            queues,
             trace: traces.clone(),
             portal: portal.clone(),
             own: Arc::new(own),

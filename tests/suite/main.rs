@@ -90,8 +90,10 @@ mod smtp {
     mod callout;
     mod dialogs;
     mod dns_lists;
+    mod etrn;
     mod filters;
     mod hostile;
+    mod load_balancer;
     mod milters;
     mod recipient_list;
     mod results;

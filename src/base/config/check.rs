@@ -108,7 +108,7 @@ fn node(section: &Section<'_>) -> Option<Node> {
 }
 
 fn smtp(section: &Section<'_>) -> Option<Smtp> {
-    section.only(&["listen", "exempt_networks", "certificates"]);
+    section.only(&["listen", "exempt_networks", "proxies", "certificates"]);
     let mut listen = section.texts("listen", socket_address);
     if listen.as_ref().is_some_and(Vec::is_empty) {
         section.problem("listen", "needs at least one address");
@@ -118,6 +118,7 @@ fn smtp(section: &Section<'_>) -> Option<Smtp> {
         listen = Some(vec![SocketAddr::from((Ipv4Addr::LOCALHOST, 25))]);
     }
     let exempt_networks = section.texts("exempt_networks", network).unwrap_or_default();
+    let proxies = section.texts("proxies", network).unwrap_or_default();
     let mut certificates = Vec::new();
     for section in section.sections("certificates") {
         section.only(&["cert", "key"]);
@@ -126,7 +127,7 @@ fn smtp(section: &Section<'_>) -> Option<Smtp> {
             certificates.push(Certificate { cert, key });
         }
     }
-    Some(Smtp { listen: listen?, exempt_networks, certificates })
+    Some(Smtp { listen: listen?, exempt_networks, proxies, certificates })
 }
 
 fn cluster(section: &Section<'_>) -> Cluster {
@@ -162,7 +163,10 @@ fn console(section: &Section<'_>) -> Option<Console> {
 }
 
 fn network(text: &str) -> Result<IpNet, String> {
-    text.parse().map_err(|_| "is not a network such as 192.0.2.0/24".to_owned())
+    let address = text.parse::<std::net::IpAddr>().map(IpNet::from);
+    address
+        .or_else(|_| text.parse())
+        .map_err(|_| "is not a network such as 192.0.2.0/24".to_owned())
 }
 
 fn delivery(section: &Section<'_>) -> Delivery {

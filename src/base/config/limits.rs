@@ -99,6 +99,16 @@ limits! {
     own_hops_max: usize = 4, 0..;
     /// Pause before the banner for new clients. One that sends something during it is disconnected.
     greet_pause: Duration = 2 * MILLISECOND, Duration::ZERO..;
+    /// Time for the PROXY header of a load balancer, as in Postfix.
+    proxy_header_timeout: Duration = 5 * SECOND, MILLISECOND..;
+    /// Connections of load balancers whose PROXY header has not arrived; more are greeted with 421.
+    /// They do not count as sessions yet.
+    proxy_connections_max: usize = 1024, 1..=1_000_000;
+    /// ETRN commands of one client per minute, with multiples as in `sessions_per_network_max`;
+    /// more are answered 458.
+    etrn_per_network_max: usize = 20, 0..;
+    /// Shortest time between two retries of a domain that ETRN causes. An earlier request waits.
+    etrn_interval: Duration = 30 * SECOND, MILLISECOND..;
     /// Time for one command line, from our last reply to its CRLF (RFC 5321 section 4.5.3.2.7).
     command_timeout: Duration = 5 * MINUTE, MILLISECOND..;
     /// Longest silence during DATA or BDAT, so that a dead client frees its session.

@@ -100,6 +100,8 @@ pub struct Smtp {
     pub listen: Vec<SocketAddr>,
     /// Client networks without limits of their own.
     pub exempt_networks: Vec<IpNet>,
+    /// Load balancers, whose connections must begin with a PROXY header.
+    pub proxies: Vec<IpNet>,
     /// Certificates. The first is the default; others are selected by the TLS server name.
     pub certificates: Vec<Certificate>,
 }

@@ -67,7 +67,7 @@ canned! {
     /// The reply to QUIT.
     BYE = "221 2.0.0 Bye";
     /// The reply to HELP.
-    HELP = "214 2.0.0 EHLO HELO MAIL RCPT DATA BDAT RSET NOOP QUIT STARTTLS VRFY; see RFC 5321";
+    HELP = "214 2.0.0 EHLO HELO MAIL RCPT DATA BDAT RSET NOOP QUIT STARTTLS VRFY ETRN";
     /// The reply to VRFY, which does not disclose recipients.
     VRFY = "252 2.0.0 Cannot verify the user, but will accept mail and attempt delivery";
 }
@@ -184,6 +184,28 @@ canned! {
     STOPPING = "421 4.3.2 Service is stopping, try again";
     /// The host is retired (RFC 7504).
     RETIRED = "521 5.3.2 This host no longer accepts mail";
+}
+
+// ETRN (RFC 1985 section 5.1).
+canned! {
+    /// The same whether or not mail is waiting.
+    ETRN_OK = "250 2.0.0 Ok, queuing started";
+    /// The client, or all clients together, have asked too often.
+    ETRN_BUSY = "458 4.7.0 Too many requests, try again later";
+    /// The domain belongs to no customer.
+    ETRN_FOREIGN = "459 4.7.1 This relay does not serve that domain";
+    /// The parameter is no domain.
+    ETRN_SYNTAX = "501 5.5.4 Syntax: ETRN domain";
+    /// ETRN after MAIL.
+    ETRN_IN_TRANSACTION = "503 5.5.1 No ETRN during a transaction";
+}
+
+// Load balancers. The reply reaches the client, whose mail must not bounce.
+canned! {
+    /// A connection from `smtp.proxies` has not begun with a valid header in time.
+    PROXY_MISSING = "421 4.3.5 A PROXY header is required from this address";
+    /// A header from another address.
+    PROXY_UNTRUSTED = "421 4.7.0 A PROXY header is not accepted from this address";
 }
 
 // Invalid texts.

@@ -5,6 +5,7 @@
 //! will not change: blanks before the address, tabs, missing or doubled angle brackets, a name
 //! before the address, and source routes of senders.
 
+use super::address::{DOMAIN_BYTES_MAX, domain_to_ascii};
 use super::canned::{self, Canned};
 use super::parameters::{MailParameters, RcptParameters};
 use super::{Address, AddressError, ReversePath};
@@ -31,6 +32,8 @@ pub enum Command {
     /// HELP, with or without a parameter.
     Help,
     Vrfy,
+    /// ETRN with a domain as lowercase A-label (RFC 1985).
+    Etrn(Box<str>),
     /// STARTTLS.
     StartTls,
     Quit,
@@ -112,6 +115,13 @@ pub fn parse(line: &[u8], utf8: bool) -> Result<Command, Canned> {
         Ok(Command::Noop)
     } else if is("VRFY") {
         Ok(Command::Vrfy)
+    } else if is("ETRN") {
+        // As in Postfix, the marks for subdomains and for names of queues are ignored.
+        let name = rest.trim_start_matches([' ', '@', '#']).trim_end_matches('.');
+        let domain = Some(name)
+            .filter(|name| name.len() <= DOMAIN_BYTES_MAX)
+            .and_then(|name| domain_to_ascii(name).ok());
+        domain.map(Command::Etrn).ok_or(canned::ETRN_SYNTAX)
     } else if is("HELP") {
         Ok(Command::Help)
     } else {
@@ -122,7 +132,7 @@ pub fn parse(line: &[u8], utf8: bool) -> Result<Command, Canned> {
 /// Commands that we do not support.
 fn other(verb: &str) -> Result<Command, Canned> {
     const UNSUPPORTED: &[&str] =
-        &["EXPN", "ETRN", "TURN", "ATRN", "AUTH", "XCLIENT", "XFORWARD", "SEND", "SOML", "SAML"];
+        &["EXPN", "TURN", "ATRN", "AUTH", "XCLIENT", "XFORWARD", "SEND", "SOML", "SAML"];
     const FOREIGN: &[&str] =
         &["GET", "POST", "HEAD", "PUT", "DELETE", "CONNECT", "OPTIONS", "PATCH", "TRACE", "PRI"];
     let is_in = |list: &[&str]| list.iter().any(|name| verb.eq_ignore_ascii_case(name));

@@ -50,6 +50,8 @@ pub fn kind(reply: Canned) -> RejectionKind {
     match reply {
         canned::TALKED_EARLY => rejected("early_talker", "CONNECT"),
         canned::FOREIGN => rejected("foreign_protocol", "CONNECT"),
+        canned::PROXY_MISSING | canned::PROXY_UNTRUSTED => rejected("proxy_header", "CONNECT"),
+        canned::ETRN_BUSY | canned::ETRN_FOREIGN => error("etrn"),
         canned::BUSY => rejected("busy", "CONNECT"),
         canned::STOPPING | canned::RETIRED => rejected("not_serving", "CONNECT"),
         canned::LITERAL | canned::SOURCE_ROUTE => rejected("relay_syntax", "RCPT"),

@@ -89,7 +89,8 @@ declare! {
     // Incoming mail.
     smtp_connections_total: counters(&["result"]),
         "SMTP connections by result: accepted, busy (no session free), network_busy (too many from \
-         one network), replaced (closed for a new client), early_talker";
+         one network), replaced (closed for a new client), early_talker, bad_proxy (a PROXY header \
+         is missing, invalid or not trusted)";
     smtp_sessions: gauge(), "Open SMTP sessions";
     smtp_replies_total: counters(&["code"]), "SMTP replies sent, by code";
     smtp_transaction_duration_seconds: histogram(TRANSACTION_SECONDS),

@@ -14,12 +14,12 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::Inbound;
 use super::counters::COUNTERS;
 use super::deadline::{Deadline, Interrupt};
 use super::intake::Intake;
 use super::message::Message;
 use super::wire::Wire;
+use super::{Inbound, proxy};
 use crate::base::smtp::canned::{self, Canned};
 use crate::base::smtp::command::Rcpt;
 use crate::base::smtp::{Recipient, Reply};
@@ -170,6 +170,7 @@ where
             }
             Err(Interrupt::Stop) => return self.close(canned::STOPPING),
             Ok(Ok(bytes)) if bytes > 0 => {
+                self.refuse_proxy_header()?;
                 COUNTERS.early_talker.inc();
                 return self.close(canned::TALKED_EARLY);
             }
@@ -178,7 +179,17 @@ where
         COUNTERS.accepted.inc();
         self.start_command_timeout();
         self.session.greet(&mut self.out);
-        Ok(())
+        self.read_command().await?;
+        self.refuse_proxy_header()
+    }
+
+    /// A load balancer that is not in `smtp.proxies` would make all clients look like itself.
+    fn refuse_proxy_header(&mut self) -> Result<(), End> {
+        if !proxy::is_header(&self.input) {
+            return Ok(());
+        }
+        COUNTERS.bad_proxy.inc();
+        self.close(canned::PROXY_UNTRUSTED)
     }
 
     /// Handle one command line of `bytes` bytes, CRLF included.
@@ -198,6 +209,12 @@ where
         }
         match step {
             SessionAction::Rcpt(rcpt) => self.rcpt(rcpt).await?,
+            SessionAction::Etrn(domain) => {
+                let (view, client) = (self.inbound.policy.view(), self.session.ip());
+                let result = self.inbound.etrn.request(&view, &domain, client);
+                let step = self.session.retried(result, &mut self.out);
+                self.check_end(&step)?;
+            }
             SessionAction::StartTls => self.start_tls().await?,
             SessionAction::Data(incoming) => self.data(incoming).await?,
             SessionAction::Chunk(chunk, incoming) => self.chunk(chunk, incoming).await?,

@@ -4,11 +4,13 @@
 mod conversation;
 mod counters;
 mod deadline;
+mod etrn;
 mod intake;
 mod listener;
 mod message;
 mod patience;
 mod pem;
+mod proxy;
 mod receive;
 mod recipient_limits;
 mod role_quota;
@@ -24,10 +26,11 @@ use std::time::{Duration, Instant};
 use ipnet::IpNet;
 use parking_lot::Mutex;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::Semaphore;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
+pub use etrn::Retry;
 pub use intake::{Draft, Full, Intake, NotStored};
 pub use listener::{inherit, listen};
 pub use pem::{Pem, PemError};
@@ -38,15 +41,17 @@ use crate::base::authentication::{Authenticator, Client};
 use crate::base::config::Limits;
 use crate::base::smtp::canned::{self, Canned};
 use crate::base::smtp::{Address, Recipient, RejectionKind, RejectionLog, Reply, rejections};
-use crate::base::system::gate::{Busy, Gate, Rules};
+use crate::base::system::gate::{Busy, Gate, Pass, Rules};
 use crate::base::telemetry::delivery_log::{DeliveryLog, Rejection};
 use crate::base::telemetry::metrics::METRICS;
 use crate::inbound::filter::{Filters, Link, Screening};
 use crate::inbound::policy::{Policy, SpoolShares};
 use crate::inbound::session::{ServerIdentity, Session};
 use counters::COUNTERS;
+use etrn::Etrn;
 use message::Filtered;
 use patience::PatientClients;
+use proxy::{Proxies, Start};
 use role_quota::RoleQuota;
 
 /// Called with each stored message, when its reply has been sent or waits for the client. It must
@@ -73,6 +78,10 @@ pub struct Parts<I: Intake> {
     pub tls: Option<Arc<TlsIdentity>>,
     /// Client networks without limits of their own, for which some sessions are reserved.
     pub unlimited_networks: Vec<IpNet>,
+    /// Load balancers, whose connections begin with a PROXY header.
+    pub proxies: Vec<IpNet>,
+    /// What ETRN does.
+    pub retry: Retry,
     /// Whether this host accepts mail.
     pub serving: Serving,
     /// Limits the share of the spool for each customer; `None` does not.
@@ -90,6 +99,8 @@ pub struct Inbound<I: Intake> {
     accepted: Accepted<<I::Draft as Draft>::Queued>,
     tls: Option<Arc<TlsIdentity>>,
     gate: Arc<Gate>,
+    proxies: Proxies,
+    etrn: Etrn,
     patient: PatientClients,
     serving: Serving,
     shares: Option<SpoolShares>,
@@ -108,6 +119,8 @@ impl<I: Intake> Inbound<I> {
         let rules = gate_rules(&parts.limits, parts.unlimited_networks);
         let gate = Gate::new(rules, Some(METRICS.smtp_sessions.clone()));
         Self {
+            proxies: Proxies::new(parts.proxies, &parts.limits),
+            etrn: Etrn::new(&parts.limits, parts.retry),
             server: Arc::new(ServerIdentity::new(&parts.hostname, parts.limits)),
             policy: parts.policy,
             authenticator: parts.authenticator,
@@ -208,6 +221,22 @@ impl<I: Intake> Inbound<I> {
         }
     }
 
+    /// A place for the session of a client, or the reply if there is none.
+    fn enter(&self, ip: IpAddr) -> Result<Pass, Canned> {
+        match self.serving.state() {
+            ServingState::Serving => {}
+            ServingState::Closed => return Err(canned::STOPPING),
+            ServingState::Retired => return Err(canned::RETIRED),
+        }
+        self.gate.enter(ip).map_err(|busy| {
+            match busy {
+                Busy::Everywhere => COUNTERS.busy.inc(),
+                Busy::Network => COUNTERS.network_busy.inc(),
+            }
+            canned::BUSY
+        })
+    }
+
     /// Reply to a client without a session, and close. One small write into an empty buffer never
     /// blocks.
     fn turn_away(&self, ip: IpAddr, stream: TcpStream, reply: Canned) {
@@ -304,6 +333,7 @@ fn is_about_one_client(error: &std::io::Error) -> bool {
     matches!(error.kind(), ConnectionAborted | ConnectionReset | Interrupted)
 }
 
+/// Start a session, or wait for the header of a load balancer first.
 fn admit<I: Intake>(
     inbound: &Arc<Inbound<I>>,
     stream: TcpStream,
@@ -312,27 +342,61 @@ fn admit<I: Intake>(
     sessions: &mut JoinSet<()>,
 ) {
     let ip = peer.ip().to_canonical();
-    match inbound.serving.state() {
-        ServingState::Serving => {}
-        ServingState::Closed => return inbound.turn_away(ip, stream, canned::STOPPING),
-        ServingState::Retired => return inbound.turn_away(ip, stream, canned::RETIRED),
+    if inbound.proxies.contains(ip) {
+        let Some(place) = inbound.proxies.place() else {
+            COUNTERS.busy.inc();
+            return inbound.turn_away(ip, stream, canned::BUSY);
+        };
+        sessions.spawn(serve_proxied(Arc::clone(inbound), stream, peer, place, stop.clone()));
+        return;
     }
-    match inbound.gate.enter(ip) {
+    match inbound.enter(ip) {
         Ok(pass) => {
-            let (inbound, stop) = (Arc::clone(inbound), stop.clone());
-            // It fails only if the connection is lost already.
-            let server = stream.local_addr().unwrap_or(SocketAddr::from(([0; 4], 0)));
-            let link = Link { client: peer, server, tls: None };
+            let (inbound, stop, link) = (Arc::clone(inbound), stop.clone(), link(&stream, peer));
             sessions.spawn(async move {
                 conversation::converse(&inbound, stream, link, &pass, &stop).await;
             });
         }
-        Err(busy) => {
-            match busy {
-                Busy::Everywhere => COUNTERS.busy.inc(),
-                Busy::Network => COUNTERS.network_busy.inc(),
-            }
-            inbound.turn_away(ip, stream, canned::BUSY);
-        }
+        Err(reply) => inbound.turn_away(ip, stream, reply),
     }
+}
+
+/// Serve the client that a load balancer names.
+async fn serve_proxied<I: Intake>(
+    inbound: Arc<Inbound<I>>,
+    mut stream: TcpStream,
+    peer: SocketAddr,
+    place: OwnedSemaphorePermit,
+    stop: CancellationToken,
+) {
+    let (own, patience) = (link(&stream, peer), inbound.limits().proxy_header_timeout);
+    let reading = tokio::time::timeout(patience, proxy::read(&mut stream, own));
+    let start = stop.run_until_cancelled(reading).await;
+    drop(place);
+    let (client, reply) = match start {
+        None | Some(Ok(Start::Closed)) => return,
+        Some(Ok(Start::Invalid) | Err(_)) => {
+            COUNTERS.bad_proxy.inc();
+            (peer, canned::PROXY_MISSING)
+        }
+        Some(Ok(Start::Header { link, has_more: true })) => {
+            COUNTERS.early_talker.inc();
+            (link.client, canned::TALKED_EARLY)
+        }
+        Some(Ok(Start::Header { link, has_more: false })) => {
+            match inbound.enter(link.client.ip().to_canonical()) {
+                Ok(pass) => {
+                    return conversation::converse(&inbound, stream, link, &pass, &stop).await;
+                }
+                Err(reply) => (link.client, reply),
+            }
+        }
+    };
+    inbound.turn_away(client.ip().to_canonical(), stream, reply);
+}
+
+fn link(stream: &TcpStream, client: SocketAddr) -> Link {
+    // It fails only if the connection is lost already.
+    let server = stream.local_addr().unwrap_or(SocketAddr::from(([0; 4], 0)));
+    Link { client, server, tls: None }
 }

@@ -155,7 +155,7 @@ fn ehlo(hostname: &str, limits: &Limits, starttls: bool) -> String {
     // LIMITS (RFC 9422) lets clients avoid rejections.
     format!(
         "250-{hostname}\r\n250-PIPELINING\r\n250-SIZE {size}\r\n250-8BITMIME\r\n250-SMTPUTF8\r\n\
-         250-ENHANCEDSTATUSCODES\r\n250-DSN\r\n250-CHUNKING\r\n{starttls}\
+         250-ENHANCEDSTATUSCODES\r\n250-DSN\r\n250-CHUNKING\r\n250-ETRN\r\n{starttls}\
          250 LIMITS RCPTMAX={recipients} MAILMAX={messages}\r\n",
         size = limits.message_bytes_max,
         recipients = limits.recipients_max,

@@ -51,6 +51,8 @@ pub enum SessionAction {
     Read,
     /// Check this recipient and call [`Session::decide`].
     Rcpt(Rcpt),
+    /// Retry the mail of this domain and call [`Session::retried`].
+    Etrn(Box<str>),
     /// Send the replies, do the TLS handshake, and call [`Session::secured`].
     StartTls,
     /// Send 354, read and store the text, and call [`Session::accepted`] or [`Session::reject`].
@@ -161,6 +163,7 @@ impl Session {
             Command::Noop => respond(canned::OK, out),
             Command::Help => respond(canned::HELP, out),
             Command::Vrfy => respond(canned::VRFY, out),
+            Command::Etrn(domain) => self.etrn(domain, out),
             Command::StartTls => self.start_tls(facts, out),
             Command::Quit => {
                 out.canned(canned::BYE);
@@ -348,6 +351,25 @@ impl Session {
         let transaction = self.transaction.take().ok_or(canned::NEED_RCPT)?;
         let transaction = *transaction;
         Ok(Box::new(Incoming { transaction, helo, ip: self.ip, protocol, tls, mx_name }))
+    }
+
+    /// ETRN is not allowed during a transaction (RFC 1985 section 5).
+    fn etrn(&mut self, domain: Box<str>, out: &mut Outbox) -> SessionAction {
+        if self.helo.is_none() {
+            return self.reject(canned::NEED_HELO, out);
+        }
+        if self.transaction.is_some() || self.chunking {
+            return self.reject(canned::ETRN_IN_TRANSACTION, out);
+        }
+        SessionAction::Etrn(domain)
+    }
+
+    /// Reply to [`SessionAction::Etrn`].
+    pub fn retried(&mut self, result: Result<(), Canned>, out: &mut Outbox) -> SessionAction {
+        match result {
+            Ok(()) => respond(canned::ETRN_OK, out),
+            Err(reply) => self.reject(reply, out),
+        }
     }
 
     fn start_tls(&mut self, facts: &Facts, out: &mut Outbox) -> SessionAction {

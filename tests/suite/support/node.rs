@@ -51,6 +51,8 @@ pub struct Setup {
     pub listen: Vec<SocketAddr>,
     /// Whether limits per client network apply to loopback clients.
     pub count_loopback: bool,
+    /// The networks of load balancers.
+    pub proxies: Vec<&'static str>,
     /// Whether routes to this machine are rejected, as in production.
     pub production_routes: bool,
     /// Whether domains must be verified, as in production. Most tests have no DNS for theirs.
@@ -118,7 +120,7 @@ impl Node {
         let mut text = format!(
             "[node]\nname = \"{name}\"\nhostname = \"{name}.relay.example\"\n\
              data_dir = \"{data}\"\n\
-             [smtp]\nlisten = [{listen}]\nexempt_networks = [{exempt}]\n\
+             [smtp]\nlisten = [{listen}]\nexempt_networks = [{exempt}]\nproxies = {proxies:?}\n\
              [admin]\nsocket = \"{socket}\"\n\
              [http]\nlisten = \"{http}\"\n\
              [console]\nlisten = \"{console}\"\n\
@@ -128,6 +130,7 @@ impl Node {
             name = self.name,
             loopback = !setup.production_routes,
             verify = setup.verify_domains,
+            proxies = setup.proxies,
             data = data.display(),
             listen = listen.join(", "),
             socket = self.socket().display(),

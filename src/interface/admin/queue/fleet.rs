@@ -1,5 +1,6 @@
 //! Answers calls about the queues of all hosts.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use mxfleet_cluster::Topic;
@@ -16,7 +17,8 @@ use super::{QueueCall, QueueChanged, Selection, audit, local, queue_id};
 use crate::delivery::queue::{DestinationView, EntryView, QueueSummary};
 use crate::delivery::worker::QueueManager;
 use crate::fleet::copies::Copies;
-use crate::fleet::peers::{NodeAnswer, QUERY_TIMEOUT, QueryHandler};
+use crate::fleet::peers::{NodeAnswer, QUERY_TIMEOUT, QueryAll, QueryHandler};
+use crate::inbound::connection::Retry;
 
 /// The time for a change of many messages. It goes on when nobody waits for it any more.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(55);
@@ -39,6 +41,16 @@ pub struct QueueQuery {
     call: QueueCall,
     /// Who made it, for the log.
     actor: String,
+}
+
+/// Answers ETRN as `mxfleet queue retry --domain` does. A host that misses it retries as usual.
+pub fn retry_for_clients(queues: QueryAll<QueueHandler>) -> Retry {
+    Arc::new(move |domain, client| {
+        let call = QueueCall::Retry(Selection { domain: Some(domain), ..Selection::default() });
+        let query = QueueQuery { call, actor: format!("ETRN from {client}") };
+        let mut answers = queues.ask(&query, QUERY_TIMEOUT).receiver;
+        Box::pin(async move { while answers.recv().await.is_some() {} })
+    })
 }
 
 /// The answer to another host.

@@ -17,7 +17,9 @@ use crate::base::smtp::Destination;
 use crate::spool::EntryId;
 
 pub(super) use fleet::queue_of_host;
-pub use fleet::{FromHosts, HostQueue, QueueAnswer, QueueHandler, QueueQuery, QueuesSummary};
+pub use fleet::{
+    FromHosts, HostQueue, QueueAnswer, QueueHandler, QueueQuery, QueuesSummary, retry_for_clients,
+};
 
 /// Messages in a list, if the call has no limit.
 const LIMIT: usize = 100;

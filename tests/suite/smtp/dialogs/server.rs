@@ -141,6 +141,8 @@ impl Server {
             accepted: Arc::new(move |message| sink.lock().push(message)),
             tls: setup.tls.then(|| Arc::new(certificate(dir.path()))),
             unlimited_networks: Vec::new(),
+            proxies: Vec::new(),
+            retry: Arc::new(|_, _| Box::pin(async {})),
             shares: None,
             log: None,
             serving: Serving::default(),

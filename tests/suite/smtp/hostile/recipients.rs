@@ -241,7 +241,7 @@ fn no_reply_reveals_which_recipients_exist() {
     assert!(answers[0].starts_with("252 "), "{answers:?}");
     for command in [
         "EXPN list",
-        "ETRN customer.test",
+        "ETRN other.test",
         "TURN",
         "XCLIENT ADDR=1.2.3.4",
         "XFORWARD NAME=x",

@@ -1,0 +1,80 @@
+//! ETRN (RFC 1985): a customer's server asks for the mail that waits for it.
+//!
+//! Anybody may ask, as in Postfix: the mail still follows its route, and the reply does not depend
+//! on the queue. A request for a domain that was just retried is postponed and not refused, so that
+//! a stranger cannot use up the customer's turn.
+
+use std::collections::HashMap;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures_util::future::BoxFuture;
+use mxfleet_cluster::State;
+use parking_lot::Mutex;
+
+use crate::base::config::Limits;
+use crate::base::smtp::canned::{self, Canned};
+use crate::base::system::quota::Quota;
+
+/// The period of `etrn_per_network_max`.
+const PERIOD: Duration = Duration::from_mins(1);
+/// Client networks that are tracked.
+const NETWORKS_MAX: usize = 10_000;
+/// Domains within `etrn_interval`. It limits the queries that a botnet can cause in the fleet.
+const DOMAINS_MAX: usize = 1000;
+
+/// Makes the mail of a domain due on all hosts, because the client with this address asked for it.
+pub type Retry = Arc<dyn Fn(String, IpAddr) -> BoxFuture<'static, ()> + Send + Sync>;
+
+/// The domains that were retried within `etrn_interval`, each with a client that has asked since.
+type Recent = Arc<Mutex<HashMap<String, Option<IpAddr>>>>;
+
+/// Answers ETRN within the limits for clients and domains.
+pub(super) struct Etrn {
+    clients: Mutex<Quota>,
+    recent: Recent,
+    interval: Duration,
+    retry: Retry,
+}
+
+impl Etrn {
+    pub(super) fn new(limits: &Limits, retry: Retry) -> Self {
+        let clients = Mutex::new(Quota::new(limits.etrn_per_network_max, PERIOD, NETWORKS_MAX));
+        Self { clients, recent: Arc::default(), interval: limits.etrn_interval, retry }
+    }
+
+    /// Begin to deliver the mail of a domain (lowercase A-label). `Err` is the reply otherwise.
+    pub(super) fn request(&self, view: &State, domain: &str, client: IpAddr) -> Result<(), Canned> {
+        if !self.clients.lock().take(client, Instant::now()) {
+            return Err(canned::ETRN_BUSY);
+        }
+        let name = &view.target_of(domain).ok_or(canned::ETRN_FOREIGN)?.name;
+        let mut recent = self.recent.lock();
+        if let Some(waiting) = recent.get_mut(name) {
+            *waiting = Some(client);
+        } else if recent.len() < DOMAINS_MAX {
+            recent.insert(name.clone(), Some(client));
+            let (recent, retry) = (Arc::clone(&self.recent), Arc::clone(&self.retry));
+            tokio::spawn(serve(name.clone(), recent, retry, self.interval));
+        } else {
+            return Err(canned::ETRN_BUSY);
+        }
+        Ok(())
+    }
+}
+
+/// Retry a domain once in each interval, as long as clients ask for it.
+async fn serve(domain: String, recent: Recent, retry: Retry, interval: Duration) {
+    let next = || {
+        let mut recent = recent.lock();
+        let client = recent.get_mut(&domain).and_then(Option::take);
+        if client.is_none() {
+            recent.remove(&domain);
+        }
+        client
+    };
+    while let Some(client) = next() {
+        tokio::join!(retry(domain.clone(), client), tokio::time::sleep(interval));
+    }
+}

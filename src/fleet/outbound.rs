@@ -1,7 +1,7 @@
 //! Finds the addresses that this host delivers mail from, and reports them to the fleet, which
 //! publishes them for customers.
 
-use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
 use mxfleet_cluster::{Cluster, Command, HostCommand};
@@ -11,6 +11,7 @@ use tokio_util::sync::CancellationToken;
 use crate::base::config::Config;
 use crate::base::system::clock::wall_ms;
 use crate::base::system::public_address::is_public;
+use crate::base::system::source_address::{routed_from, source_for};
 
 /// How often this host checks its addresses.
 const CHECK_EVERY: Duration = Duration::from_mins(1);
@@ -18,8 +19,7 @@ const CHECK_EVERY: Duration = Duration::from_mins(1);
 const RETRY_AFTER: Duration = Duration::from_secs(2);
 /// Distant addresses (of a root name server). The kernel chooses the source address of a connection
 /// to them; nothing is sent.
-const DISTANT: [(&str, &str); 2] =
-    [("0.0.0.0:0", "198.41.0.4:25"), ("[::]:0", "[2001:503:ba3e::2:30]:25")];
+const DISTANT: [&str; 2] = ["198.41.0.4:25", "[2001:503:ba3e::2:30]:25"];
 /// For the audit log.
 const ACTOR: &str = "node";
 
@@ -42,10 +42,27 @@ impl OutboundReporter {
     pub async fn run(self, stop: CancellationToken) {
         stop.run_until_cancelled(async {
             loop {
-                sleep(if self.report().await { CHECK_EVERY } else { RETRY_AFTER }).await;
+                let configured = self.configured();
+                let pause = if self.report().await { CHECK_EVERY } else { RETRY_AFTER };
+                let changed = async {
+                    while self.configured() == configured {
+                        sleep(RETRY_AFTER).await;
+                    }
+                };
+                tokio::select! {
+                    () = changed => {}
+                    () = sleep(pause) => {}
+                }
             }
         })
         .await;
+    }
+
+    /// The addresses that an operator has set. They replace those that the kernel would choose.
+    fn configured(&self) -> Vec<IpAddr> {
+        let state = self.cluster.view();
+        let host = self.cluster.node_id().and_then(|id| state.hosts().get(id));
+        host.map(|host| host.outbound.configured().to_vec()).unwrap_or_default()
     }
 
     /// Returns false if the fleet could not be reached.
@@ -54,12 +71,13 @@ impl OutboundReporter {
         let Some(host) = self.cluster.node_id().and_then(|id| state.hosts().get(id)) else {
             return false;
         };
-        let mut addresses = source_addresses();
+        let mut addresses = source_addresses(&self.cluster);
         if addresses.is_empty() && self.allow_loopback {
             addresses.push(Ipv4Addr::LOCALHOST.into());
         }
         // Without a network the addresses of before are still the best guess.
-        if addresses.is_empty() && !host.outbound.hostname.is_empty() {
+        let is_set = !host.outbound.configured().is_empty();
+        if addresses.is_empty() && !is_set && !host.outbound.hostname.is_empty() {
             return true;
         }
         if host.outbound.is_reported(&self.hostname, &addresses) {
@@ -78,12 +96,10 @@ impl OutboundReporter {
 }
 
 /// The public addresses that connections to distant servers come from. Behind NAT there are none.
-fn source_addresses() -> Vec<IpAddr> {
-    let source = |(from, to): (&str, &str)| {
-        let (from, to): (SocketAddr, SocketAddr) = (from.parse().ok()?, to.parse().ok()?);
-        let socket = UdpSocket::bind(from).ok()?;
-        socket.connect(to).ok()?;
-        Some(socket.local_addr().ok()?.ip()).filter(|ip| is_public(*ip))
+fn source_addresses(cluster: &Cluster) -> Vec<IpAddr> {
+    let source = |to: &str| {
+        let to = to.parse().ok()?;
+        routed_from(source_for(cluster, to), to).filter(|ip| is_public(*ip))
     };
     DISTANT.into_iter().filter_map(source).collect()
 }

@@ -143,6 +143,7 @@ impl Node {
         let client = Client::new(hostname.clone(), Arc::clone(&limits), &roots(config))?
             .with_certificate(tls.client_certificate())
             .with_resolver(dns.clone())
+            .with_source_addresses(cluster.clone())
             .with_store(store.clone())
             .with_loop_detector(router.clone());
         let delivery = Delivery::new(delivery::Parts {

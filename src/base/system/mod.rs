@@ -15,5 +15,6 @@ pub mod random;
 pub mod secret;
 #[cfg(test)]
 pub mod simulated;
+pub mod source_address;
 pub mod supervisor;
 pub mod text_file;

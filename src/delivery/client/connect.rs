@@ -17,6 +17,7 @@ use super::wire::Wire;
 use super::{Client, Hop};
 use crate::base::smtp::{Cause, Enhanced, Failure, Reply, Stage};
 use crate::base::system::clock;
+use crate::base::system::source_address::{connect, source_for};
 use crate::base::telemetry::metrics::METRICS;
 use crate::delivery::memory::Workarounds;
 
@@ -218,7 +219,8 @@ impl Client {
 
     async fn dial(&self, address: SocketAddr) -> Result<TcpStream, Failure> {
         let connecting = async {
-            let stream = TcpStream::connect(address).await?;
+            let from = self.sources.as_ref().and_then(|sources| source_for(&sources.0, address));
+            let stream = connect(from, address).await?;
             // Batches of commands and texts are written as a whole.
             stream.set_nodelay(true)?;
             Ok(stream)

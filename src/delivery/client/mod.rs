@@ -29,7 +29,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use mxfleet_cluster::{SmtpOptions, TlsPolicy};
+use mxfleet_cluster::{Cluster, SmtpOptions, TlsPolicy};
 use rustls::client::ResolvesClientCert;
 
 use crate::base::config::Limits;
@@ -106,6 +106,16 @@ pub trait LoopDetector: std::fmt::Debug + Send + Sync {
     fn detect(&self, address: SocketAddr, greeting: &str) -> bool;
 }
 
+/// Knows the address from which this host connects.
+#[derive(Clone)]
+struct Sources(Cluster);
+
+impl std::fmt::Debug for Sources {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Sources")
+    }
+}
+
 /// Connects to servers. Clones share what they learn about servers.
 #[derive(Debug, Clone)]
 pub struct Client {
@@ -118,6 +128,7 @@ pub struct Client {
     loops: Option<Arc<dyn LoopDetector>>,
     /// Finds the names of original clients.
     dns: Option<Dns>,
+    sources: Option<Sources>,
 }
 
 impl Client {
@@ -136,6 +147,7 @@ impl Client {
             certificate: None,
             loops: None,
             dns: None,
+            sources: None,
         })
     }
 
@@ -161,6 +173,12 @@ impl Client {
     #[must_use]
     pub fn with_resolver(self, dns: Dns) -> Self {
         Self { dns: Some(dns), ..self }
+    }
+
+    /// Connect from the outbound addresses that this host has in the fleet.
+    #[must_use]
+    pub fn with_source_addresses(self, cluster: Cluster) -> Self {
+        Self { sources: Some(Sources(cluster)), ..self }
     }
 
     /// What this client and its clones have learned about servers.

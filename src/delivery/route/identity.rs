@@ -1,7 +1,7 @@
 //! Recognizes the names and addresses of this host and the fleet, so that mail never loops.
 
 use std::collections::HashSet;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Instant;
 
 use mxfleet_cluster::{HostState, NameStatus, State};
@@ -9,6 +9,7 @@ use mxfleet_cluster::{HostState, NameStatus, State};
 use super::aliases::Aliases;
 use crate::base::smtp::GREETING;
 use crate::base::system::public_address::AllowedAddresses;
+use crate::base::system::source_address::routed_from;
 
 /// The names and addresses of this node.
 #[derive(Debug, Clone, Default)]
@@ -126,8 +127,7 @@ impl FleetIdentity<'_> {
 /// Whether this host has a route to an address. No packet is sent. Hosts without IPv6 have none to
 /// IPv6 addresses.
 pub(super) fn has_route(address: SocketAddr) -> bool {
-    let any = if address.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" };
-    UdpSocket::bind(any).and_then(|socket| socket.connect(address)).is_ok()
+    routed_from(None, address).is_some()
 }
 
 /// The addresses of this host's interfaces, from `/proc/net`.

@@ -29,6 +29,7 @@ use crate::base::config::Limits;
 use crate::base::resolver::Dns;
 use crate::base::smtp::{Address, Response};
 use crate::base::system::public_address::is_public;
+use crate::base::system::source_address::source_for;
 use crate::delivery::client::{Client, ClientError, Hop, Question, Roots};
 use crate::delivery::route::{RouteFailure, Router, proof_name, resolve};
 use crate::fleet::peers::{QUERY_TIMEOUT, QueryAll, QueryHandler};
@@ -105,6 +106,7 @@ impl Prober {
         let delivery_limits = Arc::new(parts.limits.clone());
         let hostname = || parts.hostname.to_owned();
         let delivery_client = Client::new(hostname(), delivery_limits, parts.roots)?
+            .with_source_addresses(parts.cluster.clone())
             .with_loop_detector(parts.router.clone());
         let limits = Limits {
             connect_timeout: parts.limits.connect_timeout.min(CONNECT_TIMEOUT),
@@ -114,6 +116,7 @@ impl Prober {
             ..parts.limits.clone()
         };
         let client = Client::new(hostname(), Arc::new(limits), parts.roots)?
+            .with_source_addresses(parts.cluster.clone())
             .with_loop_detector(parts.router.clone());
         Ok(Self {
             cluster: parts.cluster,
@@ -186,9 +189,10 @@ impl Prober {
                 let lines = self.client.transcript(&hop, &question, EXAMINATION).await;
                 lines.into_iter().map(Finding::from).collect()
             }
-            Tool::Ping => ping::ping(address).await,
+            Tool::Ping => ping::ping(source_for(&self.cluster, address), address).await,
             Tool::Traceroute => {
-                traceroute::trace(address, |ip| self.may_be_seen(ip, requester)).await
+                let from = source_for(&self.cluster, address);
+                traceroute::trace(from, address, |ip| self.may_be_seen(ip, requester)).await
             }
         };
         ServerReport { server, address: Some(address), findings }

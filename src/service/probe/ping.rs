@@ -8,11 +8,12 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
 
 use socket2::{Domain, Protocol, Socket, Type};
-use tokio::net::{TcpStream, UdpSocket};
+use tokio::net::UdpSocket;
 use tokio::time::timeout_at;
 
 use super::report::{Details, Finding, milliseconds};
 use crate::base::system::clock::micros;
+use crate::base::system::source_address::connect;
 use crate::delivery::client::Grade;
 
 /// Number of echo requests.
@@ -30,16 +31,16 @@ const REQUEST_V6: u8 = 128;
 const HEADER_BYTES: usize = 8;
 const PAYLOAD_BYTES: usize = 24;
 
-/// Run both measurements at the same time.
-pub(super) async fn ping(address: SocketAddr) -> Vec<Finding> {
-    let (echoes, port) = tokio::join!(echo(address.ip()), port(address));
+/// Run both measurements at the same time. `from`: the source address of deliveries.
+pub(super) async fn ping(from: Option<IpAddr>, address: SocketAddr) -> Vec<Finding> {
+    let (echoes, port) = tokio::join!(echo(from, address.ip()), port(from, address));
     vec![echoes, port]
 }
 
 /// Measure the time to connect.
-pub(super) async fn port(address: SocketAddr) -> Finding {
+pub(super) async fn port(from: Option<IpAddr>, address: SocketAddr) -> Finding {
     let begun = Instant::now();
-    let connected = tokio::time::timeout(CONNECT, TcpStream::connect(address)).await;
+    let connected = tokio::time::timeout(CONNECT, connect(from, address)).await;
     let took_us = micros(begun.elapsed());
     match connected {
         Ok(Ok(_)) => {
@@ -56,9 +57,9 @@ pub(super) async fn port(address: SocketAddr) -> Finding {
     }
 }
 
-async fn echo(ip: IpAddr) -> Finding {
+async fn echo(from: Option<IpAddr>, ip: IpAddr) -> Finding {
     let ip = ip.to_canonical();
-    let times = match open(ip) {
+    let times = match open(from, ip) {
         Ok(socket) => exchange(&socket, ip).await,
         Err(error) => {
             let nothing =
@@ -92,12 +93,15 @@ fn judge(times_us: &[u64]) -> Finding {
     Finding::new(details, Some(grade), &text)
 }
 
-fn open(ip: IpAddr) -> io::Result<UdpSocket> {
+fn open(from: Option<IpAddr>, ip: IpAddr) -> io::Result<UdpSocket> {
     let (domain, protocol) = match ip {
         IpAddr::V4(_) => (Domain::IPV4, Protocol::ICMPV4),
         IpAddr::V6(_) => (Domain::IPV6, Protocol::ICMPV6),
     };
     let socket = Socket::new(domain, Type::DGRAM.nonblocking(), Some(protocol))?;
+    if let Some(from) = from {
+        socket.bind(&SocketAddr::new(from, 0).into())?;
+    }
     // Only replies from this address are received.
     socket.connect(&SocketAddr::new(ip, 0).into())?;
     UdpSocket::from_std(socket.into())

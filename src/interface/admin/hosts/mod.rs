@@ -42,8 +42,8 @@ pub enum HostCall {
     /// Set the addresses or the failure zone of a host
     #[command(after_help = "Example: mxfleet host set mx1 --address 192.0.2.1 \
         --address 2001:db8::1\n\n\
-        A host detects its outbound public addresses automatically. Set `--outbound` only if the \
-        host is behind NAT.")]
+        A host detects its outbound public addresses automatically. Set `--outbound` if the host \
+        is behind NAT, or to choose one of its own addresses as the source of its connections.")]
     Set {
         /// Name of the host
         name: String,
@@ -52,7 +52,8 @@ pub enum HostCall {
         #[arg(required_unless_present_any = ["outbound", "zone"])]
         #[serde(default)]
         addresses: Vec<IpAddr>,
-        /// Address that customers' servers see, if it is not one of --address; may be repeated
+        /// Address that customers' servers see; may be repeated. If it is an address of the
+        /// machine, outgoing mail comes from it
         #[arg(long, value_name = "ADDRESS")]
         #[serde(default)]
         outbound: Vec<IpAddr>,

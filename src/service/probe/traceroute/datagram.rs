@@ -19,6 +19,8 @@ use tokio::io::Interest;
 use tokio::net::UdpSocket;
 use tokio::time::timeout;
 
+use crate::base::system::source_address::any;
+
 /// The first port, which is usually closed. Each hop has its own port, as in other traceroutes.
 const PORT: u16 = 33_433;
 const PAYLOAD: [u8; 32] = [0; 32];
@@ -37,11 +39,12 @@ pub(super) enum HopResult {
 /// Send a datagram to `to` with this hop limit. Returns who replied, the meaning, and the time;
 /// `None` after a timeout.
 pub(super) async fn send(
+    from: Option<IpAddr>,
     to: IpAddr,
     hops: u8,
     within: Duration,
 ) -> io::Result<Option<(IpAddr, HopResult, Duration)>> {
-    let socket = open(to, hops)?;
+    let socket = open(from, to, hops)?;
     let sent = Instant::now();
     socket.send(&PAYLOAD).await?;
     let answer = async {
@@ -58,12 +61,8 @@ pub(super) async fn send(
     timeout(within, answer).await.ok().transpose()
 }
 
-fn open(to: IpAddr, hops: u8) -> io::Result<UdpSocket> {
-    let any: IpAddr = match to {
-        IpAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
-        IpAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
-    };
-    let socket = std::net::UdpSocket::bind((any, 0))?;
+fn open(from: Option<IpAddr>, to: IpAddr, hops: u8) -> io::Result<UdpSocket> {
+    let socket = std::net::UdpSocket::bind((from.unwrap_or(any(to)), 0))?;
     socket.set_nonblocking(true)?;
     match to {
         IpAddr::V4(_) => {
@@ -169,7 +168,7 @@ mod tests {
     async fn this_host_is_its_own_destination() {
         for ip in ["127.0.0.1", "::1"] {
             let ip: IpAddr = ip.parse().unwrap();
-            let reply = send(ip, 9, Duration::from_secs(5)).await.unwrap().unwrap();
+            let reply = send(None, ip, 9, Duration::from_secs(5)).await.unwrap().unwrap();
             assert_eq!((reply.0, reply.1), (ip, HopResult::Reached));
         }
     }

@@ -33,8 +33,12 @@ struct Hop {
 
 /// The path to a server, and whether its SMTP port is open. Routers that are not `shown` appear
 /// without their address.
-pub(super) async fn trace(address: SocketAddr, shown: impl Fn(IpAddr) -> bool) -> Vec<Finding> {
-    let (hops, port) = tokio::join!(hops(address.ip().to_canonical()), port(address));
+pub(super) async fn trace(
+    from: Option<IpAddr>,
+    address: SocketAddr,
+    shown: impl Fn(IpAddr) -> bool,
+) -> Vec<Finding> {
+    let (hops, port) = tokio::join!(hops(from, address.ip().to_canonical()), port(from, address));
     let mut findings = match hops {
         Ok(hops) => report(&hops, shown),
         Err(error) => {
@@ -47,12 +51,12 @@ pub(super) async fn trace(address: SocketAddr, shown: impl Fn(IpAddr) -> bool) -
     findings
 }
 
-async fn hops(to: IpAddr) -> io::Result<Vec<Hop>> {
+async fn hops(from: Option<IpAddr>, to: IpAddr) -> io::Result<Vec<Hop>> {
     let mut hops = Vec::new();
     for first in (1..=HOPS_MAX).step_by(usize::from(WAVE)) {
         let mut wave = JoinSet::new();
         for number in first..first + WAVE {
-            wave.spawn(async move { (number, hop(to, number).await) });
+            wave.spawn(async move { (number, hop(from, to, number).await) });
         }
         let mut found = mxfleet_cluster::results_of(wave).await;
         found.sort_by_key(|(number, _)| *number);
@@ -72,9 +76,9 @@ async fn hops(to: IpAddr) -> io::Result<Vec<Hop>> {
     Ok(hops)
 }
 
-async fn hop(to: IpAddr, number: u8) -> io::Result<Hop> {
+async fn hop(from: Option<IpAddr>, to: IpAddr, number: u8) -> io::Result<Hop> {
     for _ in 0..TRIES {
-        if let Some(reply) = datagram::send(to, number, WAIT).await? {
+        if let Some(reply) = datagram::send(from, to, number, WAIT).await? {
             return Ok(Hop { number, reply: Some(reply) });
         }
     }

@@ -144,6 +144,7 @@ impl Node {
             .with_certificate(tls.client_certificate())
             .with_resolver(dns.clone())
             .with_source_addresses(cluster.clone())
+            .with_login(config.smarthost.clone())
             .with_store(store.clone())
             .with_loop_detector(router.clone());
         let delivery = Delivery::new(delivery::Parts {

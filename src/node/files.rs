@@ -10,6 +10,7 @@ use crate::service::mx;
 
 use super::build::acme_account_file;
 use super::reload::certificate_files;
+use crate::delivery::client::read_password;
 
 /// The problems of all certificates and of the key for DNS updates. Files with secrets must not be
 /// readable by others.
@@ -19,6 +20,10 @@ pub fn problems(config: &Config) -> Vec<String> {
     let mut problems: Vec<String> =
         faults.map(|fault| format!("smtp.certificates: {fault}")).collect();
     problems.extend(key_problem(config));
+    problems.extend(config.smarthost.as_ref().and_then(|login| {
+        let fault = read_password(&login.password_file).err()?;
+        Some(format!("smarthost.password_file: {}: {fault}", login.password_file.display()))
+    }));
     let exposed = secret_files(config).into_iter().filter_map(|path| {
         // A missing file was reported above, or is not needed yet.
         let why = exposed(&std::fs::metadata(&path).ok()?)?;
@@ -40,6 +45,7 @@ fn secret_files(config: &Config) -> Vec<PathBuf> {
     let named = [&config.tsig_key_file, &config.service.webhook_url_file];
     let mut files: Vec<PathBuf> = named.into_iter().flatten().cloned().collect();
     files.extend(config.smtp.certificates.iter().map(|certificate| certificate.key.clone()));
+    files.extend(config.smarthost.iter().map(|login| login.password_file.clone()));
     files.push(acme_account_file(config));
     files.extend(mxfleet_cluster::secret_files(&config.node.data_dir.join("cluster")));
     files

@@ -30,6 +30,7 @@ mod delivery {
     mod misbehaving_servers;
     mod mx_routes;
     mod original_client;
+    mod outgoing;
     mod ownership;
     mod real_servers;
     mod return_paths;

@@ -7,7 +7,8 @@ use ipnet::IpNet;
 
 use super::read::{Problem, Section, Source};
 use super::{
-    Certificate, Cluster, Config, Console, Delivery, Limits, Log, LogFormat, Node, Service, Smtp,
+    Certificate, Cluster, Config, Console, Delivery, Limits, Log, LogFormat, Node, Service,
+    SmarthostLogin, Smtp,
 };
 use crate::base::smtp::address::domain_to_ascii;
 
@@ -27,8 +28,19 @@ pub fn check(text: &str) -> Result<Config, Vec<Problem>> {
 fn read(source: &Source<'_>) -> Option<Config> {
     let root = source.root();
     root.only(&[
-        "node", "smtp", "admin", "cluster", "http", "console", "metrics", "dns", "delivery",
-        "service", "log", "limits",
+        "node",
+        "smtp",
+        "admin",
+        "cluster",
+        "http",
+        "console",
+        "metrics",
+        "dns",
+        "delivery",
+        "smarthost",
+        "service",
+        "log",
+        "limits",
     ]);
     let limits = Limits::read(&root.section("limits"));
     let smtp = smtp(&root.section("smtp"));
@@ -41,6 +53,7 @@ fn read(source: &Source<'_>) -> Option<Config> {
     dns.only(&["servers", "tsig_key_file", "acme_ca_file"]);
     let dns_servers = dns.texts("servers", name_server).unwrap_or_default();
     let delivery = delivery(&root.section("delivery"));
+    let smarthost = smarthost(&root.section("smarthost"));
     let service = service(&root.section("service"));
     let log = log(&root.section("log"));
     let node = node(&root.section("node"));
@@ -74,6 +87,7 @@ fn read(source: &Source<'_>) -> Option<Config> {
         tsig_key_file: dns.text("tsig_key_file", path),
         acme_ca_file: dns.text("acme_ca_file", path),
         delivery,
+        smarthost,
         service,
         log,
         limits,
@@ -188,6 +202,28 @@ fn delivery(section: &Section<'_>) -> Delivery {
         mx_port,
         ca_file: section.text("ca_file", path),
     }
+}
+
+fn smarthost(section: &Section<'_>) -> Option<SmarthostLogin> {
+    let options = ["server", "user", "password_file"];
+    section.only(&options);
+    if !options.iter().any(|option| section.has(option)) {
+        return None;
+    }
+    // It may be copied from the setting, with its port. Only the name is in the certificate.
+    let server = section.required("server", |text| match text.parse() {
+        Ok(mxfleet_cluster::Route::Servers(mut servers)) if servers.len() == 1 => {
+            Ok(servers.remove(0).host)
+        }
+        _ => Err("is not a host name such as smtp.provider.example".to_owned()),
+    });
+    let user =
+        section.required("user", |text| match text.is_empty() || text.contains(char::is_control) {
+            true => Err("must be the name of an account".to_owned()),
+            false => Ok(text.to_owned()),
+        });
+    let password_file = section.required("password_file", path);
+    Some(SmarthostLogin { server: server?, user: user?, password_file: password_file? })
 }
 
 fn service(section: &Section<'_>) -> Service {

@@ -44,6 +44,8 @@ pub struct Config {
     pub acme_ca_file: Option<PathBuf>,
     /// Delivering mail.
     pub delivery: Delivery,
+    /// The account at the server of the setting `delivery.smarthost`.
+    pub smarthost: Option<SmarthostLogin>,
     /// Alerts to the operators.
     pub service: Service,
     pub log: Log,
@@ -91,6 +93,17 @@ pub struct Service {
     pub webhook_url_file: Option<PathBuf>,
     /// Root certificates for that URL; `None` means the system's.
     pub webhook_ca_file: Option<PathBuf>,
+}
+
+/// An account at a smarthost.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SmarthostLogin {
+    /// The only server that gets the password: its name in lower case, or its IP address.
+    pub server: String,
+    /// The name of the account.
+    pub user: String,
+    /// A file with the password, which is a secret and so not in the configuration itself.
+    pub password_file: PathBuf,
 }
 
 /// Receiving mail.

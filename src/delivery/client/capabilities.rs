@@ -21,6 +21,9 @@ pub(crate) struct Capabilities {
     pub(crate) dsn: bool,
     /// RFC 2034.
     pub(crate) enhanced_status_codes: bool,
+    /// RFC 4954, with the mechanisms that we know.
+    pub(crate) auth_plain: bool,
+    pub(crate) auth_login: bool,
     /// The attributes of XCLIENT, a Postfix extension.
     pub(crate) xclient: Option<String>,
     /// RFC 9422, RCPTMAX: recipients in one transaction.
@@ -46,6 +49,12 @@ impl Capabilities {
                 "SMTPUTF8" => found.smtputf8 = true,
                 "STARTTLS" => found.starttls = true,
                 "DSN" => found.dsn = true,
+                "AUTH" => {
+                    for mechanism in words {
+                        found.auth_plain |= mechanism.eq_ignore_ascii_case("PLAIN");
+                        found.auth_login |= mechanism.eq_ignore_ascii_case("LOGIN");
+                    }
+                }
                 "XCLIENT" => found.xclient = Some(words.collect::<Vec<_>>().join(" ")),
                 "ENHANCEDSTATUSCODES" => found.enhanced_status_codes = true,
                 "LIMITS" => words.for_each(|limit| found.add_limit(limit)),
@@ -107,6 +116,7 @@ mod tests {
             "ENHANCEDSTATUSCODES",
             "LIMITS RCPTMAX=7 MAILMAX=x FOO=1 rcptmax",
             "X-EXPERIMENT",
+            "AUTH CRAM-MD5 login",
             "XCLIENT ADDR HELO",
             "",
         ]);
@@ -120,6 +130,8 @@ mod tests {
                 starttls: true,
                 dsn: true,
                 enhanced_status_codes: true,
+                auth_plain: false,
+                auth_login: true,
                 xclient: Some("ADDR HELO".to_owned()),
                 recipients_max: Some(7),
                 transactions_max: None,

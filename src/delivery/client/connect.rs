@@ -1,4 +1,4 @@
-//! Opens a connection: TCP, banner, EHLO, STARTTLS.
+//! Opens a connection: TCP, banner, EHLO, STARTTLS, and AUTH at a smarthost.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -145,7 +145,7 @@ impl Client {
                     } else {
                         // Next time, begin with the best version again.
                         self.memory.forget_workarounds(&hop.key());
-                        return Err(tls_required(Enhanced(4, 7, 5), &why));
+                        return Err(tls_required(hop, Enhanced(4, 7, 5), &why));
                     }
                     no_tls = Some(why);
                 }
@@ -161,15 +161,8 @@ impl Client {
         client: Option<IpAddr>,
         observer: Observer<'_>,
     ) -> Result<Opened, OpenError> {
-        let stream = self.dial(hop.address).await?;
-        observer(Progress::Connected);
-        let mut wire = Wire::new(Socket::Plain(stream), &self.limits);
+        let mut wire = self.begin(hop, client, observer).await?;
         wire.has_late_replies = workarounds.waits;
-        if hop.smtp.proxy_protocol {
-            let header = proxy_header(client, hop.address);
-            let sent = wire.write(&header[..], self.limits.reply_timeout).await;
-            sent.map_err(|error| error.at(Stage::Connect))?;
-        }
         let banner = self.read(&mut wire, Stage::Banner, observer).await?;
         if !banner.is_positive() {
             return Err(OpenError::Final(Failure::reply(Stage::Banner, banner)));
@@ -189,7 +182,8 @@ impl Client {
         let mut capabilities = self.greet(&mut wire, &self.hostname, without, observer).await?;
         observer(Progress::Extensions(&capabilities));
         let must = hop.tls != TlsPolicy::Opportunistic;
-        if capabilities.starttls && (must || !without.contains(StartTls)) {
+        let is_plain = !hop.has_implicit_tls();
+        if is_plain && capabilities.starttls && (must || !without.contains(StartTls)) {
             wire = self.start_tls(wire, hop, workarounds.old_tls, observer).await.inspect_err(
                 |_| {
                     METRICS
@@ -209,12 +203,38 @@ impl Client {
                 }
                 error @ OpenError::Tls(_) => error,
             })?;
-        } else if must {
-            let failure = tls_required(Enhanced(4, 7, 4), "the server does not offer STARTTLS");
+        } else if is_plain && must {
+            let failure =
+                tls_required(hop, Enhanced(4, 7, 4), "the server does not offer STARTTLS");
             return Err(OpenError::Final(failure));
         }
+        self.log_in(&mut wire, hop, &capabilities).await?;
         let capabilities = capabilities.without(without);
         Ok(Opened { wire, capabilities, workarounds, is_trial: false, no_tls: None })
+    }
+
+    /// Connect, and do what comes before the banner.
+    async fn begin(
+        &self,
+        hop: &Hop,
+        client: Option<IpAddr>,
+        observer: Observer<'_>,
+    ) -> Result<Wire, Failure> {
+        let stream = self.dial(hop.address).await?;
+        observer(Progress::Connected);
+        let mut wire = Wire::new(Socket::Plain(stream), &self.limits);
+        if hop.smtp.proxy_protocol {
+            let header = proxy_header(client, hop.address);
+            let sent = wire.write(&header[..], self.limits.reply_timeout).await;
+            sent.map_err(|error| error.at(Stage::Connect))?;
+        }
+        if !hop.has_implicit_tls() {
+            return Ok(wire);
+        }
+        // This port has no plaintext to fall back to.
+        self.secure(wire, hop, false)
+            .await
+            .map_err(|fault| tls_required(hop, Enhanced(4, 7, 5), &fault.why))
     }
 
     async fn dial(&self, address: SocketAddr) -> Result<TcpStream, Failure> {
@@ -345,7 +365,8 @@ impl Client {
 
 /// The domain requires TLS, so the message waits. RFC 3463 section 3.8: 4.7.4 is an unsupported
 /// feature, 4.7.5 a cryptographic failure.
-fn tls_required(enhanced: Enhanced, why: &str) -> Failure {
-    let text = format!("TLS is required for this domain: {why}");
+fn tls_required(hop: &Hop, enhanced: Enhanced, why: &str) -> Failure {
+    let what = if hop.is_smarthost { "the smarthost" } else { "this domain" };
+    let text = format!("TLS is required for {what}: {why}");
     Failure::new(Stage::StartTls, Cause::Tls, enhanced, text)
 }

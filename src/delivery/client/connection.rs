@@ -6,6 +6,8 @@ mod retry;
 #[cfg(test)]
 mod tests;
 
+use mxfleet_cluster::TlsPolicy;
+
 use std::sync::Arc;
 
 use super::capabilities::Capabilities;
@@ -54,6 +56,8 @@ impl Client {
     /// Connect to a hop. An `Err` is the failure of every recipient of the message.
     pub async fn connect(&self, hop: &Hop) -> Result<Connection, Failure> {
         self.memory.recall().await;
+        let verified = self.login_for(hop).map(|_| Hop { tls: TlsPolicy::Require, ..hop.clone() });
+        let hop = verified.as_ref().unwrap_or(hop);
         // In a box: this future is large, and most messages are sent over an open connection.
         let opening = Box::pin(self.open_any(hop, self.known_workarounds(hop), None, IGNORE));
         let connection = Connection::new(self.clone(), hop.clone(), opening.await?);

@@ -11,6 +11,7 @@ mod connection;
 mod dialog;
 mod examine;
 mod introduce;
+mod login;
 mod socket;
 mod tls;
 mod transcript;
@@ -32,7 +33,7 @@ use futures_util::future::BoxFuture;
 use mxfleet_cluster::{Cluster, SmtpOptions, TlsPolicy};
 use rustls::client::ResolvesClientCert;
 
-use crate::base::config::Limits;
+use crate::base::config::{Limits, SmarthostLogin};
 use crate::base::resolver::Dns;
 use crate::base::smtp::Envelope;
 
@@ -42,6 +43,7 @@ use crate::base::telemetry::metrics::METRICS;
 use crate::delivery::memory::{ServerMemory, ServerName, Workarounds};
 pub use connection::Connection;
 pub use examine::{DialogStep, Finding, Grade, Question};
+pub use login::read_password;
 pub(crate) use tls::verified;
 pub use transcript::{Speaker, TranscriptLine};
 
@@ -61,9 +63,19 @@ pub struct Hop {
     /// from clients is rewritten at RCPT. This is for generated mail, and for mail that was queued
     /// before its domain became an alias.
     pub alias_of: Option<Arc<str>>,
+    /// It comes from the setting `delivery.smarthost`, and not from a domain.
+    pub is_smarthost: bool,
 }
 
+/// The port of submission with implicit TLS (RFC 8314 section 3.3).
+const SUBMISSIONS_PORT: u16 = 465;
+
 impl Hop {
+    /// Whether the connection begins with the TLS handshake.
+    fn has_implicit_tls(&self) -> bool {
+        self.is_smarthost && self.address.port() == SUBMISSIONS_PORT
+    }
+
     fn key(&self) -> ServerName {
         (self.name.clone(), self.address)
     }
@@ -129,6 +141,7 @@ pub struct Client {
     /// Finds the names of original clients.
     dns: Option<Dns>,
     sources: Option<Sources>,
+    login: Option<Arc<SmarthostLogin>>,
 }
 
 impl Client {
@@ -148,6 +161,7 @@ impl Client {
             loops: None,
             dns: None,
             sources: None,
+            login: None,
         })
     }
 
@@ -179,6 +193,12 @@ impl Client {
     #[must_use]
     pub fn with_source_addresses(self, cluster: Cluster) -> Self {
         Self { sources: Some(Sources(cluster)), ..self }
+    }
+
+    /// Log in at the smarthost, if it is the server of this login.
+    #[must_use]
+    pub fn with_login(self, login: Option<SmarthostLogin>) -> Self {
+        Self { login: login.map(Arc::new), ..self }
     }
 
     /// What this client and its clones have learned about servers.

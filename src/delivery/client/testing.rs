@@ -156,6 +156,7 @@ impl Server {
             server: self.address,
             tls,
             smtp,
+            is_smarthost: false,
         }
     }
 

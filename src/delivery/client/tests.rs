@@ -116,7 +116,15 @@ async fn an_unreachable_server_fails_at_connect() {
     let address = listener.local_addr().unwrap();
     drop(listener);
     let (name, smtp) = ("mx.example.test".to_owned(), SmtpOptions::default());
-    let hop = Hop { name, address, server: address, tls: Opportunistic, smtp, alias_of: None };
+    let hop = Hop {
+        name,
+        address,
+        server: address,
+        tls: Opportunistic,
+        smtp,
+        alias_of: None,
+        is_smarthost: false,
+    };
     assert_eq!(
         short(&[Response::Failed(client().connect(&hop).await.unwrap_err())]),
         ["connect broken"]

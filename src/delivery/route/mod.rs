@@ -25,7 +25,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use mxfleet_cluster::{Cluster, Domain, Route, Server, SmtpOptions, State, TlsPolicy};
+use mxfleet_cluster::{Cluster, Domain, Route, Server, SmtpOptions, State, TlsPolicy, settings};
 use tokio::task::JoinSet;
 
 use crate::base::config::Limits;
@@ -35,7 +35,7 @@ use crate::base::system::random::random_u64;
 use crate::delivery::client::{Hop, LoopDetector};
 
 pub use aliases::Aliases;
-pub use change::{RouteInUse, is_unchanged};
+pub use change::{RouteInUse, has_same_smarthost, is_unchanged};
 pub use identity::{FleetIdentity, HostIdentity, interface_addresses};
 pub use ownership::{Ownership, ownership_record, proof_name};
 use plan::{Exchanger, Located, PlanBounds, Target};
@@ -235,11 +235,17 @@ impl Router {
         }
     }
 
-    /// The servers that any sender would use.
+    /// The smarthost if there is one, or else the servers that any sender would use.
     async fn by_dns(&self, domain: &str, fleet: &State) -> Result<Vec<Hop>, RouteFailure> {
-        let targets = self.by_mx(domain, self.mx_port, fleet).await?;
+        let smarthost = fleet.settings().get(settings::delivery::SMARTHOST);
+        let targets = match &smarthost {
+            Some(Route::Servers(servers)) => self.fixed("the smarthost", servers, fleet).await?,
+            // The setting accepts no other route.
+            Some(_) | None => self.by_mx(domain, self.mx_port, fleet).await?,
+        };
         let (tls, smtp) = (TlsPolicy::Opportunistic, SmtpOptions::default());
-        Ok(targets.into_iter().map(|target| hop(target, &tls, smtp)).collect())
+        let hop = |target| Hop { is_smarthost: smarthost.is_some(), ..hop(target, &tls, smtp) };
+        Ok(targets.into_iter().map(hop).collect())
     }
 
     /// All servers of a customer's domain in order, including those without an address.
@@ -418,5 +424,6 @@ fn hop(target: Target, tls: &TlsPolicy, smtp: SmtpOptions) -> Hop {
         tls: tls.clone(),
         smtp,
         alias_of: None,
+        is_smarthost: false,
     }
 }

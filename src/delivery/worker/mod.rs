@@ -50,7 +50,7 @@ use crate::base::telemetry::metrics::METRICS;
 use crate::delivery::attempt::ReturnPaths;
 use crate::delivery::client::Client;
 use crate::delivery::memory::ServerMemory;
-use crate::delivery::route::{Router, is_unchanged};
+use crate::delivery::route::{Router, has_same_smarthost, is_unchanged};
 use crate::delivery::schedule::{Arrival, Bounds, Due, Limit, Permit, Recipients, Schedule};
 use crate::spool::{EntryId, Message, Queued, ReadError, Spool};
 
@@ -295,6 +295,10 @@ impl Engine {
     fn retry_rerouted(self: &Arc<Self>, known: &State) -> Arc<State> {
         let view = self.parts.cluster.view();
         let is_rerouted = |destination: &Destination| {
+            if matches!(destination, Destination::Generated(_)) && !has_same_smarthost(known, &view)
+            {
+                return true;
+            }
             let domain = destination.domain();
             // Mail of a new domain has just arrived, and nothing has delayed it.
             known.row_of_queue(domain).is_some() && !is_unchanged(domain, known, &view)

@@ -179,6 +179,7 @@ impl Prober {
             tls: look.tls.clone(),
             smtp,
             alias_of: None,
+            is_smarthost: false,
         };
         let is_postmaster = look.request.local_part.is_none();
         let judge = |response: &Response| judge::judge(response, is_postmaster);

@@ -98,6 +98,7 @@ impl Prober {
                     tls: tls.clone(),
                     smtp,
                     alias_of: None,
+                    is_smarthost: false,
                 };
                 let (reply, obstacle) = self.offer(&hop, &envelope, &text).await;
                 result = TestResult { server: Some(hop.relay()), reply, obstacle, ..result };

@@ -1,11 +1,11 @@
 //! A real Postfix as a customer's server, with its own folders and port.
 
 use std::net::SocketAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use super::filters::{Filters, spf_service};
 use super::maildir::Maildir;
-use super::process::{attempt, output};
+use super::process::{attempt, attempt_with, output};
 use super::{await_listening, free_address, scratch};
 
 /// A running Postfix, stopped on drop.
@@ -68,7 +68,39 @@ impl Postfix {
         Self::run(folder, address, domain, users, (&more, &services), Some(filters))
     }
 
-    /// The same, with more lines of `main.cf`.
+    /// A smarthost that accepts mail for `domain` only after a login over TLS with this mechanism
+    /// of Cyrus SASL. On port 465 it has implicit TLS.
+    pub fn smarthost(
+        address: SocketAddr,
+        domain: &str,
+        (cert, key): &(PathBuf, PathBuf),
+        mechanism: &str,
+        (user, password): (&str, &str),
+    ) -> Self {
+        let folder = scratch();
+        let (path, (user, realm)) = (folder.path().display(), user.split_once('@').unwrap());
+        let users = format!("{path}/sasldb");
+        let words = ["saslpasswd2", "-c", "-p", "-f", &users, "-u", realm, user].map(str::to_owned);
+        assert!(attempt_with(&words, password).status.success());
+        output("chown", &["postfix", &users]);
+        // Debian's Postfix looks only in this folder.
+        std::fs::create_dir_all(folder.path().join("etc/sasl")).unwrap();
+        let sasl =
+            format!("auxprop_plugin: sasldb\nsasldb_path: {users}\nmech_list: {mechanism}\n");
+        std::fs::write(folder.path().join("etc/sasl/smtpd.conf"), sasl).unwrap();
+        let more = format!(
+            "inet_interfaces = all\nsmtpd_tls_cert_file = {}\nsmtpd_tls_key_file = {}\n\
+             smtpd_tls_security_level = encrypt\nsmtpd_tls_wrappermode = {}\n\
+             smtpd_sasl_auth_enable = yes\ncyrus_sasl_config_path = {path}/etc/sasl\n\
+             smtpd_relay_restrictions = permit_sasl_authenticated, reject\n",
+            cert.display(),
+            key.display(),
+            if address.port() == 465 { "yes" } else { "no" },
+        );
+        Self::run(folder, address, domain, &[""], (&more, &master_cf(address)), None)
+    }
+
+    /// Accept mail for these users of `domain`, with more lines of `main.cf`.
     pub fn with(domain: &str, users: &[&str], more: &str) -> Self {
         let address = free_address();
         Self::run(scratch(), address, domain, users, (more, &master_cf(address)), None)
@@ -86,7 +118,7 @@ impl Postfix {
         // Postfix processes run as other users and need access.
         output("chmod", &["755", &path.display().to_string()]);
         for name in ["etc", "queue", "data", "mail"] {
-            std::fs::create_dir(path.join(name)).unwrap();
+            std::fs::create_dir_all(path.join(name)).unwrap();
         }
         output("chown", &["postfix", &path.join("data").display().to_string()]);
         output("chown", &["nobody", &path.join("mail").display().to_string()]);

@@ -6,6 +6,8 @@ use crate::base::smtp::Envelope;
 use crate::delivery::client::testing::{envelope, short};
 
 const PIPELINING: Capabilities = Capabilities {
+    auth_plain: false,
+    auth_login: false,
     pipelining: true,
     size: None,
     eight_bit_mime: false,

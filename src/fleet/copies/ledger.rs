@@ -375,6 +375,13 @@ impl Ledger {
         self.holders.get(&holder).map(|at| at.held.clone()).unwrap_or_default()
     }
 
+    /// A host lacks the copies of these messages, perhaps because it has taken them over. This is
+    /// one step: a message without a holder and without doubt could be delivered at once.
+    pub(super) fn miss(&mut self, holder: HostId, ids: &[EntryId]) {
+        self.remove(holder, ids.iter().copied());
+        self.unverified.extend(ids);
+    }
+
     /// A host has lost these copies.
     pub(super) fn remove(&mut self, holder: HostId, ids: impl Iterator<Item = EntryId>) {
         if let Some(at) = self.holders.get_mut(&holder) {

@@ -50,9 +50,10 @@ pub(super) async fn list(
         inner.restart.note_rollback(&format!("{host} has results of deliveries that it lacks"));
     }
     // What is left was there before, and is not there any more: it may have been taken over.
-    inner.ledger.lock().remove(holder, known.iter().copied());
-    known.retain(|id| inner.spool.owns(*id));
-    inner.ledger.lock().unverified.extend(known);
+    let (ours, departed): (Vec<_>, Vec<_>) =
+        known.into_iter().partition(|id| inner.spool.owns(*id));
+    inner.ledger.lock().remove(holder, departed.into_iter());
+    inner.ledger.lock().miss(holder, &ours);
     match inner.loss(&inner.cluster.view()) {
         _ if orphans.is_empty() => Ok(()),
         Some(_) => Err("this host has not returned yet".to_owned()),

@@ -163,8 +163,7 @@ impl Reporter<'_> {
         let mut ledger = self.inner.ledger.lock();
         ledger.note_answer(holder, start.elapsed() < PATIENCE, None);
         ledger.announced(holder, &ids);
-        ledger.remove(holder, missing.iter().copied());
-        ledger.unverified.extend(&missing);
+        ledger.miss(holder, &missing);
         drop(ledger);
         // One of the two has gone back in time, like a virtual machine with its memory.
         if !missing.is_empty() {

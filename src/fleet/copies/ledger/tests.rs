@@ -98,3 +98,12 @@ fn deliveries_wait_for_a_silent_holder_only_once() {
     ledger.note_answer(2, true, None);
     assert_eq!(ledger.announce(id(3), false, now), Announcement::Awaited);
 }
+
+#[test]
+fn a_message_whose_copy_is_missing_is_not_delivered_for_lack_of_a_holder() {
+    let (mut ledger, now) = (Ledger::default(), Instant::now());
+    ledger.add(2, id(1), None);
+    assert_eq!(ledger.announce(id(1), false, now), Announcement::Awaited);
+    ledger.miss(2, &[id(1)]);
+    assert_eq!(ledger.announce(id(1), false, now), Announcement::Unverified);
+}

@@ -67,6 +67,7 @@ mod mx {
 
 mod operations {
     mod admin_api;
+    mod apply;
     mod command_line;
     mod console;
     mod dev;
@@ -78,6 +79,7 @@ mod operations {
     mod operator_mail;
     mod operator_mistakes;
     mod packages;
+    mod provisioning;
     mod queues;
     mod reference;
     mod stop;

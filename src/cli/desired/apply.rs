@@ -57,7 +57,7 @@ struct Applied<'a> {
     /// Rows that were changed, or would be in a dry run.
     changed: usize,
     differences: &'a [Item],
-    /// Customers and domains that the file lacks, and that stay.
+    /// Rows that the file lacks, and that stay.
     unmentioned: usize,
 }
 
@@ -110,7 +110,7 @@ fn check<'a>(
 ) -> anyhow::Result<(Check<'a>, usize)> {
     status.show(&format!("reading {}", args.file.display()));
     let folder = args.file.parent().unwrap_or(Path::new(""));
-    let file::Read { rows, problems } = file::read(&input::read(&args.file)?, folder);
+    let file::Read { rows, problems, has_senders } = file::read(&input::read(&args.file)?, folder);
     let Begun { draft, is_current, .. } = call(client, DesiredCall::Begin)?;
     ensure!(
         is_current,
@@ -120,6 +120,7 @@ fn check<'a>(
     let mut check = Check { client, draft, mode, rows: Vec::new(), items: Vec::new(), problems };
     check.rows(&rows, status)?;
     let mut absent: Vec<Row> = call(client, DesiredCall::Unmentioned { draft })?;
+    absent.retain(|row| has_senders || row.key().table != Table::Sender);
     // After a problem, rows of the file may be missing.
     if args.prune && check.problems.is_empty() {
         let placed = |row| Placed { row, line: 0, fields: Vec::new() };
@@ -155,7 +156,9 @@ impl Check<'_> {
                 let (key, text) = (placed.row.key(), problem.text);
                 self.problems.push(match placed.fields.iter().find(|(f, _)| *f == problem.field) {
                     Some((field, line)) => (*line, format!("{}: {field}: {text}", key.name)),
-                    None if key.table == Table::Setting => (placed.line, text),
+                    None if matches!(key.table, Table::Setting | Table::Sender) => {
+                        (placed.line, text)
+                    }
                     None => (placed.line, format!("{}: {text}", key.name)),
                 });
             }
@@ -229,8 +232,7 @@ fn summarize(items: &[Item], is_dry_run: bool, unmentioned: usize) {
         (false, false) => eprintln!("{}", counts(items, ["added", "changed", "removed"])),
     }
     if unmentioned > 0 {
-        eprintln!(
-            "the file lacks {unmentioned} of the fleet's customers and domains; --prune removes them"
-        );
+        let rows = counted(unmentioned as u64, "row");
+        eprintln!("the fleet keeps {rows} that the file lacks; see --dry-run --prune");
     }
 }

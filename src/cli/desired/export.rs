@@ -3,12 +3,13 @@
 
 use std::fmt::Write as _;
 
+use serde::Serialize;
 use serde_json::Value;
 
 use super::super::output::write_out;
-use super::{call, fields, section};
+use super::{SENDER_LISTS, call, fields, section};
 use crate::interface::admin::client::AdminClient;
-use crate::interface::admin::desired::{Begun, DesiredCall, Key, Row, Table};
+use crate::interface::admin::desired::{Begun, DesiredCall, Row, Table};
 
 const HEADER: &str = "# The desired state of a fleet. `mxfleet apply FILE` lets it take effect.";
 /// A longer list has a line for each entry.
@@ -18,20 +19,17 @@ const LINE_BYTES_MAX: usize = 80;
 /// rest.
 pub(in crate::cli) fn export(client: &AdminClient) -> anyhow::Result<()> {
     let Begun { draft, is_current, secret_settings } = call(client, DesiredCall::Begin)?;
-    let (mut text, mut after) = (HEADER.to_owned(), None);
+    let mut rows: Vec<Row> = Vec::new();
     loop {
-        let rows: Vec<Row> = call(client, DesiredCall::Export { draft, after: after.clone() })?;
-        if rows.is_empty() {
+        let after = rows.last().map(Row::key);
+        let page: Vec<Row> = call(client, DesiredCall::Export { draft, after })?;
+        if page.is_empty() {
             break;
         }
-        for row in &rows {
-            let key = row.key();
-            write_row(&mut text, row, after.is_none_or(|before: Key| before.table != key.table))?;
-            after = Some(key);
-        }
+        rows.extend(page);
     }
     call::<()>(client, DesiredCall::End { draft })?;
-    write_out(&text)?;
+    write_out(&text(&rows)?)?;
     if !is_current {
         eprintln!("warning: this host is not in contact with the fleet, and may lack changes");
     }
@@ -44,18 +42,42 @@ pub(in crate::cli) fn export(client: &AdminClient) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn write_row(text: &mut String, row: &Row, is_first: bool) -> anyhow::Result<()> {
-    let (table, name, values) = match row {
-        Row::Setting { name, value } => {
-            if is_first {
-                write!(text, "\n\n[{}]", section(Table::Setting))?;
+fn text(rows: &[Row]) -> anyhow::Result<String> {
+    let (mut settings, mut senders, mut sections) = (String::new(), Vec::new(), String::new());
+    for row in rows {
+        match row {
+            Row::Setting { name, value } => {
+                write!(settings, "\n{} = {}", key(name), toml(&value.as_str().into()))?;
             }
-            return Ok(write!(text, "\n{} = {}", key(name), toml(&value.as_str().into()))?);
+            Row::Sender { pattern, is_allowed } => senders.push((pattern.as_str(), *is_allowed)),
+            Row::Customer { id, values } => write_row(&mut sections, Table::Customer, id, values)?,
+            Row::Domain { name, values, .. } => {
+                write_row(&mut sections, Table::Domain, name, values)?
+            }
+            Row::Absent(_) => {}
         }
-        Row::Customer { id, values } => (Table::Customer, id, serde_json::to_value(values)?),
-        Row::Domain { name, values, .. } => (Table::Domain, name, serde_json::to_value(values)?),
-        Row::Absent(_) => return Ok(()),
-    };
+    }
+    let mut text = HEADER.to_owned();
+    if !settings.is_empty() {
+        write!(text, "\n\n[{}]{settings}", section(Table::Setting))?;
+    }
+    if !senders.is_empty() {
+        write!(text, "\n\n[{}]", section(Table::Sender))?;
+        for (name, wanted) in SENDER_LISTS {
+            let list = senders.iter().filter(|(_, is_allowed)| *is_allowed == wanted);
+            write!(text, "\n{name} = {}", toml(&list.map(|(pattern, _)| *pattern).collect()))?;
+        }
+    }
+    Ok(text + &sections)
+}
+
+fn write_row(
+    text: &mut String,
+    table: Table,
+    name: &str,
+    values: &impl Serialize,
+) -> anyhow::Result<()> {
+    let values = serde_json::to_value(values)?;
     write!(text, "\n\n[{}.{}]", section(table), key(name))?;
     for field in fields(table).iter().filter(|field| !values[field].is_null()) {
         write!(text, "\n{field} = {}", toml(&values[field]))?;

@@ -9,12 +9,12 @@ use toml_edit::{Document, Item, TableLike};
 
 use super::super::input;
 use super::super::output::error_text;
-use super::{fields, section};
+use super::{SENDER_LISTS, fields, section};
 use crate::base::config::hint;
 use crate::interface::admin::desired::{Row, Table};
 use crate::interface::admin::domains::DomainValues;
 
-const TABLES: [Table; 3] = [Table::Setting, Table::Customer, Table::Domain];
+const TABLES: [Table; 4] = [Table::Setting, Table::Sender, Table::Customer, Table::Domain];
 const RECIPIENTS: &str = "recipients";
 const RECIPIENTS_FILE: &str = "recipients_file";
 
@@ -33,6 +33,8 @@ pub(super) struct Placed {
 pub(super) struct Read {
     pub(super) rows: Vec<Placed>,
     pub(super) problems: Vec<(usize, String)>,
+    /// Without this section, the file has no opinion on the fleet's sender rules.
+    pub(super) has_senders: bool,
 }
 
 struct Reader<'a> {
@@ -75,6 +77,7 @@ impl Reader<'_> {
             let known = TABLES.into_iter().find(|table| section(*table) == name);
             match (known, item.as_table_like()) {
                 (Some(Table::Setting), Some(table)) => self.settings("", table),
+                (Some(Table::Sender), Some(table)) => self.senders(table),
                 (Some(Table::Customer), Some(table)) => self.rows(Table::Customer, table),
                 (Some(Table::Domain), Some(table)) => self.rows(Table::Domain, table),
                 (Some(_), None) => self.problem(line, format!("{name} must be a section [{name}]")),
@@ -105,6 +108,23 @@ impl Reader<'_> {
             };
             let row = Row::Setting { name, value };
             self.read.rows.push(Placed { row, line, fields: Vec::new() });
+        }
+    }
+
+    fn senders(&mut self, table: &dyn TableLike) {
+        self.read.has_senders = true;
+        for (name, line, item) in self.entries(table) {
+            let list = SENDER_LISTS.into_iter().find(|(known, _)| *known == name);
+            let entries = item.as_array().filter(|all| all.iter().all(toml_edit::Value::is_str));
+            let (Some((_, is_allowed)), Some(entries)) = (list, entries) else {
+                self.problem(line, "senders has two lists of strings: allowed and blocked".into());
+                continue;
+            };
+            for entry in entries {
+                let pattern = entry.as_str().unwrap_or_default().to_owned();
+                let (row, line) = (Row::Sender { pattern, is_allowed }, self.line(entry.span()));
+                self.read.rows.push(Placed { row, line, fields: Vec::new() });
+            }
         }
     }
 

@@ -15,6 +15,9 @@ use crate::interface::admin::customers::CustomerValues;
 use crate::interface::admin::desired::{DesiredCall, Table};
 use crate::interface::admin::domains::DomainValues;
 
+/// The lists in the section of senders, and whether their senders are allowed.
+const SENDER_LISTS: [(&str, bool); 2] = [("allowed", true), ("blocked", false)];
+
 fn call<T: DeserializeOwned + 'static>(
     client: &AdminClient,
     call: DesiredCall,
@@ -26,6 +29,7 @@ fn call<T: DeserializeOwned + 'static>(
 fn section(table: Table) -> &'static str {
     match table {
         Table::Setting => "settings",
+        Table::Sender => "senders",
         Table::Customer => "customers",
         Table::Domain => "domains",
     }
@@ -34,7 +38,7 @@ fn section(table: Table) -> &'static str {
 /// The fields of a table's rows, in order.
 fn fields(table: Table) -> &'static [&'static str] {
     match table {
-        Table::Setting => &["value"],
+        Table::Setting | Table::Sender => &["value"],
         Table::Customer => CustomerValues::FIELDS,
         Table::Domain => DomainValues::FIELDS,
     }

@@ -4,7 +4,10 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use mxfleet_cluster::settings::{find, without_secrets};
-use mxfleet_cluster::{CustomerCommand, DomainCommand, SettingCommand, State};
+use mxfleet_cluster::{
+    CustomerCommand, DomainCommand, SenderCommand, SenderRule, SettingCommand, State,
+    sender_pattern,
+};
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 
@@ -115,6 +118,14 @@ impl Draft {
                 let set = SettingCommand::Set { name: name.to_owned(), value: Some(value.clone()) };
                 Ok(Step::if_needed(state, ROW, set).into_iter().collect())
             }
+            Row::Sender { is_allowed, .. } => {
+                let invalid = |why: String| vec![Fault::new(ROW, ApiError::invalid(why))];
+                let pattern = sender_pattern(name).map_err(|why| invalid(why.to_string()))?;
+                let rule = Some(if *is_allowed { SenderRule::Allow } else { SenderRule::Block });
+                let differs = state.senders().get(&pattern) != rule;
+                let change = SenderCommand::Change { rules: vec![(pattern, rule)] };
+                Ok(differs.then(|| Step::new(ROW, change)).into_iter().collect())
+            }
             Row::Customer { id, values } => match state.customers().get(id) {
                 Some(_) => customers::plan_change(state, id, values),
                 None => customers::plan_new(id, values),
@@ -126,6 +137,9 @@ impl Draft {
             }
             Row::Absent(key) if values(state, key).is_none() => Ok(Vec::new()),
             Row::Absent(Key { table, name }) => Ok(vec![match table {
+                Table::Sender => {
+                    Step::new(ROW, SenderCommand::Change { rules: vec![(name.clone(), None)] })
+                }
                 Table::Customer => Step::new(ROW, CustomerCommand::Remove { id: name.clone() }),
                 Table::Domain => Step::new(ROW, DomainCommand::Remove { name: name.clone() }),
                 Table::Setting => {
@@ -139,9 +153,11 @@ impl Draft {
     }
 
     pub(super) fn unmentioned(&self) -> Vec<Row> {
-        let domains = self.state.domains().iter().map(|row| (Table::Domain, &row.name));
-        let customers = self.state.customers().iter().map(|row| (Table::Customer, &row.id));
-        let keys = domains.chain(customers).map(|(table, name)| Key { table, name: name.clone() });
+        let senders = self.state.senders().iter().map(|(pattern, _)| (Table::Sender, pattern));
+        let domains = self.state.domains().iter().map(|row| (Table::Domain, row.name.as_str()));
+        let customers = self.state.customers().iter().map(|row| (Table::Customer, row.id.as_str()));
+        let all = senders.chain(domains).chain(customers);
+        let keys = all.map(|(table, name)| Key { table, name: name.to_owned() });
         keys.filter(|key| !self.mentioned.contains(key)).map(Row::Absent).collect()
     }
 }
@@ -151,6 +167,7 @@ fn canonical(row: &Row) -> Key {
     let Key { table, name } = row.key();
     match table {
         Table::Domain => Key { table, name: domain_name(&name).unwrap_or(name) },
+        Table::Sender => Key { table, name: sender_pattern(&name).unwrap_or(name) },
         Table::Setting | Table::Customer => Key { table, name },
     }
 }
@@ -181,6 +198,13 @@ fn values(state: &State, Key { table, name }: &Key) -> Option<Values> {
         Table::Setting => {
             let value = without_secrets(name, state.settings().text(find(name)?));
             Values::Other(fields(&json!({ "value": value })))
+        }
+        Table::Sender => {
+            let rule = match state.senders().get(name)? {
+                SenderRule::Allow => "allowed",
+                SenderRule::Block => "blocked",
+            };
+            Values::Other(fields(&json!({ "value": rule })))
         }
         Table::Customer => {
             let mut all = fields(&customer_row(state, state.customers().get(name)?));

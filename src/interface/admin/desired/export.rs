@@ -1,7 +1,7 @@
 //! The rows that describe a state. They have only the values that differ from their defaults.
 
-use mxfleet_cluster::State;
 use mxfleet_cluster::settings::{SETTINGS, Setting, without_secrets};
+use mxfleet_cluster::{SenderRule, State};
 
 use super::super::customers::CustomerValues;
 use super::super::domains::{DEFAULTS, DomainValues};
@@ -14,7 +14,7 @@ const ENTRIES_MAX: usize = 50_000;
 
 /// The rows that follow `after`, all of one table.
 pub(super) fn page(state: &State, after: Option<&Key>) -> Vec<Row> {
-    let tables = [Table::Setting, Table::Customer, Table::Domain].into_iter();
+    let tables = [Table::Setting, Table::Sender, Table::Customer, Table::Domain].into_iter();
     let mut pages =
         tables.filter(|table| after.is_none_or(|key| key.table <= *table)).map(|table| {
             let after = after.filter(|key| key.table == table).map_or("", |key| &key.name);
@@ -29,6 +29,14 @@ fn rows(state: &State, table: Table, after: &str) -> Vec<Row> {
             .filter(|(setting, value)| setting.name > after && !has_secret(setting, value))
             .map(|(setting, value)| Row::Setting { name: setting.name.into(), value: value.into() })
             .collect(),
+        Table::Sender => {
+            let rules = state.senders().iter().filter(|(pattern, _)| *pattern > after);
+            let row = |(pattern, rule): (&str, SenderRule)| Row::Sender {
+                pattern: pattern.to_owned(),
+                is_allowed: rule == SenderRule::Allow,
+            };
+            rules.take(10 * ROWS_MAX).map(row).collect()
+        }
         Table::Customer => {
             let customers = state.customers().page(after, ROWS_MAX, |_| true);
             customers

@@ -1,4 +1,4 @@
-//! The desired state: settings, customers and domains, as `export` reads and `apply` writes them.
+//! The desired state: settings, sender rules, customers and domains, for `export` and `apply`.
 //!
 //! Both work in parts, so that no call takes much memory. `apply` first tries all rows on a draft,
 //! a copy of the state, with the very commands that it would propose. Then it sends the rows that
@@ -56,6 +56,7 @@ pub struct Mode {
 #[serde(rename_all = "snake_case")]
 pub enum Table {
     Setting,
+    Sender,
     Customer,
     Domain,
 }
@@ -74,6 +75,11 @@ pub enum Row {
     Setting {
         name: String,
         value: String,
+    },
+    /// A rule for the whole fleet.
+    Sender {
+        pattern: String,
+        is_allowed: bool,
     },
     Customer {
         id: String,
@@ -94,6 +100,7 @@ impl Row {
     pub fn key(&self) -> Key {
         let (table, name) = match self {
             Self::Setting { name, .. } => (Table::Setting, name),
+            Self::Sender { pattern, .. } => (Table::Sender, pattern),
             Self::Customer { id, .. } => (Table::Customer, id),
             Self::Domain { name, .. } => (Table::Domain, name),
             Self::Absent(key) => return key.clone(),

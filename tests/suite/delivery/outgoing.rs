@@ -154,6 +154,6 @@ fn connections_come_from_the_outbound_address_if_it_can_reach_the_server() {
     node.admin(&["domain", "set", "callout.test", "--verify", "callout"]);
     let ask = || drop(node.client().envelope("", &["a@callout.test"]));
     assert_eq!(source_of(&node, "callout.test", ask), "127.0.0.25");
-    let probe = || drop(node.try_admin(&["probe", "probe.test"]));
+    let probe = || drop(node.try_admin(&["probe", "smtp", "probe.test"]));
     assert_eq!(source_of(&node, "probe.test", probe), "127.0.0.25");
 }

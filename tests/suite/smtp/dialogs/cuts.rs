@@ -23,7 +23,7 @@ const GROUPS: &[&[u8]] = &[
 ];
 
 /// The number of reply lines to each group; the last one is the end of the connection.
-const REPLY_LINES: [usize; 5] = [9, 6, 4, 14, 2];
+const REPLY_LINES: [usize; 5] = [10, 6, 4, 14, 2];
 
 async fn play(cuts: &[usize]) -> (Vec<String>, Vec<Accepted>) {
     let server = Server::start(Setup::default()).await;
@@ -64,7 +64,7 @@ fn replies_do_not_depend_on_segments() {
     let whole = runtime.block_on(play(&[]));
     let codes: Vec<&str> = whole.0.iter().map(|line| line.get(..3).unwrap_or_default()).collect();
     let mut expected = vec!["220"];
-    expected.extend(["250"; 9]);
+    expected.extend(["250"; 10]);
     expected.extend(["250", "500", "250", "250", "550", "354"]);
     expected.extend(["250", "250", "250", "354"]);
     expected.extend(["250", "250", "250", "250", "250", "250", "250", "250", "550", "250", "250"]);

@@ -239,14 +239,9 @@ fn no_reply_reveals_which_recipients_exist() {
         .collect();
     assert!(answers.iter().all(|answer| answer == &answers[0]), "{answers:?}");
     assert!(answers[0].starts_with("252 "), "{answers:?}");
-    for command in [
-        "EXPN list",
-        "ETRN other.test",
-        "TURN",
-        "XCLIENT ADDR=1.2.3.4",
-        "XFORWARD NAME=x",
-        "AUTH PLAIN AA==",
-    ] {
+    for command in
+        ["EXPN list", "TURN", "XCLIENT ADDR=1.2.3.4", "XFORWARD NAME=x", "AUTH PLAIN AA=="]
+    {
         assert_refused(command, &client.command(command));
     }
     assert_in_step(&mut client);

@@ -1,4 +1,4 @@
-//! Reads the client's address from a load balancer: the PROXY protocol of HAProxy, versions 1 and 2.
+//! Reads the client's address from a load balancer: the PROXY protocol, versions 1 and 2.
 //!
 //! **Invariant:** only a connection from `smtp.proxies` can name another client, and it must begin
 //! with a header. Either mistake of a configuration gets a temporary reply, so no mail is lost.

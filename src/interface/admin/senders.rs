@@ -15,7 +15,7 @@ const PATTERNS: &str = "Patterns:\n  \
     shop.example             senders in this domain\n  \
     *.shop.example           senders in its subdomains\n  \
     192.0.2.7, 192.0.2.0/24  clients with this address, or in this network\n  \
-    client:mx.shop.example   clients with this name in DNS; client:*.shop.example for subdomains\n\n\
+    client:mx.shop.example   clients with this name in DNS; also client:*.shop.example\n\n\
     The most specific rule for the sender applies, and the most specific one for the client. If \
     either blocks, the mail is rejected. A domain's own rules come first. To test a rule, run \
     `mxfleet explain rcpt`.";

@@ -30,6 +30,8 @@ pub struct Attempt {
     pub domain: Option<Arc<str>>,
     /// The server sends DSNs itself (RFC 3461).
     pub offers_dsn: bool,
+    /// The server is the smarthost.
+    pub is_smarthost: bool,
     /// How long each step took.
     pub delays: Delays,
 }
@@ -38,7 +40,15 @@ impl Attempt {
     /// A result without an attempt, for a message of this age.
     pub fn without_server(id: EntryId, message: Arc<LoadedMessage>, age: Duration) -> Self {
         let delays = Delays { due_us: micros(age), ..Delays::default() };
-        Self { id, message, relay: None, domain: None, offers_dsn: false, delays }
+        Self {
+            id,
+            message,
+            relay: None,
+            domain: None,
+            offers_dsn: false,
+            is_smarthost: false,
+            delays,
+        }
     }
 }
 

@@ -191,6 +191,11 @@ impl Connection {
         self.capabilities.dsn
     }
 
+    /// Whether the server is the smarthost.
+    pub fn is_smarthost(&self) -> bool {
+        self.hop.is_smarthost
+    }
+
     /// Send QUIT and close, without waiting long for the reply. Returns whether it came.
     pub async fn quit(mut self) -> bool {
         let answered = self.send_quit().await;

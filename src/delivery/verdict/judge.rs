@@ -56,6 +56,8 @@ pub struct Facts {
     pub has_other_server: bool,
     /// The server sees the original client instead of this relay: XCLIENT, or the PROXY protocol.
     pub sees_client: bool,
+    /// The server is the smarthost, whose policy concerns our account and not a recipient.
+    pub is_smarthost: bool,
 }
 
 impl Facts {
@@ -68,6 +70,7 @@ impl Facts {
         has_watched: true,
         has_other_server: false,
         sees_client: false,
+        is_smarthost: false,
     };
 }
 
@@ -135,6 +138,7 @@ fn rejection(reply: &Reply, found: &Classification, facts: &Facts) -> Ruling {
         facts.attempt >= UNCLEAR_ATTEMPTS_MAX && facts.has_watched && !facts.rejects_everybody;
     match found.grounds {
         None if found.class == Class::UnknownUser => Fail(Reason::UnknownUser), // 8
+        _ if facts.is_smarthost && is_by_policy(reply, found) => Retry(Scope::Relay), // 9
         None | Some(Grounds::Message) => Fail(Reason::OtherPermanent),          // 12
         Some(_) if facts.sees_client && is_about_setup(reply) => Retry(Scope::Client), // 13
         Some(_) if facts.sees_client => Fail(Reason::OtherPermanent),           // 13
@@ -212,6 +216,13 @@ fn lacks_extension(failure: &Failure) -> bool {
         && failure.stage >= Stage::Mail
         && (failure.cause == Cause::Unsupported
             || failure.reply.as_ref().is_some_and(names_smtputf8))
+}
+
+/// Whether a rejection names security or policy (RFC 3463 section 3.8), or no reason. Without a
+/// login, the submission port of Postfix replies `5.7.1 Recipient address rejected: Access denied`.
+fn is_by_policy(reply: &Reply, found: &Classification) -> bool {
+    matches!(reply.enhanced, Some(Enhanced(_, 7, _)))
+        || matches!(found.grounds, Some(Grounds::Unclear))
 }
 
 /// Whether the server does not know the domain, or wants TLS or a login. Its administrator can

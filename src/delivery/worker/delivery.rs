@@ -318,7 +318,13 @@ impl Engine {
             Destination::Generated(_) | Destination::Webhook => None,
         };
         let offers_dsn = server.connection.offers_dsn();
-        Attempt { domain, offers_dsn, ..self.attempt_of(job, Arc::clone(message), relay, began) }
+        let is_smarthost = server.connection.is_smarthost();
+        Attempt {
+            domain,
+            offers_dsn,
+            is_smarthost,
+            ..self.attempt_of(job, Arc::clone(message), relay, began)
+        }
     }
 
     /// An attempt that ends now. `began`: when the server was ready for the message.
@@ -339,7 +345,7 @@ impl Engine {
         };
         let total_us = micros(self.parts.clock.age(id.time()));
         delays.due_us = total_us.saturating_sub(delays.total_us());
-        Attempt { id, message, relay, domain: None, offers_dsn: false, delays }
+        Attempt { id, message, relay, domain: None, offers_dsn: false, is_smarthost: false, delays }
     }
 }
 

@@ -41,6 +41,7 @@ impl Engine {
                 .is_some_and(|(since_ms, last_us)| since_ms <= last_us / 1000),
             has_other_server: has_other_server(recipient),
             sees_client,
+            is_smarthost: attempt.is_smarthost,
         });
         let verdicts: Vec<&Verdict> = judged.results.iter().map(|result| &result.verdict).collect();
         judged.effect = match domain {

@@ -35,6 +35,19 @@ fn assert_judged(facts: Facts, pairs: &[(&str, &str)]) {
 const FIRST: Facts = Facts { accepts_relay: false, ..Facts::NONE };
 
 #[test]
+fn mail_waits_if_the_smarthost_rejects_it_by_policy() {
+    assert_judged(
+        Facts { is_smarthost: true, ..Facts::NONE },
+        &[
+            ("rcpt 554 5.7.1 Recipient address rejected: Access denied", "retry 4.7.1 Relay"),
+            ("mail 553 5.7.1 Sender address rejected: not owned by user", "retry 4.7.1 Relay"),
+            ("rcpt 550 5.1.1 no such user", "fail 5.1.1 UnknownUser"),
+            ("final-dot 552 5.3.4 message too big", "fail 5.3.4 OtherPermanent"),
+        ],
+    );
+}
+
+#[test]
 fn a_deferral_concerns_the_smallest_thing_that_explains_it() {
     assert_judged(
         FIRST,

@@ -22,8 +22,7 @@ settings! {
     /// When recipients are blacklisted.
     blacklist {
         HOLD: Duration {
-            name: "blacklist.hold", default: "5d",
-            kind: UP_TO_60_DAYS,
+            name: "blacklist.hold", default: "5d", kind: UP_TO_60_DAYS,
             about: "how long a recipient stays on the blacklist",
             caution: "too low: mail for nonexistent recipients reaches customers' servers again; \
                       too high: a new mailbox receives no mail until then",
@@ -36,8 +35,7 @@ settings! {
                       too high: dictionary attacks reach the customer's server",
         }
         UNFREEZE_AFTER: Duration {
-            name: "blacklist.unfreeze_after", default: "1h",
-            kind: UP_TO_60_DAYS,
+            name: "blacklist.unfreeze_after", default: "1h", kind: UP_TO_60_DAYS,
             about: "when a frozen domain is unfrozen: after its server has rejected no valid \
                     recipient for this long",
             caution: "too low: a directory that is still broken blacklists valid recipients; too \
@@ -45,8 +43,7 @@ settings! {
                       longer",
         }
         WINDOW: Duration {
-            name: "blacklist.window", default: "5d",
-            kind: UP_TO_60_DAYS,
+            name: "blacklist.window", default: "5d", kind: UP_TO_60_DAYS,
             about: "how long a rejection counts towards blacklist.threshold",
             caution: "too low: slow dictionary attacks are not detected; too high: a few \
                       rejections over a long time blacklist a valid recipient",
@@ -77,15 +74,13 @@ settings! {
     /// Asking customers' servers whether a recipient exists.
     callout {
         NEGATIVE_LIFETIME: Duration {
-            name: "callout.negative_lifetime", default: "2h",
-            kind: UP_TO_60_DAYS,
+            name: "callout.negative_lifetime", default: "2h", kind: UP_TO_60_DAYS,
             about: "how long the answer that a recipient does not exist is cached",
             caution: "too low: dictionary attacks reach the customer's server as callouts; too \
                       high: a new mailbox receives no mail until then",
         }
         POSITIVE_LIFETIME: Duration {
-            name: "callout.positive_lifetime", default: "1d",
-            kind: UP_TO_60_DAYS,
+            name: "callout.positive_lifetime", default: "1d", kind: UP_TO_60_DAYS,
             about: "how long the answer that a recipient exists is cached",
             caution: "too low: more callouts to customers' servers; too high: mail for removed \
                       mailboxes is accepted and then bounces",
@@ -105,8 +100,7 @@ settings! {
     /// The web console.
     console {
         URL: Option<&'static str> {
-            name: "console.url", default: "",
-            kind: SettingKind::WebSite,
+            name: "console.url", default: "", kind: SettingKind::WebSite,
             about: "address of the web console, such as https://support.relay.example",
             caution: "when empty, login links of operators have no host name",
         }
@@ -209,8 +203,7 @@ settings! {
                       accepted during a failure",
         }
         RSPAMD: Option<&'static str> {
-            name: "filter.rspamd", default: "",
-            kind: SettingKind::LocalServer,
+            name: "filter.rspamd", default: "", kind: SettingKind::LocalServer,
             about: "URL of the Rspamd worker that each host asks, such as http://127.0.0.1:11333",
             caution: "when empty, Rspamd is not used",
         }
@@ -251,8 +244,7 @@ settings! {
     /// MX names, their DNS records and certificates.
     mx {
         ACME_DIRECTORY: Option<&'static str> {
-            name: "mx.acme_directory", default: "",
-            kind: SettingKind::Url,
+            name: "mx.acme_directory", default: "", kind: SettingKind::Url,
             about: "ACME directory (RFC 8555) that issues certificates for MX names with DNS-01 \
                     challenges; setting it accepts the issuer's terms of service",
             caution: "when set, a new MX name is published only after it has a certificate, even \
@@ -317,16 +309,14 @@ settings! {
             caution: "too low: load on name servers during a move; too high: moves take longer",
         }
         UNUSED_AFTER: Duration {
-            name: "mx.unused_after", default: "3d",
-            kind: UP_TO_60_DAYS,
+            name: "mx.unused_after", default: "3d", kind: UP_TO_60_DAYS,
             about: "a customer counts as using a retiring MX name until no mail has arrived \
                     through it for this long",
             caution: "too low: a name is retired while it is in use; too high: names are retired \
                       late",
         }
         ZONE: Option<&'static str> {
-            name: "mx.zone", default: "",
-            kind: SettingKind::DomainName,
+            name: "mx.zone", default: "", kind: SettingKind::DomainName,
             about: "DNS zone of the MX names",
             caution: "required before you can add MX names; cannot be changed while there are any",
         }
@@ -356,8 +346,7 @@ settings! {
     /// How long and how often delivery is attempted.
     queue {
         LIFETIME: Duration {
-            name: "queue.lifetime", default: "5d",
-            kind: UP_TO_60_DAYS,
+            name: "queue.lifetime", default: "5d", kind: UP_TO_60_DAYS,
             about: "how long delivery of a message is attempted before it is bounced",
             caution: "too low: an outage over a weekend loses mail; too high: senders are notified \
                       late",
@@ -376,8 +365,7 @@ settings! {
                       is late",
         }
         WARN_AFTER: Duration {
-            name: "queue.warn_after", default: "4h",
-            kind: UP_TO_60_DAYS,
+            name: "queue.warn_after", default: "4h", kind: UP_TO_60_DAYS,
             about: "how long a message is queued before its sender is notified of the delay",
             caution: "too low: needless notifications; too high: senders learn of a delay only \
                       when the message has failed",
@@ -387,8 +375,7 @@ settings! {
     /// The recipients of customers' domains.
     recipient {
         DELIMITER: str {
-            name: "recipient.delimiter", default: "+",
-            kind: SettingKind::Delimiters,
+            name: "recipient.delimiter", default: "+", kind: SettingKind::Delimiters,
             about: "characters that begin an address extension, as in jane+shop; empty for none",
             caution: "one that is missing: recipient lists reject addresses with it; one that \
                       customers' servers do not use: mail is accepted that they reject",
@@ -399,8 +386,7 @@ settings! {
     /// VERP return paths.
     return_path {
         LIFETIME: Duration {
-            name: "return_path.lifetime", default: "10d",
-            kind: UP_TO_60_DAYS,
+            name: "return_path.lifetime", default: "10d", kind: UP_TO_60_DAYS,
             about: "how long bounces to a VERP return path are accepted",
             caution: "too low: bounces that a customer's server sends after days are lost; too \
                       high: a leaked return path can be misused for longer",
@@ -430,8 +416,7 @@ settings! {
                       host; set an address whose mail people read",
         }
         DOMAIN: Option<&'static str> {
-            name: "service.domain", default: "",
-            kind: SettingKind::DomainName,
+            name: "service.domain", default: "", kind: SettingKind::DomainName,
             about: "domain whose mailboxes support@, trouble@, postmaster@, abuse@, noc@ and \
                     security@ are forwarded to service.operators",
             caution: "its MX records must point to this fleet, and it cannot be a customer's \
@@ -454,8 +439,7 @@ settings! {
                       with 450; addresses that depend on this fleet receive nothing when it fails",
         }
         TEST_DOMAIN: Option<&'static str> {
-            name: "service.test_domain", default: "",
-            kind: SettingKind::DomainName,
+            name: "service.test_domain", default: "", kind: SettingKind::DomainName,
             about: "domain of the sender of test messages to customers' servers; it needs the TXT \
                     record `v=spf1 -all` and an MX record",
             caution: "when empty, nobody can send test messages; use a domain that sends no other \
@@ -472,8 +456,7 @@ settings! {
             caution: "use the name that customers know",
         }
         URL: Option<&'static str> {
-            name: "site.url", default: "",
-            kind: SettingKind::WebSite,
+            name: "site.url", default: "", kind: SettingKind::WebSite,
             about: "public address of the status page, such as https://status.relay.example",
             caution: "when empty, mail to customers contains no links, and login links cannot be \
                       sent",

@@ -112,7 +112,8 @@ fn only_the_verified_smarthost_gets_the_password_and_only_for_generated_mail() {
     // Now its certificate is valid, but the login is for another name.
     let other = format!("other.test:{}", impostor.address().port());
     site.node.admin(&["settings", "set", "delivery.smarthost", &other]);
-    site.await_reason("Access denied");
+    let log = || std::fs::read_to_string(site.node.delivery_log()).unwrap();
+    eventually("a deferral", SOON, || log().contains("status=deferred (554 5.7.1"));
     assert!(!impostor.log().contains("sasl_method"), "{}", impostor.log());
 
     let postfix = site.smarthost(free_address(), "127.0.0.1", "PLAIN");

@@ -11,7 +11,8 @@ use super::{
     NameCommand, NoticeCommand, OperatorCommand, RecipientObservation, RecipientsCommand,
     ReturnPathCommand, RowKey, SenderCommand, SettingCommand, TrafficCount, batch,
 };
-use crate::state::{HostId, senders, settings};
+use crate::state::senders::pattern;
+use crate::state::{Domain, HostId, settings};
 
 /// The versions of a table's commands. Each command must be listed.
 macro_rules! since {
@@ -178,7 +179,7 @@ impl Command {
 
     /// The cluster version that this command needs.
     pub fn since(&self) -> u16 {
-        self.listed_since().max(senders::patterns_since(self))
+        self.listed_since().max(patterns_since(self))
     }
 
     /// A new command does not compile until it is listed here, with the version of the next
@@ -236,6 +237,29 @@ impl Command {
             Self::Traffic { .. } | Self::Observations { .. } | Self::Connections { .. } => 1,
         }
     }
+}
+
+/// The cluster version that the patterns need which a command adds to the rules of domains.
+fn patterns_since(command: &Command) -> u16 {
+    let of_domains = |domains: &[Domain]| {
+        let patterns = domains.iter().flat_map(|domain| domain.filter.senders.keys());
+        patterns.map(|pattern| pattern::since(pattern)).max()
+    };
+    let since = match command {
+        Command::Domain(DomainCommand::Add(domain)) => of_domains(std::slice::from_ref(domain)),
+        Command::Domain(
+            DomainCommand::Import { domains } | DomainCommand::Stage { domains, .. },
+        ) => of_domains(domains),
+        Command::Domain(DomainCommand::Set { change, .. }) => {
+            let added = change.filter.senders.iter().filter(|(_, rule)| rule.is_some());
+            added.map(|(pattern, _)| pattern::since(pattern)).max()
+        }
+        Command::Link(LinkCommand::SetSender { sender, rule: Some(_), .. }) => {
+            Some(pattern::since(sender))
+        }
+        _ => None,
+    };
+    since.unwrap_or(0)
 }
 
 macro_rules! from_commands_of_tables {

@@ -32,6 +32,7 @@ mod plan;
 mod recipients;
 mod requests;
 mod return_paths;
+mod route;
 mod secrets;
 mod senders;
 pub mod settings;
@@ -58,9 +59,8 @@ pub use connections::{
 pub use customers::{Customer, CustomerCommand, CustomerStatus, Customers};
 pub use domains::{
     Domain, DomainChange, DomainCommand, Domains, Extension, Extensions, FilterChange,
-    FilterPolicy, NoExtension, RecipientChange, RecipientPolicy, Route, RouteError, SenderRule,
-    Server, SmtpChange, SmtpOptions, TlsPolicy, Verify, address_of_key, recipient_key,
-    wildcard_parent,
+    FilterPolicy, NoExtension, RecipientChange, RecipientPolicy, SmtpChange, SmtpOptions, Verify,
+    address_of_key, recipient_key, wildcard_parent,
 };
 pub use error::{CommandError, Outcome};
 pub use fault::Fault;
@@ -92,8 +92,9 @@ pub use recipients::{
     RecipientsView, Verification,
 };
 pub use return_paths::{ReturnKey, ReturnPathCommand, ReturnPaths};
+pub use route::{Route, RouteError, Server, TlsPolicy};
 pub use secrets::SealedSecret;
-pub use senders::{PatternError, RuleTable, SenderCommand, Senders, sender_pattern};
+pub use senders::{PatternError, RuleTable, SenderCommand, SenderRule, Senders, sender_pattern};
 use settings::ConfiguredFilters;
 use settings::callout;
 pub use settings::{SettingCommand, Settings};

@@ -8,8 +8,8 @@ use mail_parser::{HeaderName, MessageParser};
 use mxfleet_cluster::{Domain, RuleTable, SenderRule, State};
 
 use super::senders::{Ruling, Table, rule_for};
-use super::text::read_header;
-use super::{Arrived, Filters, Refusal, has_domain, unreadable};
+use super::text::{Source, read_header};
+use super::{Filters, Refusal, has_domain, unreadable};
 use crate::base::smtp::{Address, Enhanced, Recipient, Reply};
 use crate::base::telemetry::metrics::METRICS;
 
@@ -64,15 +64,17 @@ impl Filters {
     pub(super) async fn check_authors(
         &self,
         rules: &AuthorRules,
-        arrived: &mut Arrived<'_>,
+        id: &str,
+        recipients: &[Recipient],
+        text: &mut dyn Source,
     ) -> Result<(), Refusal> {
         let view = self.cluster.view();
         let is_protected = |to: &Recipient| has_domain(&view, to) && !to.address.is_postmaster();
-        if !arrived.envelope.recipients.iter().any(is_protected) {
+        if !recipients.iter().any(is_protected) {
             return Ok(());
         }
-        let read = read_header(arrived.text).await;
-        let (header, ..) = read.map_err(|error| unreadable(arrived.id, CHECK, &error))?;
+        let read = read_header(text).await;
+        let (header, ..) = read.map_err(|error| unreadable(id, CHECK, &error))?;
         let table = rules.blocking(&view, &authors(&header));
         let Some(objection) = table.and_then(|table| Ruling::BlockedSender(table).objection())
         else {

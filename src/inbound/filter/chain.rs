@@ -49,10 +49,11 @@ impl Filters {
     pub async fn message(
         &self,
         screening: Screening,
-        mut arrived: Arrived<'_>,
+        arrived: Arrived<'_>,
     ) -> Result<Option<Box<dyn Pieces>>, Refusal> {
         if !screening.authors.is_empty() {
-            Box::pin(self.check_authors(&screening.authors, &mut arrived)).await?;
+            let (id, recipients) = (arrived.id, &arrived.envelope.recipients);
+            Box::pin(self.check_authors(&screening.authors, id, recipients, arrived.text)).await?;
         }
         match screening.rules.filter(|rules| rules.mode != FilterMode::Off) {
             // Otherwise each session would need 11 KB more.

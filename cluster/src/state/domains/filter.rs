@@ -2,11 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::net::IpAddr;
 
+use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
 use crate::state::CommandError;
-use crate::state::senders::is_pattern;
+use crate::state::senders::{RuleTable, SenderRule, pattern};
 use crate::state::settings::{FilterFailure, FilterMode};
 
 /// Senders of one domain with rules of their own.
@@ -29,15 +31,6 @@ pub struct FilterPolicy {
     pub senders: BTreeMap<String, SenderRule>,
 }
 
-/// What happens to mail from a sender.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub enum SenderRule {
-    /// Only milters check it, since they may find malware.
-    Allow,
-    /// It is rejected.
-    Block,
-}
-
 /// New values for a [`FilterPolicy`]; `None` keeps the old one, `Some(None)` restores the default.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct FilterChange {
@@ -55,7 +48,7 @@ pub struct FilterChange {
 
 impl FilterPolicy {
     pub(super) fn check(&self) -> Result<(), CommandError> {
-        if let Some(pattern) = self.senders.keys().find(|pattern| !is_pattern(pattern)) {
+        if let Some(pattern) = self.senders.keys().find(|pattern| !pattern::is_pattern(pattern)) {
             return Err(CommandError::invalid(format!(
                 "{} is not an address, a domain or a network such as 192.0.2.0/24",
                 pattern.escape_debug()
@@ -69,6 +62,29 @@ impl FilterPolicy {
             return Err(CommandError::invalid("a score is between 0.1 and 1000"));
         }
         Ok(())
+    }
+}
+
+/// A domain has few rules, and its networks may be stored in any spelling.
+impl RuleTable for FilterPolicy {
+    fn get(&self, pattern: &str) -> Option<SenderRule> {
+        self.senders.get(pattern).copied()
+    }
+
+    fn network_rule(&self, client: IpAddr) -> Option<(IpNet, SenderRule)> {
+        let networks = self.senders.iter().filter_map(|(pattern, rule)| {
+            Some((pattern::network(pattern).filter(|network| network.contains(&client))?, *rule))
+        });
+        networks.max_by_key(|(network, _)| network.prefix_len())
+    }
+
+    fn has_client_names(&self) -> bool {
+        self.senders.keys().any(|pattern| pattern::is_client_name(pattern))
+    }
+
+    fn blocks_senders(&self) -> bool {
+        let mut rules = self.senders.iter();
+        rules.any(|(pattern, rule)| *rule == SenderRule::Block && pattern::is_sender(pattern))
     }
 }
 

@@ -6,7 +6,6 @@ mod difference;
 mod filter;
 mod lookup;
 mod recipient_policy;
-mod route;
 mod smtp;
 #[cfg(test)]
 mod tests;
@@ -20,18 +19,17 @@ use compact_str::CompactString;
 use serde::{Deserialize, Serialize};
 
 pub use commands::DomainCommand;
-pub use filter::{FilterChange, FilterPolicy, SenderRule};
+pub use filter::{FilterChange, FilterPolicy};
 pub use lookup::{address_of_key, recipient_key, wildcard_parent};
 pub use recipient_policy::{RecipientChange, RecipientPolicy, Verify};
-pub use route::{Route, RouteError, Server, TlsPolicy};
 pub use smtp::{Extension, Extensions, NoExtension, SmtpChange, SmtpOptions};
 
 use super::collections::Sharded;
+use super::route::{Route, SERVERS_MAX, TlsPolicy};
 use super::settings::CopyRule;
 use super::text::is_host_name;
 use super::{CommandError, Outcome};
 
-const SERVERS_MAX: usize = 20;
 const CONNECTIONS_MAX: u32 = 1000;
 
 /// A domain of a customer.

@@ -3,9 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::{BYTES_MAX, pattern};
-use crate::state::{
-    Command, CommandError, Domain, DomainCommand, LinkCommand, Outcome, SenderRule, State, some_of,
-};
+use crate::state::{CommandError, Outcome, SenderRule, State, some_of};
 
 /// A change of the rules for the whole fleet.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -63,27 +61,4 @@ impl SenderCommand {
         state.senders = senders;
         Ok(changed)
     }
-}
-
-/// The cluster version that the patterns need which a command adds to the rules of domains.
-pub(in crate::state) fn patterns_since(command: &Command) -> u16 {
-    let of_domains = |domains: &[Domain]| {
-        let patterns = domains.iter().flat_map(|domain| domain.filter.senders.keys());
-        patterns.map(|pattern| pattern::since(pattern)).max()
-    };
-    let since = match command {
-        Command::Domain(DomainCommand::Add(domain)) => of_domains(std::slice::from_ref(domain)),
-        Command::Domain(
-            DomainCommand::Import { domains } | DomainCommand::Stage { domains, .. },
-        ) => of_domains(domains),
-        Command::Domain(DomainCommand::Set { change, .. }) => {
-            let added = change.filter.senders.iter().filter(|(_, rule)| rule.is_some());
-            added.map(|(pattern, _)| pattern::since(pattern)).max()
-        }
-        Command::Link(LinkCommand::SetSender { sender, rule: Some(_), .. }) => {
-            Some(pattern::since(sender))
-        }
-        _ => None,
-    };
-    since.unwrap_or(0)
 }

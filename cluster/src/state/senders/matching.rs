@@ -3,9 +3,18 @@
 use std::net::IpAddr;
 
 use ipnet::IpNet;
+use serde::{Deserialize, Serialize};
 
 use super::pattern::{self, BELOW, CLIENT};
-use crate::state::{FilterPolicy, SenderRule};
+
+/// What happens to mail from a sender.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum SenderRule {
+    /// Only milters check it, since they may find malware.
+    Allow,
+    /// It is rejected.
+    Block,
+}
 
 /// Rules by pattern; see [`super::sender_pattern`].
 pub trait RuleTable {
@@ -52,27 +61,4 @@ fn name_rule(table: &(impl RuleTable + ?Sized), kind: &str, name: &str) -> Optio
     let mut parents = name.match_indices('.').filter_map(|(at, _)| name.get(at + 1..));
     let exact = table.get(&format!("{kind}{name}"));
     exact.or_else(|| parents.find_map(|parent| table.get(&format!("{kind}{BELOW}{parent}"))))
-}
-
-/// A domain has few rules, and its networks may be stored in any spelling.
-impl RuleTable for FilterPolicy {
-    fn get(&self, pattern: &str) -> Option<SenderRule> {
-        self.senders.get(pattern).copied()
-    }
-
-    fn network_rule(&self, client: IpAddr) -> Option<(IpNet, SenderRule)> {
-        let networks = self.senders.iter().filter_map(|(pattern, rule)| {
-            Some((pattern::network(pattern).filter(|network| network.contains(&client))?, *rule))
-        });
-        networks.max_by_key(|(network, _)| network.prefix_len())
-    }
-
-    fn has_client_names(&self) -> bool {
-        self.senders.keys().any(|pattern| pattern::is_client_name(pattern))
-    }
-
-    fn blocks_senders(&self) -> bool {
-        let mut rules = self.senders.iter();
-        rules.any(|(pattern, rule)| *rule == SenderRule::Block && pattern::is_sender(pattern))
-    }
 }

@@ -3,7 +3,7 @@
 
 mod commands;
 mod matching;
-mod pattern;
+pub(super) mod pattern;
 #[cfg(test)]
 mod tests;
 
@@ -15,12 +15,9 @@ use compact_str::CompactString;
 use ipnet::IpNet;
 
 pub use commands::SenderCommand;
-pub(super) use commands::patterns_since;
-pub use matching::RuleTable;
-pub(super) use pattern::is_pattern;
+pub use matching::{RuleTable, SenderRule};
 pub use pattern::{PatternError, sender_pattern};
 
-use super::SenderRule;
 use super::collections::Sharded;
 
 /// The memory of all rules on each host: enough for more than 300,000 usual ones.

@@ -61,23 +61,23 @@ pub(in crate::state) fn is_pattern(pattern: &str) -> bool {
 }
 
 /// The first cluster version whose hosts accept this pattern in the rules of a domain.
-pub(super) fn since(pattern: &str) -> u16 {
+pub(in crate::state) fn since(pattern: &str) -> u16 {
     let (start, _) = split(pattern);
     if is_pattern(pattern) && !start.is_empty() && !start.ends_with('@') { 3 } else { 1 }
 }
 
 /// Whether a pattern concerns the name of a client.
-pub(super) fn is_client_name(pattern: &str) -> bool {
+pub(in crate::state) fn is_client_name(pattern: &str) -> bool {
     pattern.starts_with(CLIENT) && !pattern.contains('@')
 }
 
 /// Whether a pattern concerns senders, and not clients.
-pub(super) fn is_sender(pattern: &str) -> bool {
+pub(in crate::state) fn is_sender(pattern: &str) -> bool {
     !is_client_name(pattern) && network(pattern).is_none()
 }
 
 /// The network of a pattern that is one, or an IP address.
-pub(super) fn network(pattern: &str) -> Option<IpNet> {
+pub(in crate::state) fn network(pattern: &str) -> Option<IpNet> {
     let address = || pattern.parse::<IpAddr>().ok().map(IpNet::from);
     pattern.parse().ok().or_else(address)
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use super::declare::settings;
 use super::dns_lists::DnsList;
-use super::filters::UnknownDomain;
+use super::unknown_domain::UnknownDomain;
 use super::value::{
     AuthenticatedMail, CopyRule, FilterFailure, FilterMode, NonCustomers, Rate, SettingKind, Tlsa,
 };

@@ -1,6 +1,6 @@
 //! Which filters are configured.
 
-use super::{AuthenticatedMail, FilterMode, Settings, Value, filter, sender};
+use super::{AuthenticatedMail, FilterMode, Settings, UnknownDomain, filter, sender};
 use crate::state::State;
 
 /// The filters that are configured, found out once instead of for each message.
@@ -13,33 +13,6 @@ pub struct ConfiguredFilters {
     pub authentication: bool,
     /// The setting `sender.unknown_domain`.
     pub unknown_domain: UnknownDomain,
-}
-
-/// What happens to mail from a domain that cannot receive any.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum UnknownDomain {
-    /// The domain is not looked up.
-    Accept,
-    /// It is rejected temporarily.
-    Defer,
-    /// It is rejected.
-    Reject,
-}
-
-impl UnknownDomain {
-    pub(super) const WORDS: &'static [&'static str] = &["accept", "defer", "reject"];
-}
-
-impl Value for UnknownDomain {
-    type Out<'a> = Self;
-    fn read(text: &str) -> Option<Self> {
-        match text {
-            "accept" => Some(Self::Accept),
-            "defer" => Some(Self::Defer),
-            "reject" => Some(Self::Reject),
-            _ => None,
-        }
-    }
 }
 
 impl Default for ConfiguredFilters {

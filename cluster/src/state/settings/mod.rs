@@ -6,6 +6,7 @@ mod declare;
 mod dns_lists;
 mod filters;
 mod operators;
+mod unknown_domain;
 mod value;
 
 use std::borrow::Cow;
@@ -22,7 +23,8 @@ pub use catalog::{
 };
 pub use commands::SettingCommand;
 pub use dns_lists::{DnsList, Zone};
-pub use filters::{ConfiguredFilters, UnknownDomain};
+pub use filters::ConfiguredFilters;
+pub use unknown_domain::UnknownDomain;
 pub use value::{
     AuthenticatedMail, CopyRule, FilterFailure, FilterMode, NonCustomers, Rate, SettingKind, Tlsa,
     Value,

@@ -6,8 +6,10 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-use super::SERVERS_MAX;
 use crate::state::text::is_host_name;
+
+/// Servers of a route, and pinned names.
+pub(super) const SERVERS_MAX: usize = 20;
 
 /// Where a domain's mail goes.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]

@@ -9,6 +9,7 @@
 //! [`worker`] runs these steps, and [`queue`] describes what is waiting.
 
 pub mod attempt;
+pub mod check;
 pub mod client;
 pub mod memory;
 pub mod queue;

@@ -4,7 +4,6 @@
 //! derives the incidents and their causes from all reports. The leader notifies the customers when
 //! an incident starts and when it ends (`notify.rs`).
 
-mod check;
 mod contacts;
 mod due;
 mod letter;
@@ -19,11 +18,11 @@ use std::time::Duration;
 use mxfleet_cluster::{Cluster, State, settings};
 use tokio_util::sync::CancellationToken;
 
-use self::check::ServerCheck;
 pub use self::contacts::warning;
 pub use self::letter::words;
 use self::notify::IncidentNotifier;
 use self::report::IncidentReporter;
+use crate::delivery::check::ServerCheck;
 use crate::delivery::client::Client;
 use crate::delivery::route::Router;
 use crate::service::customers::mail::Mailer;

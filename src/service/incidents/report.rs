@@ -13,9 +13,9 @@ use mxfleet_cluster::{
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use super::check::ServerCheck;
 use super::pace;
 use crate::base::system::clock::wall_ms;
+use crate::delivery::check::ServerCheck;
 use crate::delivery::queue::Silence;
 use crate::delivery::worker::QueueManager;
 

@@ -17,14 +17,16 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Connects to customers' servers.
 #[derive(Clone)]
-pub(super) struct ServerCheck {
-    pub(super) router: Router,
-    pub(super) client: Arc<Client>,
+pub struct ServerCheck {
+    /// Finds the servers of a domain.
+    pub router: Router,
+    /// Connects to them.
+    pub client: Arc<Client>,
 }
 
 impl ServerCheck {
     /// Whether a server of the domain greets this host.
-    pub(super) async fn check(&self, domain: &str) -> Finding {
+    pub async fn check(&self, domain: &str) -> Finding {
         let since_ms = wall_ms();
         let fails = |failure: &Failure, reply| {
             Finding::Fails(ServerProblem { kind: problem_kind(failure), since_ms, reply })

@@ -106,7 +106,8 @@ class Operator(Worker):
         if name := self.pick(self.domains):
             count = self.random.choice([1, 40, 4000, 20000])  # enough log for snapshots
             entries = [f"p{n}-{self.random.getrandbits(64):x}" for n in range(count)]
-            if self.apply({"call": "domain_recipients", "name": name, "entries": entries}):
+            call = {"call": "domain_recipients", "name": name, "entries": entries, "force": True}
+            if self.apply(call):
                 self.lists[name] = count
 
     def differences(self, node):

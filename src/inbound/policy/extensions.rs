@@ -7,10 +7,10 @@ use mxfleet_cluster::{RecipientList, Verification, settings};
 
 use super::checks::Facts;
 use super::list;
-use crate::base::smtp::{Recipient, extension};
+use crate::base::smtp::Recipient;
 
 impl Facts<'_> {
-    fn delimiters(&self) -> &str {
+    pub(super) fn delimiters(&self) -> &str {
         self.state.settings().get(settings::recipient::DELIMITER)
     }
 
@@ -23,9 +23,7 @@ impl Facts<'_> {
 
     /// Whether a list has the recipient, with or without its extension.
     pub(super) fn is_on(&self, list: &RecipientList) -> bool {
-        let local = list::folded(&self.to.address);
-        list.has(&local)
-            || extension::split(&local, self.delimiters()).is_some_and(|(name, _)| list.has(name))
+        list::accepts(list, &list::folded(&self.to.address), self.delimiters())
     }
 
     /// The mailbox of a recipient with an extension, if it is blacklisted and nothing shows that

@@ -163,9 +163,8 @@ fn changed(changed: u64) -> Changed {
 
 /// Add a warning to the answer to a change, if no contact of the customer can be reached while its
 /// server fails.
-fn with_contact_warning(admin: &Admin, customer: &str, mut changed: Changed) -> Changed {
-    changed.warning = incidents::warning(&admin.view(), customer);
-    changed
+fn with_contact_warning(admin: &Admin, customer: &str, changed: Changed) -> Changed {
+    changed.warn(incidents::warning(&admin.view(), customer))
 }
 
 /// Run a function that takes long on a thread of its own.

@@ -69,6 +69,21 @@ pub struct Changed {
     pub warning: Option<String>,
 }
 
+impl Changed {
+    /// Add warnings. Only the first ones are shown.
+    #[must_use]
+    pub fn warn(self, warnings: impl IntoIterator<Item = String>) -> Self {
+        const SHOWN_MAX: usize = 5;
+        let mut all = self.warning.into_iter().chain(warnings);
+        let shown = all.by_ref().take(SHOWN_MAX).reduce(|all, next| format!("{all}. {next}"));
+        let warning = match all.count() {
+            0 => shown,
+            more => shown.map(|shown| format!("{shown}. And {more} more")),
+        };
+        Self { warning, ..self }
+    }
+}
+
 /// Why a call failed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error, JsonSchema)]
 #[error("{error}")]

@@ -32,6 +32,8 @@ enum Action {
     List {
         domain: String,
         entries: Vec<String>,
+        /// What its file had besides.
+        warning: Option<String>,
     },
 }
 
@@ -73,14 +75,26 @@ impl Step {
         (!state.is_in_effect(&edit.clone().into())).then(|| Self::new(field, edit))
     }
 
-    pub(super) fn list(domain: &str, entries: Vec<String>) -> Self {
-        Self { field: "recipients", action: Action::List { domain: domain.to_owned(), entries } }
+    pub(super) fn list(domain: &str, entries: Vec<String>, warning: Option<String>) -> Self {
+        Self {
+            field: "recipients",
+            action: Action::List { domain: domain.to_owned(), entries, warning },
+        }
+    }
+
+    /// What the operator should know about these steps.
+    pub(super) fn warnings(steps: &[Self]) -> Vec<String> {
+        let warning = |step: &Self| match &step.action {
+            Action::Edit(_) => None,
+            Action::List { warning, .. } => warning.clone(),
+        };
+        steps.iter().filter_map(warning).collect()
     }
 
     fn edits(&self) -> Vec<Edit> {
         match &self.action {
             Action::Edit(edit) => vec![edit.clone()],
-            Action::List { domain, entries } => Edit::of_list(domain, entries),
+            Action::List { domain, entries, .. } => Edit::of_list(domain, entries),
         }
     }
 
@@ -139,7 +153,8 @@ impl Admin {
                 "it was changed in the meantime: it has version {version}, not {expected}"
             )));
         }
-        let is_changed = !steps.is_empty() || is_repeated;
+        let answer =
+            changed((!steps.is_empty() || is_repeated).into()).warn(Step::warnings(&steps));
         for (at, step) in steps.into_iter().enumerate() {
             let has_row = step.field == ROW || matches!(step.action, Action::List { .. });
             let options = CallOptions {
@@ -156,7 +171,7 @@ impl Admin {
                 }
             })?;
         }
-        Ok(changed(is_changed.into()))
+        Ok(answer)
     }
 
     pub(super) async fn take_step(&self, step: Step, options: &CallOptions) -> Answer<()> {
@@ -165,7 +180,7 @@ impl Admin {
         let request = |command| Request { id, ..request(command, options) };
         match step.action {
             Action::Edit(edit) => self.cluster.propose(request(edit.into())).await??,
-            Action::List { domain, entries } => {
+            Action::List { domain, entries, .. } => {
                 self.cluster.set_recipients(&domain, &entries, id, &clock(), request).await??
             }
         };

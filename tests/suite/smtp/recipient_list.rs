@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use serde_json::Value;
 
-use crate::support::fleet::Fleet;
+use crate::support::fleet::{Fleet, assert_fails, assert_succeeds};
 use crate::support::node::Node;
 use crate::support::process::stderr;
 use crate::support::sink::Sink;
@@ -65,7 +65,7 @@ fn recipients_missing_from_a_long_list_are_rejected_on_every_node() {
     let version = list(&fleet.nodes[0])["version"].as_u64().unwrap();
     fleet.nodes[2].kill();
     let file = write(&folder, "fewer.txt", "jane\n");
-    fleet.nodes[1].admin(&["domain", "set", "acme.test", "--recipients", &file]);
+    fleet.nodes[1].admin(&["domain", "set", "acme.test", "--recipients", &file, "--force"]);
     fleet.nodes[2].restart();
     for node in &fleet.nodes {
         eventually("the new list", SOON, || list(node)["addresses"] == 1);
@@ -101,7 +101,9 @@ fn a_file_with_invalid_lines_changes_nothing() {
     node.admin(&[&add[..], &["--recipients", &good]].concat());
     let before = node.json(&["domain", "show", "acme.test"]);
     let set = |file| ["domain", "set", "acme.test", "--recipients", file];
-    assert_fails(&set(&bad), "line 4: bob@other.test: is not in acme.test");
+    assert_fails(&set(&bad), "line 2: ja ne");
+    let foreign = write(&folder, "foreign.txt", "bob@other.test OK\njane@acme.test 550 gone\n");
+    assert_fails(&set(&foreign), "the list has no recipient of acme.test");
     assert_fails(&set("/nowhere"), "cannot read /nowhere");
     assert_fails(&set(&patterns), "at most 200 patterns");
     assert_fails(&["domain", "set", "nobody.test", "--no-recipients"], "there is no domain");
@@ -183,4 +185,39 @@ fn a_repeated_upload_does_not_block_others() {
         node.admin(&set);
     }
     node.admin(&set[2..]);
+}
+
+#[test]
+fn a_list_that_drops_many_entries_or_a_pattern_in_use_needs_force() {
+    let (sink, node, folder) = (Sink::start(), Node::start(), scratch());
+    node.serve("acme.test", &sink.route());
+    let users = |range: std::ops::Range<u32>| range.map(|n| format!("u{n}\n")).collect::<String>();
+    let set = |text: &str| {
+        node.try_admin(&[
+            "domain",
+            "set",
+            "acme.test",
+            "--recipients",
+            &write(&folder, "list", text),
+        ])
+    };
+    let all = format!("{}sales-*\nold-*\nu50+*\n", users(0..97));
+    assert_succeeds("the first list", &set(&all));
+    let to = ["u3+x@acme.test", "Sales-EU@acme.test", "u50+x@acme.test"];
+    assert_eq!(node.client().deliver("a@sender.test", &to, b"\r\n").code, 250);
+    eventually("the recipients are named", SOON, || {
+        let refused = set(&users(1000..1200));
+        assert_fails(&refused, "drops 100 of 100 entries");
+        stderr(&refused).contains("received mail recently: sales-eu, u3, u50.")
+    });
+    assert_fails(&set(&format!("{}sales-*\n", users(10..97))), "drops 11 of 100 entries");
+    assert_fails(&set(&users(0..97)), "drops 2 of 100 entries, including sales-*");
+    assert_succeeds("a wider pattern", &set(&format!("{}s*\n", users(9..97))));
+
+    let file = write(&folder, "fleet.toml", "[domains.\"acme.test\"]\nrecipients_file = \"few\"\n");
+    write(&folder, "few", "u9@acme.test OK\nu9@bolt.test OK\n");
+    assert_fails(&node.try_admin(&["apply", &file]), "drops 88 of 89 entries");
+    let forced = stderr(&node.try_admin(&["apply", &file, "--force"]));
+    assert!(forced.contains("left out: 1 address of another domain (line 2"), "{forced}");
+    assert_succeeds("a small list", &set("jane\n"));
 }

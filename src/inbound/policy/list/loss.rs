@@ -6,9 +6,9 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use mxfleet_cluster::{RecipientList, State};
+use mxfleet_cluster::{RecipientList, State, settings};
 
-use super::fold;
+use super::{accepts, fold};
 
 /// The part of its entries that a list may lose at once, in percent.
 const DROPPED_PERCENT_MAX: usize = 10;
@@ -47,16 +47,21 @@ pub fn check_loss(
     let recipients = state.recipients();
     let Some(old) = recipients.list(domain) else { return Ok(()) };
     let new = RecipientList::new(entries);
+    let delimiters = state.settings().get(settings::recipient::DELIMITER);
+    let stays = |local: &str| accepts(&new, local, delimiters);
     // A pattern that matches the text of another one matches all of its recipients.
     let (patterns, exact): (Vec<&str>, Vec<&str>) =
-        old.iter().filter(|entry| !new.has(entry)).partition(|entry| entry.contains('*'));
+        old.iter().filter(|entry| !stays(entry)).partition(|entry| entry.contains('*'));
     let (before, dropped) = (old.exact_len() + old.patterns_len(), patterns.len() + exact.len());
     let is_large = dropped > DROPPED_FEW && dropped * 100 > before * DROPPED_PERCENT_MAX;
     if !is_large && patterns.is_empty() {
         return Ok(());
     }
-    let known = recipients.known(domain, now_ms).map(fold);
-    let mut active: BTreeSet<String> = known.filter(|one| old.has(one) && !new.has(one)).collect();
+    // The mail of an alias domain is received by its target.
+    let row = state.target_of(domain).map_or(domain, |row| &row.name);
+    let known = recipients.known(row, now_ms).map(fold);
+    let mut active: BTreeSet<String> =
+        known.filter(|one| accepts(old, one, delimiters) && !stays(one)).collect();
     let is_used = |pattern: &String| {
         let pattern = RecipientList::new(std::slice::from_ref(pattern));
         active.iter().any(|local| pattern.has(local))
@@ -65,7 +70,7 @@ pub fn check_loss(
     if !is_large && patterns.is_empty() {
         return Ok(());
     }
-    let is_known = |local: &&str| recipients.is_known(&format!("{local}@{domain}"), now_ms);
+    let is_known = |local: &&str| recipients.is_known(&format!("{local}@{row}"), now_ms);
     active.extend(exact.into_iter().filter(is_known).map(str::to_owned));
     let (domain, active) = (domain.to_owned(), active.into_iter().collect());
     Err(Loss { domain, before, dropped, patterns, active })

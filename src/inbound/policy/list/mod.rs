@@ -20,10 +20,11 @@ mod tests;
 use std::collections::BTreeMap;
 use std::fmt;
 
+use mxfleet_cluster::RecipientList;
 use unicode_normalization::UnicodeNormalization as _;
 
-use crate::base::smtp::Address;
 use crate::base::smtp::address::domain_to_ascii;
+use crate::base::smtp::{Address, extension};
 pub use loss::{Loss, check_loss};
 
 /// The most wrong lines in one error.
@@ -81,6 +82,11 @@ enum NoEntry {
 /// about them.
 pub(super) fn folded(address: &Address) -> String {
     fold(&address.plain_local_part())
+}
+
+/// Whether a list has a [`folded`] local part, with or without its extension.
+pub(super) fn accepts(list: &RecipientList, local: &str, delimiters: &str) -> bool {
+    list.has(local) || extension::split(local, delimiters).is_some_and(|(name, _)| list.has(name))
 }
 
 fn fold(local: &str) -> String {

@@ -25,6 +25,8 @@ pub(super) struct Draft {
     pub(super) state: State,
     own: Arc<HostIdentity>,
     mentioned: HashSet<Key>,
+    /// When the check began: milliseconds since 1970, UTC.
+    now_ms: u64,
 }
 
 /// The values of a row in a state.
@@ -34,8 +36,8 @@ enum Values {
 }
 
 impl Draft {
-    pub(super) fn new(state: &State, own: Arc<HostIdentity>) -> Self {
-        Self { state: state.clone(), own, mentioned: HashSet::new() }
+    pub(super) fn new(state: &State, own: Arc<HostIdentity>, now_ms: u64) -> Self {
+        Self { state: state.clone(), own, mentioned: HashSet::new(), now_ms }
     }
 
     /// A row that the state refuses is tried again after the others, as long as that helps. So the
@@ -133,7 +135,7 @@ impl Draft {
             Row::Domain { values, lines, .. } => {
                 let us = FleetIdentity { own: &self.own, fleet: state };
                 let args = domain_args(name, values, lines.clone(), mode);
-                domains::plan(us, state.domains().get(name), &args)
+                domains::plan(us, state.domains().get(name), &args, self.now_ms)
             }
             Row::Absent(key) if values(state, key).is_none() => Ok(Vec::new()),
             Row::Absent(Key { table, name }) => Ok(vec![match table {
@@ -182,6 +184,7 @@ fn domain_args(
         DomainArgs { name: name.to_owned(), values: values.clone(), ..DomainArgs::default() };
     // An empty list in the file itself is meant; an empty file is more often a failed export.
     args.list.allow_empty = lines.is_none() || mode.force;
+    args.list.force = mode.force;
     args.list.entries = lines;
     // Customers add rules on their page, which the file does not know.
     if !mode.prune {

@@ -20,6 +20,7 @@ use super::answer::answers;
 use super::customers::CustomerValues;
 use super::domains::DomainValues;
 use super::protocol::{ApiError, CallOptions, Changed};
+use super::steps::Step;
 use super::{Admin, Answer, changed, run_blocking};
 
 /// Calls about the desired state. `draft` is the ID that `Begin` returns.
@@ -151,7 +152,7 @@ answers! {
     Begin => Begun = {
         let (is_current, state) = (admin.current().await.is_ok(), admin.view());
         let secret_settings = export::secret_settings(&state);
-        let draft = admin.drafts.add(Draft::new(&state, Arc::clone(&admin.own)));
+        let draft = admin.drafts.add(Draft::new(&state, Arc::clone(&admin.own), admin.now().ms()));
         Begun { draft, is_current, secret_settings }
     };
     Export { draft, after } => Vec<Row> =
@@ -173,13 +174,14 @@ async fn apply(
     is_itemized: bool,
     actor: &str,
 ) -> Answer<Changed> {
-    let mut draft = Draft::new(&admin.view(), Arc::clone(&admin.own));
+    let mut draft = Draft::new(&admin.view(), Arc::clone(&admin.own), admin.now().ms());
     let ((checked, steps), rows) = run_blocking(move || (draft.check(&rows, mode), rows)).await?;
     if let Some(problem) = checked.problems.first() {
         let name = rows.get(problem.row).map(|row| row.key().name).unwrap_or_default();
         let why = format!("the fleet was changed in the meantime: {name}: {}", problem.text);
         return Err(ApiError::conflict(why));
     }
+    let warnings = Step::warnings(&steps);
     if is_itemized {
         let options = CallOptions { actor: actor.to_owned(), ..CallOptions::default() };
         for step in steps {
@@ -194,5 +196,5 @@ async fn apply(
             answer.warning = answer.warning.or(admin.filters.problem(name, value).await);
         }
     }
-    Ok(answer)
+    Ok(answer.warn(warnings))
 }

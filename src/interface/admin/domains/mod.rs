@@ -97,6 +97,10 @@ pub enum DomainCall {
         /// The whole list, one recipient a line.
         #[arg(skip)]
         entries: Option<Vec<String>>,
+        /// Accept `entries` that drop more than 10% of the old list, or a pattern in use.
+        #[arg(skip)]
+        #[serde(default)]
+        force: bool,
     },
     /// Show how the domain's mail servers must be configured to accept our mail, and test them
     ///
@@ -199,7 +203,8 @@ pub struct RecipientFile {
     /// File with all valid recipients. Mail to others is rejected, except to postmaster
     ///
     /// One recipient per line: `jane`, `jane@acme.test` or a pattern such as `sales-*`. Lines that
-    /// begin with # are ignored.
+    /// begin with # are ignored. Tables of Postfix, CSV and LDIF are read too, also with several
+    /// domains. `-` is standard input.
     #[arg(long = "recipients", id = "recipients", value_name = "FILE")]
     #[arg(help_heading = "Recipients")]
     #[serde(skip)]
@@ -210,6 +215,9 @@ pub struct RecipientFile {
     /// Accept an empty file, so that all mail is rejected, except to postmaster
     #[arg(long, requires = "recipients", help_heading = "Recipients")]
     pub allow_empty: bool,
+    /// Accept a recipient list that drops more than 10% of the old one, or a pattern in use
+    #[arg(long, requires = "recipients", help_heading = "Recipients")]
+    pub force: bool,
 }
 
 answers! {
@@ -227,21 +235,21 @@ Maintenance { name, starts_ms, ends_ms, over } => Changed = {
     let name = domain_name(&name)?;
     incidents::set_maintenance(admin, &name, starts_ms, ends_ms, over, options).await?
 };
-Recipients { name, add, remove, entries: None } if add.is_empty() && remove.is_empty() =>
+Recipients { name, add, remove, entries: None, .. } if add.is_empty() && remove.is_empty() =>
     Vec<String> = recipients::listed(&admin.view(), &domain_name(&name)?)?;
-Recipients { name, add, remove, entries: None } => Changed = {
+Recipients { name, add, remove, entries: None, .. } => Changed = {
     let domain = domain_name(&name)?;
     recipients::listed(&admin.view(), &domain)?;
     admin.change(recipients::change(domain, &add, &remove)?, options).await?
 };
-Recipients { name, add, remove, entries: entries @ Some(_) } => Changed = {
+Recipients { name, add, remove, entries: entries @ Some(_), force } => Changed = {
     if !add.is_empty() || !remove.is_empty() {
         return Err(ApiError::invalid(
             "nothing was changed: `entries` replaces the whole list; send `add` and `remove` \
              without it",
         ));
     }
-    let list = RecipientFile { entries, ..RecipientFile::default() };
+    let list = RecipientFile { entries, force, ..RecipientFile::default() };
     set(admin, &DomainArgs { name, list, ..DomainArgs::default() }, options).await?
 };
 Onboarding { name, server, test } => OnboardingRow =
@@ -250,7 +258,11 @@ Onboarding { name, server, test } => OnboardingRow =
 
 async fn add(admin: &Admin, args: &DomainArgs, options: &CallOptions) -> Answer<Changed> {
     let steps = |fleet: &State| {
-        checked(fleet, plan(FleetIdentity { own: &admin.own, fleet }, None, args), options)
+        checked(
+            fleet,
+            plan(FleetIdentity { own: &admin.own, fleet }, None, args, admin.now().ms()),
+            options,
+        )
     };
     let steps = match steps(&admin.view()) {
         Ok(steps) => steps,
@@ -265,7 +277,8 @@ async fn add(admin: &Admin, args: &DomainArgs, options: &CallOptions) -> Answer<
 async fn set(admin: &Admin, args: &DomainArgs, options: &CallOptions) -> Answer<Changed> {
     let (name, state) = (domain_name(&args.name)?, admin.current().await?);
     let old = state.domains().get(&name).ok_or_else(|| no_such_domain(&name))?;
-    let plan = plan(FleetIdentity { own: &admin.own, fleet: &state }, Some(old), args);
+    let plan =
+        plan(FleetIdentity { own: &admin.own, fleet: &state }, Some(old), args, admin.now().ms());
     admin.take_steps(checked(&state, plan, options)?, state.domains().version(&name), options).await
 }
 

@@ -23,6 +23,7 @@ pub(in super::super) fn plan(
     us: FleetIdentity<'_>,
     old: Option<&Domain>,
     args: &DomainArgs,
+    now_ms: u64,
 ) -> Plan {
     let (state, values) = (us.fleet, &args.values);
     let mut draft = match old {
@@ -45,7 +46,7 @@ pub(in super::super) fn plan(
     draft.set_delivery(values);
     draft.set_recipient_policy(values);
     draft.set_filter(args);
-    let others = draft.other_tables(state, args);
+    let others = draft.other_tables(state, args, now_ms);
     let Draft { domain, faults } = draft;
     if !faults.is_empty() {
         return Err(faults);
@@ -165,7 +166,7 @@ impl Draft {
     }
 
     /// The steps for the values that are not part of the domain's row.
-    fn other_tables(&mut self, state: &State, args: &DomainArgs) -> Vec<Step> {
+    fn other_tables(&mut self, state: &State, args: &DomainArgs, now_ms: u64) -> Vec<Step> {
         let (name, values) = (&self.domain.name, &args.values);
         let return_path = values.return_path.as_ref().map(|Own(text)| {
             let verp = parse::is_verp(text.as_ref())?;
@@ -179,8 +180,15 @@ impl Draft {
             let differs = ms != state.incidents().waiting(name).lifetime_ms;
             Ok(differs.then(|| Step::new("queue_lifetime", set)))
         });
+        let outage = values.outage_recipients.as_ref().map(|Own(text)| {
+            let accept = parse::or_default(text.as_ref())?;
+            let set = RecipientsCommand::SetOutage { domain: name.clone(), accept };
+            let differs = accept != state.recipients().during_outage(name);
+            Ok(differs.then(|| Step::new("outage_recipients", set)))
+        });
         let planned = [
-            ("recipients", Some(list(state, name, args))),
+            ("recipients", Some(list(state, name, args, now_ms))),
+            ("outage_recipients", outage),
             ("return_path", return_path),
             ("queue_lifetime", lifetime),
         ];
@@ -210,28 +218,29 @@ fn set_rules(domain: &mut Domain, senders: &[String], rule: Option<SenderRule>) 
 }
 
 /// The step for the recipient list.
-fn list(state: &State, domain: &str, args: &DomainArgs) -> Answer<Option<Step>> {
+fn list(state: &State, domain: &str, args: &DomainArgs, now_ms: u64) -> Answer<Option<Step>> {
     let old = state.recipients().list(domain);
-    let mut entries = match (&args.list.entries, &args.values.recipients, args.no_recipients) {
-        (None, None, false) => return Ok(None),
-        (Some(lines), None, false) => recipients::parse(domain, lines)?,
-        (None, Some(Own(Some(entries))), false) => recipients::exact(domain, entries)?,
-        (None, Some(Own(None)), _) | (None, None, true) => {
-            let remove = RecipientsCommand::Remove { domain: domain.to_owned() };
-            return Ok(old.map(|_| Step::new("recipients", remove)));
-        }
-        (Some(_), _, _) | (None, Some(_), true) => {
-            return Err(ApiError::invalid(
-                "set only one of `recipients`, `entries` and `no_recipients`",
-            ));
-        }
-    };
+    let (mut entries, warning) =
+        match (&args.list.entries, &args.values.recipients, args.no_recipients) {
+            (None, None, false) => return Ok(None),
+            (Some(lines), None, false) => recipients::parse(domain, lines)?,
+            (None, Some(Own(Some(entries))), false) => (recipients::exact(domain, entries)?, None),
+            (None, Some(Own(None)), _) | (None, None, true) => {
+                let remove = RecipientsCommand::Remove { domain: domain.to_owned() };
+                return Ok(old.map(|_| Step::new("recipients", remove)));
+            }
+            (Some(_), _, _) | (None, Some(_), true) => {
+                return Err(ApiError::invalid(
+                    "set only one of `recipients`, `entries` and `no_recipients`",
+                ));
+            }
+        };
     // The order of a list: addresses, then patterns.
     entries.sort_unstable_by(|a, b| (a.contains('*'), a).cmp(&(b.contains('*'), b)));
     entries.dedup();
     if old.is_some_and(|old| old.iter().eq(&entries)) {
         return Ok(None);
     }
-    args.list.check(domain, &entries)?;
-    Ok(Some(Step::list(domain, entries)))
+    args.list.check(state, domain, &entries, now_ms)?;
+    Ok(Some(Step::list(domain, entries, warning)))
 }

@@ -26,8 +26,14 @@ const CHANGES_MAX: usize = 1000;
 const ERRORS_MAX: usize = 20;
 
 impl RecipientFile {
-    /// Check a new list. An empty one must be confirmed, because it rejects all mail.
-    pub(super) fn check(&self, domain: &str, entries: &[String]) -> Result<(), ApiError> {
+    /// Check a new list. One that is empty or has lost many recipients must be confirmed.
+    pub(super) fn check(
+        &self,
+        state: &State,
+        domain: &str,
+        entries: &[String],
+        now_ms: u64,
+    ) -> Result<(), ApiError> {
         if entries.is_empty() && !self.allow_empty {
             return Err(ApiError::invalid(format!(
                 "nothing was changed: the recipient list is empty, so all mail to {domain} would \
@@ -35,14 +41,25 @@ impl RecipientFile {
                  --no-recipients` accepts mail to any recipient"
             )));
         }
-        Ok(())
+        if self.force {
+            return Ok(());
+        }
+        list::check_loss(state, domain, entries, now_ms).map_err(|loss| {
+            ApiError::conflict(format!(
+                "{loss}. If the list is complete, repeat this with --force (in the API: force)"
+            ))
+        })
     }
 }
 
-/// The entries in these lines, or all errors with their line numbers.
-pub(super) fn parse(domain: &str, lines: &[String]) -> Result<Vec<String>, ApiError> {
-    let parsed = list::parse(domain, lines);
-    Ok(parsed.map_err(|error| ApiError::invalid(format!("nothing was changed: {error}")))?.entries)
+/// The entries in these lines, and a warning if anything was left out.
+pub(super) fn parse(
+    domain: &str,
+    lines: &[String],
+) -> Result<(Vec<String>, Option<String>), ApiError> {
+    let list::Parsed { entries, left_out } =
+        list::parse(domain, lines).map_err(|error| ApiError::invalid(error.to_string()))?;
+    Ok((entries, (!left_out.is_empty()).then(|| format!("recipient list of {domain}: {left_out}"))))
 }
 
 /// Entries as `show` returns them. Unlike the lines of a file, none is a comment or a heading.

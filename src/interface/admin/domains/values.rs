@@ -91,9 +91,13 @@ values! {
     #[arg(long, value_name = "DURATION", help_heading = "Recipients")]
     blacklist_hold: String,
     /// `callout` asks the domain's servers whether a recipient exists before mail is accepted;
-    /// `off` does not
+    /// `off` does not. With a recipient list, they are asked only about those that it lacks
     #[arg(long, value_name = "HOW", help_heading = "Recipients")]
     verify: String,
+    /// Who is accepted while the domain's servers are down: `all`, or `known` for recipients that
+    /// received mail before and a few others per hour. The rest is deferred
+    #[arg(long, value_name = "WHO", help_heading = "Recipients")]
+    outage_recipients: String,
     /// What happens to spam: `reject`, `tag` or `off`; `default` restores the setting filter.mode
     #[arg(long, value_name = "MODE", help_heading = "Spam")]
     filter: String,
@@ -176,6 +180,7 @@ impl DomainValues {
             blacklist_window: duration(window_ms),
             blacklist_hold: duration(hold_ms),
             verify: Own::given(verify.to_string()),
+            outage_recipients: Own::given(state.recipients().during_outage(name).to_string()),
             filter: text(mode.map(|mode| mode.as_str())),
             filter_failure: text(on_failure.map(|rule| rule.as_str())),
             tag_score: score(tag_score),

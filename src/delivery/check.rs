@@ -6,7 +6,7 @@ use std::time::Duration;
 use mxfleet_cluster::{Finding, ServerProblem};
 use tokio::time::timeout;
 
-use crate::base::smtp::{Cause, Failure, Stage};
+use crate::base::smtp::{Cause, Destination, Failure, Stage};
 use crate::base::system::clock::wall_ms;
 use crate::delivery::client::Client;
 use crate::delivery::memory::problem_kind;
@@ -26,12 +26,12 @@ pub struct ServerCheck {
 
 impl ServerCheck {
     /// Whether a server of the domain greets this host.
-    pub async fn check(&self, domain: &str) -> Finding {
+    pub async fn check(&self, destination: &Destination) -> Finding {
         let since_ms = wall_ms();
         let fails = |failure: &Failure, reply| {
             Finding::Fails(ServerProblem { kind: problem_kind(failure), since_ms, reply })
         };
-        let hops = match self.router.hops(&domain.into()).await {
+        let hops = match self.router.hops(destination).await {
             Ok(hops) => hops,
             Err(failure) => return fails(&Failure::from(&failure), failure.to_string()),
         };
@@ -52,7 +52,8 @@ impl ServerCheck {
             };
             last = Some(fails(&failure, format!("{}: {failure}", hop.relay())));
         }
-        let no_server = || Failure::from(&RouteFailure::NoAddress(domain.to_owned()));
+        let no_server =
+            || Failure::from(&RouteFailure::NoAddress(destination.mx_domain().to_owned()));
         last.unwrap_or_else(|| fails(&no_server(), no_server().text))
     }
 }

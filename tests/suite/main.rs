@@ -98,6 +98,7 @@ mod smtp {
     mod hostile;
     mod load_balancer;
     mod milters;
+    mod outage;
     mod recipient_list;
     mod results;
     mod senders;

@@ -265,12 +265,12 @@ limits! {
     rejections_window: Duration = 5 * MINUTE, MILLISECOND..;
 
     // Callouts.
-    /// Time for a callout, connection included. Then the recipient is accepted.
+    /// Time for a callout, connection included. Then the server counts as unreachable.
     callout_timeout: Duration = 5 * SECOND, MILLISECOND..;
     /// Concurrent connections for callouts to the servers of one domain. More means more load
     /// there during a dictionary attack.
     callout_connections_max: usize = 4, 1..;
-    /// Callouts waiting for the servers of one domain; further recipients are accepted.
+    /// Callouts waiting for the servers of one domain; no further ones are made.
     callouts_waiting_max: usize = 100, 0..;
     /// Pause in callouts to a server that did not answer, so that clients do not wait for it.
     callout_pause: Duration = 30 * SECOND, Duration::ZERO..;

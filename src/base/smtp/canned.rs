@@ -141,6 +141,8 @@ canned! {
     NEED_RCPT = "503 5.5.1 MAIL and RCPT first";
     /// DATA or BDAT after all recipients were rejected.
     NO_RECIPIENTS = "554 5.5.1 No valid recipients";
+    /// DATA after all recipients were deferred because their server is down.
+    RECIPIENTS_DEFERRED = "451 4.4.1 No recipient can be accepted now, try again later";
     /// Other commands before the last chunk.
     AFTER_BDAT = "503 5.5.1 Only BDAT or RSET after BDAT";
     /// STARTTLS inside TLS.

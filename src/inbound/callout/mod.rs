@@ -8,9 +8,11 @@
 //! Listed recipients of all domains are verified again in the background: [`recheck`].
 //!
 //! Callouts never delay mail: if the server is unreachable, slow, busy or unclear, the recipient is
-//! accepted, as it would be without callouts. They cannot overload a server either: each domain has
-//! a few connections and a bounded queue, and a callout costs less than the message it may save.
+//! accepted, as it would be without callouts, unless a recipient list lacks it or [`outage`] limits
+//! it. They cannot overload a server either: each domain has a few connections and a bounded queue,
+//! and a callout costs less than the message it may save.
 
+mod outage;
 mod queue;
 mod recheck;
 #[cfg(test)]
@@ -26,11 +28,13 @@ use parking_lot::Mutex;
 use crate::base::config::Limits;
 use crate::base::smtp::Recipient;
 use crate::base::system::clock;
+use crate::base::system::random::random_u64;
 use crate::base::telemetry::metrics::METRICS;
 use crate::delivery::client::Client;
 use crate::delivery::route::Router;
 use crate::reports::blacklist::Observations;
 
+use outage::Outages;
 use queue::{Queue, Queued};
 use recheck::RecheckQueue;
 
@@ -63,6 +67,20 @@ struct Inner {
     parts: Parts,
     queue: Mutex<Queue>,
     rechecks: Mutex<RecheckQueue>,
+    outages: Mutex<Outages>,
+}
+
+/// What a customer's server knows about a recipient.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Answer {
+    /// It accepts the recipient.
+    Exists,
+    /// It rejects the recipient as unknown.
+    Unknown,
+    /// It accepts a random recipient too.
+    AcceptsAll,
+    /// It could not be asked, or its reply is unclear.
+    Open,
 }
 
 /// The result of a callout.
@@ -83,6 +101,15 @@ enum Finding {
 }
 
 impl Finding {
+    /// Whether the server accepts the recipient, if that has become clear.
+    fn is_known(self) -> Option<bool> {
+        match self {
+            Self::Valid => Some(true),
+            Self::Unknown => Some(false),
+            Self::Unclear | Self::Unreachable | Self::Busy | Self::Timeout => None,
+        }
+    }
+
     /// The label of the metrics.
     fn as_str(self) -> &'static str {
         match self {
@@ -102,7 +129,9 @@ impl Callout {
         let limits = &parts.limits;
         let queue = Queue::new(limits.callout_connections_max, limits.callouts_waiting_max);
         let rechecks = RecheckQueue::new(limits);
-        let inner = Inner { parts, queue: Mutex::new(queue), rechecks: Mutex::new(rechecks) };
+        let outages = Mutex::new(Outages::new(limits.callout_pause, Instant::now()));
+        let inner =
+            Inner { parts, outages, queue: Mutex::new(queue), rechecks: Mutex::new(rechecks) };
         let inner = Arc::new(inner);
         let weak = Arc::downgrade(&inner);
         inner.parts.observations.verify_with(move |recipient| {
@@ -118,22 +147,57 @@ impl Callout {
         let _ = tokio::time::timeout(limits.callout_timeout, router.share_queue(recipient)).await;
     }
 
-    /// Whether a recipient may be accepted: `false` only if its server does not know it. Returns
-    /// within `callout_timeout`.
-    pub async fn accepts(&self, recipient: &Recipient) -> bool {
+    /// Ask the server about a recipient, unless its answer is cached. Returns within
+    /// `callout_timeout`.
+    ///
+    /// `needs_proof`: it exists only if the server rejects a random recipient. That may take
+    /// another callout, and only then the answer can be [`Answer::AcceptsAll`].
+    pub async fn ask(&self, recipient: &Recipient, needs_proof: bool) -> Answer {
         let key = recipient.key();
-        let (result, accepts) = match self.cached(&key) {
-            Some(accepts) => ("cached", accepts),
+        let (result, finding) = match self.cached(&key) {
+            Some(true) => ("cached", Finding::Valid),
+            Some(false) => ("cached", Finding::Unknown),
             None => {
                 let finding = self.verify(recipient, key).await;
                 if finding == Finding::Valid {
                     self.try_any_extension(recipient);
                 }
-                (finding.as_str(), finding != Finding::Unknown)
+                if finding == Finding::Valid && !needs_proof {
+                    let (callout, valid) = (self.clone(), recipient.clone());
+                    tokio::spawn(async move { callout.is_catch_all(&valid).await });
+                }
+                (finding.as_str(), finding)
             }
         };
         METRICS.callouts_total.with_label_values(&[result]).inc();
-        accepts
+        match finding.is_known() {
+            Some(true) if needs_proof => match self.is_catch_all(recipient).await {
+                Some(true) => Answer::AcceptsAll,
+                Some(false) => Answer::Exists,
+                None => Answer::Open,
+            },
+            Some(true) => Answer::Exists,
+            Some(false) => Answer::Unknown,
+            None => Answer::Open,
+        }
+    }
+
+    /// Whether the server accepts any recipient. If that is not known, it is asked in the domain of
+    /// a `valid` one, because it may not know other subdomains of a wildcard.
+    async fn is_catch_all(&self, valid: &Recipient) -> Option<bool> {
+        let (parts, row) = (&self.inner.parts, valid.row());
+        // In this order, because an observation is pending until the state has it.
+        let (pending, view) = (parts.observations.get(row), parts.cluster.view());
+        if let Some(RecipientObservation::CatchAll { is_catch_all, version, .. }) = pending
+            && version == view.domains().version(row)
+        {
+            return Some(is_catch_all);
+        }
+        if let Some(is_catch_all) = view.recipients().is_catch_all(row, clock::wall_ms()) {
+            return Some(is_catch_all);
+        }
+        let random = valid.with_local_part(&format!("{:016x}-nobody", random_u64()))?;
+        self.verify(&random, row.to_owned()).await.is_known()
     }
 
     /// If a mailbox accepts any extension, its other ones need no callouts.
@@ -156,6 +220,7 @@ impl Callout {
         }
     }
 
+    /// `key`: that of the recipient, or the name of its row if the recipient is a random one.
     async fn verify(&self, recipient: &Recipient, key: String) -> Finding {
         let inner = &self.inner;
         if (inner.parts.is_failing)(recipient.row()) {
@@ -179,5 +244,3 @@ impl Callout {
         }
     }
 }
-
-impl Inner {}

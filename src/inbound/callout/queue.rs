@@ -42,8 +42,6 @@ struct DomainQueue {
     callouts: HashMap<String, PendingCallout>,
     verifiers: usize,
     idle: usize,
-    /// A verifier is checking whether the server accepts a random recipient.
-    is_checking_random: bool,
     added: Arc<Notify>,
     unreachable_until: Option<Instant>,
 }
@@ -141,16 +139,9 @@ impl Queue {
         }
     }
 
-    /// Whether this verifier may check a random recipient: one at a time does.
-    pub(super) fn begin_random(&mut self, domain: &str) -> bool {
-        let queue = self.domains.get_mut(domain);
-        queue.is_some_and(|queue| !std::mem::replace(&mut queue.is_checking_random, true))
-    }
-
-    pub(super) fn end_random(&mut self, domain: &str) {
-        if let Some(queue) = self.domains.get_mut(domain) {
-            queue.is_checking_random = false;
-        }
+    /// Whether the server was unreachable recently.
+    pub(super) fn is_unreachable(&self, domain: &str, now: Instant) -> bool {
+        self.domains.get(domain).and_then(|queue| queue.unreachable_until) > Some(now)
     }
 
     /// Unregister a verifier; `false` if a callout was added meanwhile, so that it must continue.

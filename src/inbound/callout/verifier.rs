@@ -3,12 +3,11 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use mxfleet_cluster::{RecipientObservation, Verify};
+use mxfleet_cluster::RecipientObservation;
 
 use super::{Finding, Inner};
 use crate::base::smtp::{Address, Cause, Destination, Recipient, Response, Stage};
 use crate::base::system::clock;
-use crate::base::system::random::random_u64;
 use crate::base::telemetry::metrics::METRICS;
 use crate::delivery::client::Connection;
 use crate::delivery::route::RouteInUse;
@@ -51,61 +50,38 @@ impl Verifier {
         let view = self.inner.parts.cluster.view();
         let version = view.domains().version(recipient.row());
         let (finding, reply) = self.ask(&recipient.address).await;
-        let is_known = match finding {
-            Finding::Valid => Some(true),
-            Finding::Unknown => Some(false),
-            Finding::Unclear | Finding::Unreachable | Finding::Busy | Finding::Timeout => None,
-        };
+        let (is_known, at_ms) = (finding.is_known(), clock::wall_ms());
         // An unclear reply explains to operators why a recipient is still listed.
-        let explains =
-            || finding == Finding::Unclear && view.blacklist().is_listed(key, clock::wall_ms());
-        if is_known.is_some() || explains() {
-            self.inner.parts.observations.report(RecipientObservation::Answered {
+        let explains = || finding == Finding::Unclear && view.blacklist().is_listed(key, at_ms);
+        let observation = if key == recipient.row() {
+            METRICS.callouts_total.with_label_values(&["random"]).inc();
+            is_known.map(|is_catch_all| RecipientObservation::CatchAll {
+                domain: key.to_owned(),
+                is_catch_all,
+                version,
+                at_ms,
+            })
+        } else {
+            (is_known.is_some() || explains()).then(|| RecipientObservation::Answered {
                 address: key.to_owned(),
                 is_known,
                 version,
-                at_ms: clock::wall_ms(),
+                at_ms,
                 reply: excerpt(&reply),
-            });
-        }
-        self.inner.queue.lock().finish(&self.domain, key, finding);
-        match finding {
-            Finding::Valid => self.check_random(recipient, version).await,
-            Finding::Unreachable => self.give_up().await,
-            Finding::Unknown | Finding::Unclear | Finding::Busy | Finding::Timeout => {}
-        }
-    }
-
-    /// Find out whether the server accepts any recipient, unless that is known. It is asked in the
-    /// domain of a `valid` one, because it may not know other subdomains of a wildcard.
-    async fn check_random(&mut self, valid: &Recipient, version: u64) {
-        let (parts, row) = (&self.inner.parts, valid.row());
-        let view = parts.cluster.view();
-        let verify = view.domains().get(row).map(|row| row.recipients.verify);
-        if verify != Some(Verify::Callout)
-            || view.recipients().is_catch_all(row, clock::wall_ms()).is_some()
-            || parts.observations.get(row).is_some()
-            || !self.inner.queue.lock().begin_random(&self.domain)
-        {
-            return;
-        }
-        let random = format!("{:016x}-nobody@{}", random_u64(), valid.address.domain());
-        let finding = match Address::parse(&random, false) {
-            Ok(random) => self.ask(&random).await.0,
-            Err(_) => Finding::Unclear,
+            })
         };
-        METRICS.callouts_total.with_label_values(&["random"]).inc();
-        if let Finding::Valid | Finding::Unknown = finding {
-            self.inner.parts.observations.report(RecipientObservation::CatchAll {
-                domain: row.to_owned(),
-                is_catch_all: finding == Finding::Valid,
-                version,
-                at_ms: clock::wall_ms(),
-            });
+        if let Some(observation) = observation {
+            self.inner.parts.observations.report(observation);
         }
-        self.inner.queue.lock().end_random(&self.domain);
-        if finding == Finding::Unreachable {
-            self.give_up().await;
+        match finding {
+            Finding::Unreachable => self.give_up().await,
+            Finding::Valid
+            | Finding::Unknown
+            | Finding::Unclear
+            | Finding::Busy
+            | Finding::Timeout => {
+                self.inner.queue.lock().finish(&self.domain, key, finding);
+            }
         }
     }
 
@@ -173,7 +149,7 @@ impl Verifier {
         }
     }
 
-    /// Make no callouts to this server for a while.
+    /// End all callouts to this server, and make none for a while.
     async fn give_up(&mut self) {
         let pause = self.inner.parts.limits.callout_pause;
         self.inner.queue.lock().set_unreachable(&self.domain, Instant::now() + pause);

@@ -26,7 +26,7 @@ use crate::base::smtp::{Recipient, Reply};
 use crate::base::system::clock::wall_ms;
 use crate::base::system::gate::Pass;
 use crate::inbound::filter::{Link, Screening};
-use crate::inbound::policy::Decision;
+use crate::inbound::policy::{Decision, OUTAGE};
 use crate::inbound::session::{Facts, Framed, LineReader, Outbox, Session, SessionAction};
 
 /// Size of the read buffer for commands.
@@ -255,12 +255,18 @@ where
                 if decision == Decision::Callout {
                     // The callout takes time; send the earlier replies first.
                     self.send().await?;
-                    decision = self.inbound.policy.verify(&to).await;
+                    decision = self.inbound.policy.verify(&to, wall_ms()).await;
                 }
                 let address = to.given();
                 let rejection = match decision {
                     Decision::OnlyBounces => {
                         let step = self.session.accept_without_message(&mut self.out);
+                        return self.check_end(&step);
+                    }
+                    Decision::Reject { reply, check: OUTAGE } => {
+                        self.out.rejections.recipient();
+                        self.inbound.log_recipient(&self.session, Some(&to), OUTAGE, &reply);
+                        let step = self.session.defer(&reply, &mut self.out);
                         return self.check_end(&step);
                     }
                     Decision::Reject { reply, check } => Some((reply, check)),

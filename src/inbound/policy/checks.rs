@@ -3,7 +3,7 @@
 use std::cell::OnceCell;
 
 use mxfleet_cluster::{
-    Cluster, CustomerStatus, Domain, FleetClock, State, Verification, Verify, domain_of, settings,
+    Cluster, CustomerStatus, Domain, FleetClock, State, Verification, domain_of, settings,
 };
 
 use crate::base::smtp::{Address, Enhanced, Recipient, Reply, Role};
@@ -13,6 +13,7 @@ use crate::reports::bounce::verp::{VerpToken, is_verp_token, signing_keys};
 pub(super) const BLACKLIST: &str = "blacklist";
 pub(super) const CUSTOMER_ACTIVE: &str = "customer_active";
 pub(super) const CALLOUT: &str = "callout";
+pub(super) const LIST: &str = "recipient_list";
 const RETURN_PATH: &str = "return_path";
 pub(super) const ROLE: &str = "role_address";
 
@@ -69,7 +70,7 @@ pub(super) const CHECKS: &[Check] = &[
     Check { name: "relay_syntax", run: relay_syntax, depends_on_state: false },
     Check::of_state(CUSTOMER_ACTIVE, customer_active),
     Check::of_state(BLACKLIST, not_blacklisted),
-    Check::of_state("recipient_list", on_recipient_list),
+    Check::of_state(LIST, on_recipient_list),
     Check::of_state(CALLOUT, known_to_server),
 ];
 
@@ -180,10 +181,13 @@ fn not_blacklisted(facts: &Facts<'_>) -> Option<Reply> {
     listed.then(|| Reply::new(550, Enhanced(5, 7, 1), text()))
 }
 
-/// The recipient must be on the customer's recipient list, if there is one.
+/// The recipient must be on the customer's recipient list, if there is one. With callouts the
+/// server decides about the others, unless it accepts everybody.
 fn on_recipient_list(facts: &Facts<'_>) -> Option<Reply> {
     let list = facts.list()?;
-    let passes = facts.recipient.is_postmaster() || facts.is_on(list);
+    let passes = facts.recipient.is_postmaster()
+        || facts.is_on(list)
+        || facts.uses_callouts() && facts.catch_all() != Some(true);
     (!passes).then(|| unknown(facts.recipient))
 }
 
@@ -194,13 +198,19 @@ fn known_to_server(facts: &Facts<'_>) -> Option<Reply> {
 
 /// The result of earlier callouts, in domains that use them. `postmaster` always exists.
 pub(super) fn verification(facts: &Facts<'_>) -> Verification {
-    let asks = facts.row.is_some_and(|row| row.recipients.verify == Verify::Callout);
-    if !asks || facts.recipient.is_postmaster() {
+    if !facts.uses_callouts() || facts.recipient.is_postmaster() {
+        return Verification::Passes;
+    }
+    let is_listed = facts.is_listed();
+    if is_listed == Some(true) {
         return Verification::Passes;
     }
     match facts.state.recipients().verification(facts.key(), facts.clock.latest_ms()) {
-        Verification::Ask if facts.accepts_any_extension() => Verification::Passes,
-        found => found,
+        Verification::Unknown => Verification::Unknown,
+        // Only a server that rejects somebody can overrule the list.
+        _ if is_listed == Some(false) && facts.catch_all() != Some(false) => Verification::Ask,
+        Verification::Ask if !facts.accepts_any_extension() => Verification::Ask,
+        Verification::Ask | Verification::Passes => Verification::Passes,
     }
 }
 

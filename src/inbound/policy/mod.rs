@@ -11,12 +11,13 @@ mod extensions;
 pub mod list;
 mod rejection_monitor;
 mod spool_shares;
+mod verify;
 
 use std::cell::OnceCell;
 use std::sync::Arc;
 use std::time::Instant;
 
-use mxfleet_cluster::{Cluster, Domain, State, Verification, settings};
+use mxfleet_cluster::{Cluster, Domain, State, settings};
 use prometheus::IntCounter;
 
 use crate::base::config::Limits;
@@ -24,9 +25,11 @@ use crate::base::smtp::{Address, Enhanced, Recipient, Reply, ReversePath, Role};
 use crate::base::telemetry::metrics::METRICS;
 use crate::delivery::route::resolve;
 use crate::inbound::callout::Callout;
-use checks::{BLACKLIST, CALLOUT, CHECKS, CUSTOMER_ACTIVE, Facts, ROLE};
+use checks::{BLACKLIST, CHECKS, CUSTOMER_ACTIVE, Facts, ROLE};
 pub use rejection_monitor::{RateChange, RejectionMonitor};
 pub use spool_shares::{IncomingMessage, SpoolShares};
+use verify::Doubt;
+pub use verify::OUTAGE;
 
 /// The decision about one recipient.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -142,6 +145,11 @@ impl Policy {
     pub fn rcpt(&self, sender: &ReversePath, recipient: &Recipient, now_ms: u64) -> Decision {
         let state = self.cluster.view();
         match self.check(&state, sender, recipient, now_ms) {
+            Checked::Rejected(index, _)
+                if self.is_in_outage(&state, recipient, CHECKS[index].name) =>
+            {
+                verify::deferred(recipient)
+            }
             Checked::Rejected(index, reply) => {
                 if CHECKS[index].name == BLACKLIST {
                     METRICS.blacklist_hits_total.inc();
@@ -185,6 +193,11 @@ impl Policy {
         let state = self.cluster.view();
         let recipient = self.recipient(&state, address);
         let decision = match self.check(&state, sender, &recipient, now_ms) {
+            Checked::Rejected(index, _)
+                if self.is_in_outage(&state, &recipient, CHECKS[index].name) =>
+            {
+                Decision::Reject { reply: verify::outage_reply(&recipient), check: OUTAGE }
+            }
             Checked::Rejected(index, reply) => {
                 Decision::Reject { reply, check: CHECKS[index].name }
             }
@@ -196,9 +209,9 @@ impl Policy {
         Explained { decision, recipient, state }
     }
 
-    fn check(&self, state: &State, sender: &ReversePath, to: &Recipient, now_ms: u64) -> Checked {
+    fn facts<'a>(&'a self, state: &'a State, to: &'a Recipient, now_ms: u64) -> Facts<'a> {
         let recipient = to.given();
-        let facts = Facts {
+        Facts {
             cluster: &self.cluster,
             state,
             own_names: &self.hostnames,
@@ -208,7 +221,12 @@ impl Policy {
             row: state.domains().get(to.row()),
             key: OnceCell::new(),
             clock: self.cluster.clock(now_ms),
-        };
+        }
+    }
+
+    fn check(&self, state: &State, sender: &ReversePath, to: &Recipient, now_ms: u64) -> Checked {
+        let recipient = to.given();
+        let facts = self.facts(state, to, now_ms);
         let mut checks = CHECKS.iter().enumerate();
         match checks.find_map(|(index, check)| Some((index, (check.run)(&facts)?))) {
             Some((index, reply)) => {
@@ -222,34 +240,9 @@ impl Policy {
             }
             None if checks::role(&facts).is_some() => Checked::Role,
             None if sender.is_some() && checks::is_return_path(&facts) => Checked::OnlyBounces,
-            None if checks::verification(&facts) == Verification::Ask => Checked::NeedsCallout,
+            None if Doubt::of(&facts).is_some() => Checked::NeedsCallout,
             None => Checked::Passed,
         }
-    }
-
-    /// Ask the customer's server about a recipient and count the result. Takes at most
-    /// `callout_timeout` and never returns [`Decision::Callout`].
-    pub async fn verify(&self, recipient: &Recipient) -> Decision {
-        let passes = match &self.callout {
-            Some(callout) => callout.accepts(recipient).await,
-            None => true,
-        };
-        if passes {
-            self.counted.accepted.inc();
-            self.monitor.count(recipient.row(), true);
-            return Decision::Accept;
-        }
-        let check = CHECKS.iter().position(|check| check.name == CALLOUT);
-        if let Some(counter) = check.and_then(|index| self.counted.rejected.get(index)) {
-            counter.inc();
-        }
-        self.monitor.count(recipient.row(), false);
-        // The domain may have a new server that this host does not know yet.
-        let reply = match self.cluster.is_current() {
-            true => checks::unknown(recipient.given()),
-            false => checks::try_later(recipient.given()),
-        };
-        Decision::Reject { reply, check: CALLOUT }
     }
 
     /// Find the queue of a recipient with [`Recipient::has_own_mx`]. Takes at most

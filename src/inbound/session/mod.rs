@@ -286,6 +286,16 @@ impl Session {
         }
     }
 
+    /// Defer the recipient of [`SessionAction::Rcpt`] for a reason that is not the client's fault.
+    /// That is no error, so the session continues with the other recipients.
+    pub fn defer(&mut self, reply: &Reply, out: &mut Outbox) -> SessionAction {
+        if let Some(transaction) = &mut self.transaction {
+            transaction.deferred_any = true;
+        }
+        out.reply(reply);
+        SessionAction::Read
+    }
+
     /// Accept a return path that somebody verifies. Its message will be rejected, so it must be the
     /// only recipient.
     pub fn accept_without_message(&mut self, out: &mut Outbox) -> SessionAction {
@@ -335,6 +345,9 @@ impl Session {
         };
         if transaction.only_bounces {
             return Err(canned::ONLY_BOUNCES);
+        }
+        if transaction.recipients.is_empty() && transaction.deferred_any {
+            return Err(canned::RECIPIENTS_DEFERRED);
         }
         if transaction.recipients.is_empty() {
             let rejected = transaction.rejected_any;

@@ -24,6 +24,8 @@ pub struct Transaction {
     pub(super) only_bounces: bool,
     /// A recipient was rejected, so DATA without recipients is answered 554, not 503.
     pub(super) rejected_any: bool,
+    /// A recipient was deferred during an outage, so that reply is 451.
+    pub(super) deferred_any: bool,
     started: Instant,
     memory: EnvelopeMemory,
 }
@@ -37,6 +39,7 @@ impl Transaction {
             accepted: 0,
             only_bounces: false,
             rejected_any: false,
+            deferred_any: false,
             started: now,
             memory,
         }

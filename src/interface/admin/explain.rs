@@ -3,6 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr};
 
 use clap::Subcommand;
+use mxfleet_cluster::OutageRecipients;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -15,10 +16,12 @@ use crate::base::smtp::canned::{self, Canned};
 use crate::base::smtp::{Address, AddressError, ReversePath, command};
 use crate::base::system::clock::wall_ms;
 use crate::inbound::filter::{Refusal, Screening};
-use crate::inbound::policy::Decision;
+use crate::inbound::policy::{Decision, OUTAGE};
 
 /// Appended to a reply that depends on the customer's server.
 const UNLESS_UNKNOWN: &str = ", unless the customer's server rejects the recipient";
+/// The same for a domain that accepts only known recipients during an outage.
+const UNLESS_DOWN: &str = ", unless the customer's server is down or rejects the recipient";
 
 /// Calls that explain a decision.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema, Subcommand)]
@@ -97,7 +100,13 @@ async fn rcpt(
         Decision::OnlyBounces => {
             (true, "return_path", format!("{ok}, but DATA: {}", canned::ONLY_BOUNCES))
         }
-        Decision::Callout => (true, "callout", format!("{ok}{UNLESS_UNKNOWN}")),
+        Decision::Callout => match filtered(admin, client, &sender, to.given()).await {
+            Some(refusal) => (false, refusal.check, refusal.reply.to_string()),
+            None => match admin.view().recipients().during_outage(to.row()) {
+                OutageRecipients::All => (true, "callout", format!("{ok}{UNLESS_UNKNOWN}")),
+                OutageRecipients::Known => (true, OUTAGE, format!("{ok}{UNLESS_DOWN}")),
+            },
+        },
         Decision::Reject { reply, check } => (false, *check, reply.to_string()),
     };
     Ok(Explanation {

@@ -114,7 +114,7 @@ impl Checks {
             self.waiting.push(domain.to_owned());
             let (check, domain) = (check.clone(), domain.to_owned());
             self.running.spawn(async move {
-                let finding = check.check(&domain).await;
+                let finding = check.check(&domain.as_str().into()).await;
                 (domain, finding)
             });
         }

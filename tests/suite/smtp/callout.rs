@@ -243,3 +243,26 @@ fn many_callouts_share_few_connections_and_delay_nobody_else() {
     let most = 60_usize.div_ceil(8) + 4;
     assert!(sink.connections() <= most, "{} connections", sink.connections());
 }
+
+#[test]
+fn a_recipient_that_the_list_lacks_needs_a_server_that_knows_it() {
+    let (strict, asked) = server(|local| local == "new");
+    let (lax, _) = server(|_| true);
+    let node = Node::start();
+    callout(&node, &strict);
+    let list = node.folder().join("list");
+    std::fs::write(&list, "jane\n").unwrap();
+    let set = |option, value| node.admin(&["domain", "set", "acme.test", option, value]);
+    let codes = || {
+        ["jane+x", "new", "nobody"]
+            .map(|to| rcpt(&node, &format!("{to}@acme.test"))[..3].to_owned())
+    };
+    set("--recipients", list.to_str().unwrap());
+    assert_eq!(codes(), ["250", "250", "550"]);
+    assert!(!asked.lock().iter().any(|local| local.starts_with("jane")));
+    let (lax_route, closed) = (lax.route(), crate::support::free_address().to_string());
+    set("--route", &lax_route);
+    assert_eq!(codes(), ["250", "550", "550"], "from the first recipient on");
+    set("--route", &closed);
+    assert_eq!(codes(), ["250", "450", "450"]);
+}

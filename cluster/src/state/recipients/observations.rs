@@ -78,7 +78,7 @@ pub(in crate::state) fn record(
                     let answer = RecipientAnswer::new(*is_known, *version, at_ms, reply);
                     state.answers.put(address, answer);
                     if *is_known == Some(true) {
-                        unlist(state, address, at_ms);
+                        confirm(state, address, at_ms);
                     }
                 }
             }
@@ -94,13 +94,15 @@ pub(in crate::state) fn record(
     Ok(observations.len() as u64)
 }
 
-/// Remove a recipient from the blacklist because its server accepts it again. Domains with VERP
+/// A recipient is known and leaves the blacklist, because its server accepts it. Domains with VERP
 /// return paths are excluded: their servers accept any recipient at RCPT, and report failures
 /// later.
-fn unlist(state: &mut State, address: &str, at_ms: u64) {
+fn confirm(state: &mut State, address: &str, at_ms: u64) {
     if !state.return_paths.uses_verp(domain_of(address)) {
         let now_ms = state.request_ms;
         let (policies, blacklist) = state.blacklist_mut();
         blacklist.correct(policies, address, at_ms, now_ms);
+        // The delivery that follows at once is not reported while this answer is on its way.
+        record_known(state, address, at_ms);
     }
 }

@@ -1,5 +1,6 @@
 //! Which recipients are accepted while a domain's server is down, and who is known for that.
 
+use std::borrow::Cow;
 use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
@@ -9,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::RecipientsView;
 use crate::duration::DAY_MS;
 use crate::state::collections::Sharded;
-use crate::state::settings::outage;
+use crate::state::settings::{outage, recipient};
 use crate::state::{CommandError, State};
 
 /// Older hosts have no known recipients, so nobody records any before this cluster version.
@@ -109,16 +110,27 @@ impl<'a> RecipientsView<'a> {
     }
 }
 
-/// The domain and the recipient under which an address is recorded.
-fn key<'a>(state: &State, address: &'a str) -> Option<(&'a str, &'a str)> {
+/// The domain and the recipient under which an address is recorded. An extension is removed, or
+/// one mailbox could fill the table. `mary-ann` stays, because `mary` need not exist.
+fn key<'a>(state: &State, address: &'a str) -> Option<(&'a str, Cow<'a, str>)> {
     let (recipient, domain) = address.rsplit_once('@')?;
-    let is_served = state.domains.get(domain).is_some();
-    (is_served && address.len() <= ADDRESS_BYTES_MAX).then_some((domain, recipient))
+    if state.domains.get(domain).is_none() || address.len() > ADDRESS_BYTES_MAX {
+        return None;
+    }
+    let delimiters = state.settings.get(recipient::DELIMITER);
+    // In a wildcard, the subdomain follows the local part.
+    let (local, subdomain) =
+        recipient.split_at_checked(recipient.find('@').unwrap_or(recipient.len()))?;
+    let mailbox = match local.split_once(|c| delimiters.contains(c) && !"-._".contains(c)) {
+        Some((mailbox, _)) if !mailbox.is_empty() => Cow::Owned(format!("{mailbox}{subdomain}")),
+        Some(_) | None => Cow::Borrowed(recipient),
+    };
+    Some((domain, mailbox))
 }
 
 fn last_received(state: &State, address: &str) -> Option<u64> {
     let (domain, recipient) = key(state, address)?;
-    state.known.get(domain, recipient)
+    state.known.get(domain, &recipient)
 }
 
 fn renewal_ms(state: &State) -> u64 {
@@ -136,19 +148,19 @@ fn is_due(state: &State, address: &str, now_ms: u64) -> bool {
         && last_received(state, address).is_none_or(|at| at.abs_diff(now_ms) >= renewal_ms(state))
 }
 
-/// The server of an address accepted mail for it.
+/// The server of an address accepted it, in a delivery or a callout.
 pub(in crate::state) fn record_known(state: &mut State, address: &str, at_ms: u64) {
     let now_ms = state.request_ms;
     if let Some((domain, recipient)) =
         key(state, address).filter(|_| is_due(state, address, now_ms))
     {
-        state.known.record(&state.domains, domain, recipient, at_ms.min(now_ms));
+        state.known.record(&state.domains, domain, &recipient, at_ms.min(now_ms));
     }
 }
 
 /// Returns whether the address was known.
 pub(in crate::state) fn erase_known(state: &mut State, address: &str) -> bool {
-    key(state, address).is_some_and(|(domain, recipient)| state.known.erase(domain, recipient))
+    key(state, address).is_some_and(|(domain, recipient)| state.known.erase(domain, &recipient))
 }
 
 /// Delete the recipients that are no longer known.

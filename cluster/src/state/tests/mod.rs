@@ -1,6 +1,7 @@
 //! The state as a whole: retries, versions, the audit log, snapshots.
 
 mod callouts;
+mod known;
 mod mx;
 mod privacy;
 

@@ -1,0 +1,187 @@
+//! Limits unknown recipients while a domain's server is down (`--outage-recipients known`).
+//!
+//! The limit cannot wait for an incident: a dictionary attack needs only seconds, and a host without
+//! mail for the domain would never notice. So unknown recipients are always counted. At the limit
+//! the host connects to the server, and the count starts again only if the server greets it.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use mxfleet_cluster::{Finding, settings};
+use tokio::sync::watch;
+use tokio::time::timeout_at;
+
+use super::Callout;
+use crate::base::smtp::Recipient;
+use crate::base::system::clock::wall_ms;
+use crate::base::system::quota::Window;
+use crate::delivery::check::ServerCheck;
+
+const HOUR: Duration = Duration::from_hours(1);
+
+/// The domains that had unknown recipients in the last hours. Pure.
+#[derive(Debug)]
+pub(super) struct Outages {
+    domains: HashMap<String, Watched>,
+    /// How long a failed check counts.
+    pause: Duration,
+    swept: Instant,
+}
+
+#[derive(Debug, Default)]
+struct Watched {
+    /// Unknown recipients since the last check that succeeded.
+    accepted: Window,
+    /// When the last check ended, if it failed.
+    failed: Option<Instant>,
+    /// The check in progress: its start, and whether it has succeeded.
+    running: Option<(Instant, watch::Sender<bool>)>,
+}
+
+/// What happens to an unknown recipient.
+#[derive(Debug)]
+enum Admission {
+    Accept,
+    Defer,
+    /// It is accepted if the check succeeds. The caller must start a new one.
+    Check {
+        since: Instant,
+        works: watch::Receiver<bool>,
+        is_new: bool,
+    },
+}
+
+impl Outages {
+    pub(super) fn new(pause: Duration, now: Instant) -> Self {
+        Self { domains: HashMap::new(), pause, swept: now }
+    }
+
+    /// `is_failing`: deliveries fail, so that a greeting would show nothing.
+    fn admit(&mut self, domain: &str, most: usize, is_failing: bool, now: Instant) -> Admission {
+        if now.saturating_duration_since(self.swept) >= HOUR {
+            self.swept = now;
+            self.domains.retain(|_, one| one.running.is_some() || one.accepted.is_used(HOUR, now));
+        }
+        let is_down = is_failing || self.is_down(domain, now);
+        let watched = self.domains.entry(domain.to_owned()).or_default();
+        if watched.accepted.take(most, HOUR, now) {
+            return Admission::Accept;
+        }
+        if is_down && watched.running.is_none() {
+            return Admission::Defer;
+        }
+        let is_new = watched.running.is_none();
+        let (since, works) =
+            watched.running.get_or_insert_with(|| (now, watch::Sender::new(false)));
+        Admission::Check { since: *since, works: works.subscribe(), is_new }
+    }
+
+    fn finish(&mut self, domain: &str, works: bool, now: Instant) {
+        let Some(watched) = self.domains.get_mut(domain) else { return };
+        if let Some((_, waiting)) = watched.running.take() {
+            waiting.send_replace(works);
+        }
+        match works {
+            true => *watched = Watched::default(),
+            false => watched.failed = Some(now),
+        }
+    }
+
+    fn is_down(&self, domain: &str, now: Instant) -> bool {
+        let failed = self.domains.get(domain).and_then(|watched| watched.failed);
+        failed.is_some_and(|at| now.saturating_duration_since(at) < self.pause)
+    }
+}
+
+impl Callout {
+    /// Whether a recipient that is not known may be accepted: its server works, or few others were
+    /// accepted. Returns within `callout_timeout`.
+    pub async fn admits_unknown(&self, recipient: &Recipient) -> bool {
+        let parts = &self.inner.parts;
+        let most = parts.cluster.view().settings().get(settings::outage::UNKNOWN_PER_HOUR);
+        let most = usize::try_from(most).unwrap_or(usize::MAX);
+        let is_failing = (parts.is_failing)(recipient.row());
+        let admission =
+            self.inner.outages.lock().admit(recipient.row(), most, is_failing, Instant::now());
+        match admission {
+            Admission::Accept => true,
+            Admission::Defer => false,
+            Admission::Check { since, mut works, is_new } => {
+                if is_new {
+                    tokio::spawn(self.clone().check_server(recipient.clone()));
+                }
+                // The check continues, so a server that greets slowly delays only a few recipients.
+                let deadline = since + parts.limits.callout_timeout;
+                let waited = timeout_at(deadline.into(), works.wait_for(|works| *works)).await;
+                waited.is_ok_and(|found| found.is_ok())
+            }
+        }
+    }
+
+    /// Whether this host or the fleet has noticed that the server of a recipient is down.
+    pub fn is_down(&self, recipient: &Recipient) -> bool {
+        let (inner, now) = (&self.inner, Instant::now());
+        let (cluster, destination) = (&inner.parts.cluster, recipient.destination().to_string());
+        let has_failed = inner.outages.lock().is_down(recipient.row(), now);
+        has_failed
+            || inner.queue.lock().is_unreachable(&destination, now)
+            || cluster
+                .view()
+                .incidents()
+                .is_down(recipient.row(), cluster.clock(wall_ms()).agreed())
+            || (inner.parts.is_failing)(recipient.row())
+    }
+
+    async fn check_server(self, recipient: Recipient) {
+        let parts = &self.inner.parts;
+        let check =
+            ServerCheck { router: parts.router.clone(), client: Arc::new(parts.client.clone()) };
+        let works = match check.check(&recipient.destination()).await {
+            Finding::Works { .. } => true,
+            Finding::Fails(problem) => {
+                let (domain, error) = (recipient.row(), problem.reply);
+                tracing::info!(
+                    domain,
+                    error,
+                    "the server is down; unknown recipients are deferred"
+                );
+                false
+            }
+        };
+        self.inner.outages.lock().finish(recipient.row(), works, Instant::now());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const PAUSE: Duration = Duration::from_secs(30);
+
+    fn admit(outages: &mut Outages, count: usize, now: Instant) -> String {
+        let letter = |_| match outages.admit("acme.test", 2, false, now) {
+            Admission::Accept => 'a',
+            Admission::Defer => 'd',
+            Admission::Check { is_new: true, .. } => 'C',
+            Admission::Check { is_new: false, .. } => 'c',
+        };
+        (0..count).map(letter).collect()
+    }
+
+    #[test]
+    fn the_count_starts_again_after_an_hour_or_when_the_server_works() {
+        let now = Instant::now();
+        let mut outages = Outages::new(PAUSE, now);
+        assert_eq!(admit(&mut outages, 4, now), "aaCc");
+        outages.finish("acme.test", true, now);
+        assert_eq!(admit(&mut outages, 3, now), "aaC");
+        outages.finish("acme.test", false, now);
+        assert_eq!(admit(&mut outages, 2, now), "dd");
+        assert!(matches!(outages.admit("bolt.test", 2, true, now), Admission::Accept));
+        assert_eq!(admit(&mut outages, 2, now + PAUSE), "Cc");
+        outages.finish("acme.test", false, now + HOUR);
+        assert_eq!(admit(&mut outages, 3, now + HOUR), "aad");
+        assert_eq!(outages.domains.len(), 1, "idle domains are removed");
+    }
+}

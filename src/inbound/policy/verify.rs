@@ -1,0 +1,143 @@
+//! Recipients that have passed all checks, but depend on their server: through a callout, or
+//! because only known recipients are accepted while it is down.
+
+use mxfleet_cluster::{OutageRecipients, State, Verification, Verify};
+
+use super::checks::{self, BLACKLIST, CALLOUT, CHECKS, Facts, LIST};
+use super::{Decision, Policy};
+use crate::base::smtp::{Enhanced, Recipient, Reply, extension};
+use crate::base::telemetry::metrics::METRICS;
+use crate::inbound::callout::{Answer, Callout};
+
+/// The name of the check that defers recipients while their server is down.
+pub const OUTAGE: &str = "outage";
+
+/// What the state leaves open about a recipient.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Doubt {
+    /// The domain uses callouts, and none has decided.
+    needs_callout: bool,
+    /// The domain has a recipient list that lacks it.
+    is_unlisted: bool,
+    /// Whether it is known, if that matters in its domain.
+    is_known: Option<bool>,
+}
+
+impl Doubt {
+    /// `None` if the recipient is accepted without its server.
+    pub(super) fn of(facts: &Facts<'_>) -> Option<Self> {
+        let limits = facts.state.recipients().during_outage(facts.to.row());
+        let limits = limits == OutageRecipients::Known;
+        if !limits && !facts.uses_callouts() || facts.recipient.is_postmaster() {
+            return None;
+        }
+        let is_listed = facts.is_listed();
+        let needs_callout = checks::verification(facts) != Verification::Passes;
+        // The callouts of a server that accepts everybody show nothing.
+        let is_verified =
+            facts.uses_callouts() && !needs_callout && facts.catch_all() != Some(true);
+        if is_listed == Some(true) || is_verified {
+            return None;
+        }
+        let is_known = limits.then(|| facts.is_known());
+        let doubt = Self { needs_callout, is_unlisted: is_listed == Some(false), is_known };
+        (needs_callout || is_known == Some(false)).then_some(doubt)
+    }
+}
+
+impl Facts<'_> {
+    pub(super) fn uses_callouts(&self) -> bool {
+        self.row.is_some_and(|row| row.recipients.verify == Verify::Callout)
+    }
+
+    /// Whether the recipient is on its domain's list. One that has everybody counts as none.
+    pub(super) fn is_listed(&self) -> Option<bool> {
+        self.list().filter(|list| !list.has("*")).map(|list| self.is_on(list))
+    }
+
+    /// Whether the server accepts everybody, if a callout has shown that.
+    pub(super) fn catch_all(&self) -> Option<bool> {
+        self.state.recipients().is_catch_all(self.to.row(), self.clock.latest_ms())
+    }
+
+    /// Whether the recipient received mail, with or without its extension. Its record is kept if
+    /// this host's clock is ahead.
+    fn is_known(&self) -> bool {
+        let is_known = |key: &str| self.state.recipients().is_known(key, self.clock.earliest_ms());
+        let local = self.to.address.plain_local_part();
+        let mailbox = || self.to.with_local_part(extension::split(&local, self.delimiters())?.0);
+        is_known(self.key()) || mailbox().is_some_and(|mailbox| is_known(&mailbox.key()))
+    }
+}
+
+impl Policy {
+    /// Decide about a recipient with the help of its server, and count the result. Takes at most
+    /// twice `callout_timeout`, and never returns [`Decision::Callout`]. `now_ms`: milliseconds
+    /// since 1970, UTC.
+    pub async fn verify(&self, to: &Recipient, now_ms: u64) -> Decision {
+        let doubt = Doubt::of(&self.facts(&self.cluster.view(), to, now_ms));
+        let rejection = match (&self.callout, doubt) {
+            (Some(callout), Some(doubt)) => self.resolve(callout, to, doubt).await,
+            (None, _) | (_, None) => None,
+        };
+        let Some((reply, check)) = rejection else {
+            self.counted.accepted.inc();
+            self.monitor.count(to.row(), true);
+            return Decision::Accept;
+        };
+        if check == OUTAGE || self.is_in_outage(&self.cluster.view(), to, check) {
+            return deferred(to);
+        }
+        let index = CHECKS.iter().position(|one| one.name == check);
+        if let Some(counter) = index.and_then(|index| self.counted.rejected.get(index)) {
+            counter.inc();
+        }
+        self.monitor.count(to.row(), false);
+        Decision::Reject { reply, check }
+    }
+
+    /// The reply and the name of the check, if the recipient is rejected.
+    async fn resolve(
+        &self,
+        callout: &Callout,
+        to: &Recipient,
+        Doubt { needs_callout, is_unlisted, is_known }: Doubt,
+    ) -> Option<(Reply, &'static str)> {
+        let answer = if needs_callout { callout.ask(to, is_unlisted).await } else { Answer::Open };
+        // The domain may have a new server or list that this host does not know yet.
+        let unknown = || match self.cluster.is_current() {
+            true => checks::unknown(to.given()),
+            false => checks::try_later(to.given()),
+        };
+        match (answer, is_known) {
+            (Answer::Exists, _) | (Answer::Open, Some(true)) => None,
+            (Answer::Unknown, _) => Some((unknown(), CALLOUT)),
+            (Answer::AcceptsAll, _) => Some((unknown(), LIST)),
+            (Answer::Open, _) if is_unlisted => Some((checks::try_later(to.given()), LIST)),
+            (Answer::Open, None) => None,
+            (Answer::Open, Some(false)) => {
+                (!callout.admits_unknown(to).await).then(|| (outage_reply(to), OUTAGE))
+            }
+        }
+    }
+
+    /// Whether a rejection by this check becomes [`outage_reply`]. While a server is down, it
+    /// cannot correct what we hold against a recipient.
+    pub(super) fn is_in_outage(&self, state: &State, to: &Recipient, check: &str) -> bool {
+        state.recipients().during_outage(to.row()) == OutageRecipients::Known
+            && [BLACKLIST, LIST, CALLOUT].contains(&check)
+            && self.callout.as_ref().is_some_and(|callout| callout.is_down(to))
+    }
+}
+
+/// Defer a recipient because its server is down, and count it.
+pub(super) fn deferred(to: &Recipient) -> Decision {
+    METRICS.policy_decisions_total.with_label_values(&[OUTAGE, "reject"]).inc();
+    Decision::Reject { reply: outage_reply(to), check: OUTAGE }
+}
+
+/// RFC 3463 section 3.5: no answer from host.
+pub(super) fn outage_reply(to: &Recipient) -> Reply {
+    let why = "the mail server of this domain is not available, try again later";
+    Reply::new(450, Enhanced(4, 4, 1), format!("<{}>: {why}", to.given()))
+}

@@ -92,6 +92,7 @@ mod smtp {
     mod authentication;
     mod callout;
     mod dialogs;
+    mod directories;
     mod dns_lists;
     mod etrn;
     mod filters;

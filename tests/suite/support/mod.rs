@@ -5,6 +5,7 @@
 pub mod browser;
 pub mod ca;
 pub mod dane;
+pub mod directory;
 pub mod disk;
 pub mod dkim;
 pub mod dns;

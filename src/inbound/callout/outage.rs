@@ -1,8 +1,8 @@
 //! Limits unknown recipients while a domain's server is down (`--outage-recipients known`).
 //!
-//! The limit cannot wait for an incident: a dictionary attack needs only seconds, and a host without
-//! mail for the domain would never notice. So unknown recipients are always counted. At the limit
-//! the host connects to the server, and the count starts again only if the server greets it.
+//! The limit cannot wait for an incident: a dictionary attack needs only seconds, and a host
+//! without mail for the domain would never notice. So unknown recipients are always counted. At the
+//! limit the host connects to the server, and the count starts again only if the server greets it.
 
 use std::collections::HashMap;
 use std::sync::Arc;

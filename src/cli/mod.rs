@@ -5,6 +5,7 @@ mod blacklist;
 mod certificate;
 mod classify;
 mod cluster;
+mod compare;
 mod confirm;
 mod customer;
 mod desired;
@@ -25,6 +26,7 @@ mod onboarding;
 mod operator;
 mod output;
 mod pages;
+mod postfix;
 mod probe;
 mod queue;
 mod run;
@@ -114,6 +116,11 @@ enum Subject {
     Export,
     /// Change the settings, customers and domains to those in a TOML file
     Apply(desired::ApplyArgs),
+    /// Convert the configuration of another mail server to a file for `apply`
+    #[command(subcommand)]
+    Import(postfix::Source),
+    /// List the mail in Postfix's logs that the fleet would reject or deliver differently
+    Compare(compare::CompareArgs),
     /// Classify SMTP replies, one a line; prints a JSON object for each
     #[command(hide = true)]
     Classify(classify::ClassifyArgs),
@@ -166,6 +173,11 @@ pub fn main() -> ExitCode {
         Subject::Apply(args) => {
             let applied = client().and_then(|client| desired::apply(&args, &client, cli.output));
             return applied.unwrap_or_else(|error| finish(Err(error)));
+        }
+        Subject::Import(source) => return finish(postfix::import(&source)),
+        Subject::Compare(args) => {
+            let compared = client().and_then(|client| compare::compare(&args, &client, cli.output));
+            return compared.unwrap_or_else(|error| finish(Err(error)));
         }
         Subject::Cluster(cluster::Verb::Call(call)) => Call::Cluster(call),
         Subject::Call(call) => call,

@@ -85,13 +85,14 @@ fn write_row(
     Ok(())
 }
 
-fn key(name: &str) -> String {
-    let is_bare = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-');
+/// A key of TOML, with quotes if it needs them.
+pub(in crate::cli) fn key(name: &str) -> String {
+    let is_bare = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte));
     if is_bare { name.to_owned() } else { toml(&name.into()) }
 }
 
 /// Strings, numbers and booleans are written in TOML as in JSON.
-fn toml(value: &Value) -> String {
+pub(in crate::cli) fn toml(value: &Value) -> String {
     let Value::Array(entries) = value else { return value.to_string() };
     let entries: Vec<String> = entries.iter().map(toml).collect();
     match entries.iter().map(|entry| entry.len() + 2).sum::<usize>() > LINE_BYTES_MAX {

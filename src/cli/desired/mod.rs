@@ -8,7 +8,7 @@ mod report;
 use serde::de::DeserializeOwned;
 
 pub(super) use self::apply::{ApplyArgs, apply};
-pub(super) use self::export::export;
+pub(super) use self::export::{export, key, toml};
 use crate::interface::admin::call::Call;
 use crate::interface::admin::client::AdminClient;
 use crate::interface::admin::customers::CustomerValues;

@@ -49,6 +49,7 @@ use rspamd::Rspamd;
 pub use chain::Arrived;
 pub use milter::Link;
 pub use screening::Screening;
+pub use senders::blocked_by_rules;
 pub use text::{Pieces, Source, whole};
 
 /// A line of a filter's reply to the client. With its codes it must fit into 512 bytes (RFC 5321

@@ -112,6 +112,29 @@ pub(super) fn rule_for(view: &State, rules: &dyn RuleTable, from: &Address) -> O
     rules.sender_rule(&from.plain_local_part(), from.domain(), delimiters)
 }
 
+/// Checks 1 and 2 for mail in a log, without DNS: the `client` has its name already, and no sender
+/// counts as confirmed.
+pub fn blocked_by_rules(
+    view: &State,
+    recipient: &Address,
+    sender: &ReversePath,
+    client: Option<(IpAddr, Option<&str>)>,
+) -> Option<Refusal> {
+    let domain = view.target_of(recipient.domain()).filter(|_| !recipient.is_postmaster())?;
+    let tables: [(Table, &dyn RuleTable); 2] =
+        [(Table::Domain, &domain.filter), (Table::Fleet, view.senders())];
+    let ruling = tables.into_iter().find_map(|(table, rules)| {
+        let named = sender.as_ref().and_then(|sender| rule_for(view, rules, sender));
+        match (named, client.and_then(|(ip, name)| rules.client_rule(ip, name))) {
+            (Some(SenderRule::Block), _) => Some(Ruling::BlockedSender(table)),
+            (_, Some(SenderRule::Block)) => Some(Ruling::BlockedClient(table)),
+            (_, Some(SenderRule::Allow)) => Some(Ruling::Allowed(table)),
+            (_, None) => None,
+        }
+    });
+    Some(ruling?.objection()?.to_recipient(recipient))
+}
+
 impl Filters {
     /// Checks 1 and 2.
     pub(super) async fn ruling(

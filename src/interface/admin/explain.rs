@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::answer::answers;
 use super::blacklist::{CalloutRow, last_callout};
 use super::protocol::ApiError;
+use super::replay::{Envelope, Replayed, replay};
 use super::{Admin, Answer};
 use crate::base::authentication::Client;
 use crate::base::smtp::canned::{self, Canned};
@@ -38,6 +39,12 @@ pub enum ExplainCall {
         #[arg(long, value_name = "IP")]
         client: Option<IpAddr>,
     },
+    /// Decide about up to 1,000 envelopes from the tables alone, without DNS or callouts
+    #[command(skip)]
+    Replay {
+        /// The answer has a row for each, in the same order
+        envelopes: Vec<Envelope>,
+    },
 }
 
 /// The reply to a recipient.
@@ -63,6 +70,7 @@ answers! {
     ExplainCall(admin: &Admin);
     Rcpt { address, from, client } => Explanation =
         rcpt(admin, &address, from.as_deref(), client).await?;
+    Replay { envelopes } => Vec<Replayed> = replay(admin, &envelopes)?;
 }
 
 /// The addresses are parsed first, as in an SMTP session; then the policy decides.

@@ -27,6 +27,7 @@ pub mod page;
 pub mod probe;
 pub mod protocol;
 pub mod queue;
+pub mod replay;
 pub mod senders;
 pub(crate) mod server;
 pub mod settings;

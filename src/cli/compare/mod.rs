@@ -1,0 +1,141 @@
+//! `mxfleet compare`: replays the deliveries in Postfix's log against the fleet's tables.
+//!
+//! **Invariant:** it causes no callout, DNS query, count or entry in the blacklist.
+
+mod input;
+mod judge;
+mod line;
+mod messages;
+mod report;
+
+use std::collections::HashMap;
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use anyhow::{Context as _, ensure};
+use clap::Args;
+use ipnet::IpNet;
+use serde::Deserialize;
+
+use self::messages::{Delivery, Messages, Seen};
+use self::report::Tally;
+use super::output::{StatusLine, clean, write_json, write_out};
+use super::{EXIT_DIFFERS, Output};
+use crate::interface::admin::call::Call;
+use crate::interface::admin::client::AdminClient;
+use crate::interface::admin::explain::ExplainCall;
+use crate::interface::admin::replay::{ENVELOPES_MAX, Replayed};
+
+/// The options of `compare`.
+#[derive(Debug, Args)]
+#[command(after_help = "Nothing is sent, looked up in DNS or counted. So DNS lists, filters and \
+    callouts are not compared. Exits with 3 if the fleet would reject mail that Postfix has \
+    delivered.\n\n\
+    Examples:\n  \
+    mxfleet compare /var/log/mail.log*\n  \
+    journalctl -u 'postfix*' | mxfleet compare -")]
+pub(super) struct CompareArgs {
+    /// Mail logs, also compressed with gzip, xz, bzip2 or zstd; `-` is standard input
+    #[arg(required = true, value_name = "LOG")]
+    logs: Vec<PathBuf>,
+    /// Clients that send outgoing mail through Postfix. Without this, mail from a domain of the
+    /// fleet to another domain counts as outgoing
+    #[arg(long, value_name = "NETWORK,...", value_delimiter = ',', value_parser = network)]
+    mynetworks: Vec<IpNet>,
+    /// Maximum number of domains and recipients to show for each cause
+    #[arg(long, value_name = "COUNT", default_value_t = 20)]
+    examples: usize,
+}
+
+fn network(text: &str) -> Result<IpNet, &'static str> {
+    let text = text.trim().replace(['[', ']'], "");
+    let address = || text.parse::<IpAddr>().ok().map(IpNet::from);
+    text.parse().ok().or_else(address).ok_or("expected an address or a network")
+}
+
+/// A line of `journalctl -o json`.
+#[derive(Deserialize)]
+#[serde(rename_all = "UPPERCASE")]
+struct JournalEntry {
+    #[serde(rename = "_HOSTNAME", default)]
+    host: String,
+    syslog_identifier: String,
+    message: String,
+}
+
+struct Comparison<'a> {
+    args: &'a CompareArgs,
+    client: &'a AdminClient,
+    status: StatusLine,
+    messages: Messages,
+    /// The distinct deliveries that the node was not asked about yet, and how often each occurred.
+    waiting: HashMap<Delivery, u64>,
+    tally: Tally,
+}
+
+pub(super) fn compare(
+    args: &CompareArgs,
+    client: &AdminClient,
+    output: Output,
+) -> anyhow::Result<ExitCode> {
+    let (status, messages, tally) =
+        (StatusLine::new(output), Messages::default(), Tally::default());
+    let mut comparison =
+        Comparison { args, client, status, messages, waiting: HashMap::new(), tally };
+    let read = args.logs.iter().try_for_each(|path| comparison.read(path));
+    let asked = read.and_then(|()| comparison.ask());
+    comparison.status.clear();
+    asked?;
+    let report = comparison.tally.finish(args.examples);
+    ensure!(report.lines > 0, "the log is empty, so nothing was compared");
+    match output {
+        Output::Json => write_json(&report)?,
+        Output::Table => write_out(&clean(&report.text()))?,
+    }
+    if report.compared == 0 {
+        eprintln!("warning: the log has no delivery of mail from strangers, so it proves nothing");
+    }
+    Ok(if report.rejected > 0 { EXIT_DIFFERS.into() } else { ExitCode::SUCCESS })
+}
+
+impl Comparison<'_> {
+    fn read(&mut self, path: &Path) -> anyhow::Result<()> {
+        let (lines_before, mut is_usable) = (self.tally.report.lines, false);
+        input::each_line(path, |text| {
+            let entry = text.starts_with('{').then(|| serde_json::from_str(text).ok()).flatten();
+            let entry = entry.map(|JournalEntry { host, syslog_identifier, message }| {
+                format!("{host} {syslog_identifier}: {message}")
+            });
+            let text = entry.as_deref().unwrap_or(text);
+            self.tally.report.lines += 1;
+            let line = line::parse(text);
+            is_usable = is_usable || line.is_some() || line::is_of_postfix(text);
+            match line.map_or(Seen::Nothing, |line| self.messages.see(line)) {
+                Seen::Nothing => {}
+                Seen::Own => self.tally.report.skipped += 1,
+                Seen::Inbound(delivery) => *self.waiting.entry(delivery).or_default() += 1,
+            }
+            if self.waiting.len() >= ENVELOPES_MAX { self.ask() } else { Ok(()) }
+        })?;
+        // Just after its rotation, the newest of several logs is empty.
+        let is_empty = self.tally.report.lines == lines_before;
+        ensure!(is_usable || is_empty, "{} has no line of Postfix's log", path.display());
+        Ok(())
+    }
+
+    fn ask(&mut self) -> anyhow::Result<()> {
+        let deliveries: Vec<(Delivery, u64)> = self.waiting.drain().collect();
+        let envelopes = deliveries.iter().map(|(delivery, _)| delivery.envelope.clone()).collect();
+        let answers: Vec<Replayed> =
+            self.client.call(&Call::Explain(ExplainCall::Replay { envelopes }))?;
+        let mut answers = answers.iter();
+        for (delivery, count) in &deliveries {
+            let answer = answers.next().context("the node did not answer for all recipients")?;
+            let judgment = judge::judge(delivery, answer, &self.args.mynetworks);
+            self.tally.add(&delivery.envelope.recipient, judgment, *count);
+        }
+        self.status.show(&format!("read {} lines", self.tally.report.lines));
+        Ok(())
+    }
+}

@@ -1,0 +1,182 @@
+//! Counts the results of a comparison, by cause and in bounded memory. Pure.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, HashMap, HashSet};
+
+use mxfleet_cluster::domain_of;
+use serde::Serialize;
+
+use super::judge::{Judgment, OUTGOING, explanation};
+use crate::cli::output::counted;
+
+/// Recipients, and domains, that are remembered for each cause. Others are only counted.
+const DISTINCT_MAX: usize = 20_000;
+
+/// The result. All numbers but the first count deliveries to one recipient.
+#[derive(Debug, Default, Serialize)]
+pub(super) struct Report {
+    pub(super) lines: u64,
+    /// Mail from strangers that Postfix has delivered.
+    pub(super) compared: u64,
+    pub(super) rejected: u64,
+    /// Accepted, but delivered to another server or recipient.
+    different: u64,
+    /// Outgoing mail, local mail and bounces.
+    pub(super) skipped: u64,
+    /// Routes by MX records, which are not looked up.
+    by_mx: u64,
+    /// Accepted if the customer's server agrees, which is not asked.
+    by_callout: u64,
+    causes: Vec<Cause>,
+}
+
+#[derive(Debug, Serialize)]
+struct Cause {
+    cause: String,
+    rejected: bool,
+    deliveries: u64,
+    meaning: &'static str,
+    advice: &'static str,
+    /// The number of domains, of which the most frequent follow.
+    domain_count: usize,
+    domains: Vec<Count>,
+    recipient_count: usize,
+    examples: Vec<Count>,
+}
+
+#[derive(Debug, Serialize)]
+struct Count {
+    name: String,
+    deliveries: u64,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    detail: String,
+}
+
+#[derive(Debug, Default)]
+struct Group {
+    deliveries: u64,
+    domains: HashMap<String, Count>,
+    recipients: HashMap<String, Count>,
+}
+
+/// A report in the making.
+#[derive(Debug, Default)]
+pub(super) struct Tally {
+    pub(super) report: Report,
+    /// By whether the mail would be rejected, and by cause.
+    groups: BTreeMap<(Reverse<bool>, String), Group>,
+}
+
+impl Tally {
+    pub(super) fn add(&mut self, recipient: &str, judgment: Judgment, deliveries: u64) {
+        let report = &mut self.report;
+        if !matches!(judgment, Judgment::Differs(OUTGOING, _)) {
+            report.compared += deliveries;
+        }
+        let (counter, is_rejected, cause, detail) = match judgment {
+            Judgment::Same => return,
+            Judgment::SameByMx => return report.by_mx += deliveries,
+            Judgment::SameByCallout => return report.by_callout += deliveries,
+            Judgment::Rejected(cause, reply) => (&mut report.rejected, true, cause, reply),
+            Judgment::Differs(OUTGOING, how) => (&mut report.skipped, false, OUTGOING.into(), how),
+            Judgment::Differs(cause, how) => (&mut report.different, false, cause.into(), how),
+        };
+        *counter += deliveries;
+        let group = self.groups.entry((Reverse(is_rejected), cause)).or_default();
+        group.deliveries += deliveries;
+        let recipient = recipient.to_lowercase();
+        count(&mut group.domains, domain_of(&recipient), String::new(), deliveries);
+        count(&mut group.recipients, &recipient, detail, deliveries);
+    }
+
+    /// `shown`: the most domains and examples for each cause.
+    pub(super) fn finish(self, shown: usize) -> Report {
+        let causes = self.groups.into_iter().map(|((Reverse(rejected), cause), group)| {
+            let (meaning, advice) = explanation(&cause);
+            Cause {
+                cause,
+                rejected,
+                deliveries: group.deliveries,
+                meaning,
+                advice,
+                domain_count: group.domains.len(),
+                recipient_count: group.recipients.len(),
+                domains: most_frequent(group.domains, shown),
+                examples: most_frequent(group.recipients, shown),
+            }
+        });
+        Report { causes: causes.collect(), ..self.report }
+    }
+}
+
+fn count(counts: &mut HashMap<String, Count>, name: &str, detail: String, deliveries: u64) {
+    if let Some(count) = counts.get_mut(name) {
+        count.deliveries += deliveries;
+    } else if counts.len() < DISTINCT_MAX {
+        counts.insert(name.to_owned(), Count { name: name.to_owned(), deliveries, detail });
+    }
+}
+
+/// One of each domain comes first, so that a large domain does not hide the others.
+fn most_frequent(counts: HashMap<String, Count>, shown: usize) -> Vec<Count> {
+    let mut counts: Vec<Count> = counts.into_values().collect();
+    counts.sort_by(|a, b| (b.deliveries, &a.name).cmp(&(a.deliveries, &b.name)));
+    let mut seen = HashSet::new();
+    let (first, others): (Vec<_>, Vec<_>) =
+        counts.into_iter().partition(|count| seen.insert(domain_of(&count.name).to_owned()));
+    first.into_iter().chain(others).take(shown).collect()
+}
+
+impl Report {
+    pub(super) fn text(&self) -> String {
+        let mut lines: Vec<String> = self.causes.iter().flat_map(Cause::lines).collect();
+        let Self { compared, rejected, different, .. } = self;
+        lines.push(format!(
+            "Compared {} in {}: the fleet would reject {rejected}, and deliver {different} \
+             differently.",
+            deliveries(*compared),
+            counted(self.lines, "line"),
+        ));
+        for (count, what) in [
+            (self.skipped, "of outgoing mail, local mail or bounces: not compared"),
+            (self.by_mx, "by MX records: the records were not looked up"),
+            (self.by_callout, "with a callout: the server was not asked"),
+        ] {
+            lines.extend((count > 0).then(|| format!("{} {what}.", deliveries(count))));
+        }
+        lines.join("\n")
+    }
+}
+
+impl Cause {
+    fn lines(&self) -> Vec<String> {
+        let kind = match self.cause.as_str() {
+            _ if self.rejected => "Would be rejected",
+            OUTGOING => "Not compared",
+            _ => "Would be delivered differently",
+        };
+        let more = |all: usize, shown: usize| {
+            let at_least = if all >= DISTINCT_MAX { "at least " } else { "" };
+            (all > shown).then(|| format!("and {at_least}{} more", all - shown))
+        };
+        let domains = self.domains.iter().map(|one| format!("{} ({})", one.name, one.deliveries));
+        let domains: Vec<_> = domains.chain(more(self.domain_count, self.domains.len())).collect();
+        let (count, Self { cause, meaning, advice, .. }) = (deliveries(self.deliveries), self);
+        let mut lines = vec![
+            format!("{kind}: {meaning} ({cause}, {count})"),
+            format!("  What to do: {advice}"),
+            format!("  Domains: {}", domains.join(", ")),
+        ];
+        let example =
+            |one: &Count| format!("  {:>7}  {}  {}", one.deliveries, one.name, one.detail);
+        lines.extend(self.examples.iter().map(example));
+        let rest = more(self.recipient_count, self.examples.len());
+        lines.extend(rest.map(|rest| format!("           {rest}; see --examples")));
+        lines.push(String::new());
+        lines
+    }
+}
+
+fn deliveries(count: u64) -> String {
+    format!("{count} {}", if count == 1 { "delivery" } else { "deliveries" })
+}

@@ -1,0 +1,155 @@
+//! Gives each domain a customer, from a CSV file or of its own. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use anyhow::bail;
+use mxfleet_cluster::wildcard_parent;
+
+use super::domains::Rows;
+use super::notes::{Notes, Place};
+use crate::base::smtp::Address;
+use crate::interface::admin::domain_name;
+
+/// An ID has 64 bytes, of which some are left for a number that makes it unique.
+const ID_BYTES_MAX: usize = 64;
+const NUMBER_BYTES: usize = 7;
+const NAME_BYTES_MAX: usize = 200;
+const CONTACTS_MAX: usize = 20;
+
+/// The content of the CSV file.
+#[derive(Debug, Default)]
+pub(super) struct Billing {
+    /// The name of the file; empty without one.
+    file: String,
+    /// The customer of each domain, as it is written.
+    domains: BTreeMap<String, String>,
+    contacts: BTreeMap<String, Vec<String>>,
+}
+
+#[derive(Debug)]
+pub(super) struct Customer {
+    pub(super) name: String,
+    pub(super) contacts: Vec<String>,
+}
+
+/// The customers by ID, and the ID for each row.
+#[derive(Debug, Default)]
+pub(super) struct Customers {
+    pub(super) all: BTreeMap<String, Customer>,
+    pub(super) of_row: BTreeMap<String, String>,
+}
+
+impl Billing {
+    /// Each line has a domain, a customer and any contacts. The first may be a heading.
+    pub(super) fn parse(file: &str, text: &str) -> anyhow::Result<Self> {
+        let first = text.lines().find(|line| !line.starts_with('#')).unwrap_or_default();
+        let mut reader = csv::ReaderBuilder::new();
+        reader.has_headers(false).flexible(true).trim(csv::Trim::All).comment(Some(b'#'));
+        reader.delimiter(if first.contains(',') { b',' } else { b';' });
+        let mut billing = Self { file: file.to_owned(), ..Self::default() };
+        let mut errors = Vec::new();
+        for (at, record) in reader.from_reader(text.as_bytes()).records().enumerate() {
+            let record = record?;
+            let fields: Vec<&str> = record.iter().collect();
+            let is_heading = at == 0 && !fields.iter().any(|field| field.contains('.'));
+            if is_heading || fields.concat().is_empty() {
+                continue;
+            }
+            if let Err(why) = billing.add(&fields) {
+                let line = record.position().map_or(0, csv::Position::line);
+                errors.push(format!("{file}, line {line}: {why}"));
+            }
+        }
+        if !errors.is_empty() {
+            bail!("{}", errors.join("\n"));
+        }
+        Ok(billing)
+    }
+
+    fn add(&mut self, fields: &[&str]) -> Result<(), String> {
+        let (domain, customer, contacts) = match fields {
+            [domain, customer, contacts @ ..] if !customer.is_empty() => {
+                (domain, customer, contacts)
+            }
+            _ => return Err("expected DOMAIN,CUSTOMER and any number of contacts".to_owned()),
+        };
+        let wildcard = if domain.starts_with('.') { "*" } else { "" };
+        let domain =
+            domain_name(&format!("{wildcard}{domain}")).map_err(|error| error.to_string())?;
+        let owner = self.domains.entry(domain.clone()).or_insert_with(|| (*customer).to_owned());
+        if owner != customer {
+            return Err(format!("{domain} already belongs to {owner}"));
+        }
+        let known = self.contacts.entry((*customer).to_owned()).or_default();
+        let contacts = contacts.iter().flat_map(|field| field.split([' ', ';', ',']));
+        for contact in contacts.filter(|contact| !contact.is_empty()) {
+            Address::parse(contact, true).map_err(|why| format!("contact {contact}: {why}"))?;
+            if !known.iter().any(|other| other.eq_ignore_ascii_case(contact)) {
+                known.push(contact.to_owned());
+            }
+        }
+        match known.len() > CONTACTS_MAX {
+            true => Err(format!("a customer has at most {CONTACTS_MAX} contacts")),
+            false => Ok(()),
+        }
+    }
+
+    /// The customer of a row, or else of the nearest domain above it.
+    fn owner(&self, row: &str) -> Option<&String> {
+        let parents = row.match_indices('.').filter_map(|(at, _)| row.get(at + 1..));
+        std::iter::once(row).chain(parents).find_map(|name| self.domains.get(name))
+    }
+
+    pub(super) fn customers(&self, rows: &Rows, notes: &mut Notes) -> Customers {
+        let mut owners: BTreeMap<&String, &str> = BTreeMap::new();
+        // The target of an alias may be an internal name that nobody is billed for.
+        let mut by_alias = BTreeMap::new();
+        for (name, row) in rows {
+            by_alias.extend(row.way.alias_of.as_deref().zip(self.owner(name)));
+        }
+        for (name, row) in rows {
+            let parent = wildcard_parent(name).unwrap_or(name);
+            let main = rows.get(parent).unwrap_or(row).way.alias_of.as_deref().unwrap_or(parent);
+            let of_main = self.owner(main).or(by_alias.get(main).copied());
+            let billed = self.owner(name);
+            let owner = if row.way.alias_of.is_some() { of_main } else { billed.or(of_main) };
+            let place = Place::new(&self.file, parent);
+            if owner.is_none() && !self.file.is_empty() {
+                notes.insert(place.note("the file has no customer for it; it gets one of its own"));
+            } else if billed.is_some() && billed != owner {
+                notes
+                    .insert(place.note(format!("an alias gets the customer of its target {main}")));
+            }
+            owners.insert(name, owner.map_or(main, String::as_str));
+        }
+        // Names that are valid IDs keep them.
+        let mut names = Vec::from_iter(owners.values().copied().collect::<BTreeSet<_>>());
+        names.sort_by_key(|name| id_of(name) != *name);
+        let (mut customers, mut ids) = (Customers::default(), BTreeMap::new());
+        for name in names {
+            let wanted = id_of(name);
+            let start = &wanted[..wanted.len().min(ID_BYTES_MAX - NUMBER_BYTES)];
+            let (mut id, mut number) = (wanted.clone(), 1);
+            while customers.all.contains_key(&id) {
+                number += 1;
+                id = format!("{start}-{number}");
+            }
+            let contacts = self.contacts.get(name).cloned().unwrap_or_default();
+            let shown =
+                name[..name.floor_char_boundary(NAME_BYTES_MAX)].replace(char::is_control, " ");
+            customers.all.insert(id.clone(), Customer { name: shown, contacts });
+            ids.insert(name, id);
+        }
+        let of_row =
+            owners.into_iter().filter_map(|(row, n)| Some((row.clone(), ids.get(n)?.clone())));
+        Customers { of_row: of_row.collect(), ..customers }
+    }
+}
+
+fn id_of(name: &str) -> String {
+    let id = name.to_ascii_lowercase().replace(|c: char| !c.is_ascii_alphanumeric(), "-");
+    match id.trim_start_matches('-') {
+        "" => "customer".to_owned(),
+        id => id.chars().take(ID_BYTES_MAX).collect(),
+    }
+}

@@ -1,0 +1,147 @@
+//! Makes the rows of all domains, so that wildcards and aliases fit together. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use mxfleet_cluster::{Route, wildcard_parent};
+
+use super::address::UNKNOWN;
+use super::notes::{Notes, Place};
+use super::site::{Names, Site};
+use super::survey::{Row, Survey, Way};
+use crate::interface::admin::domain_name;
+
+/// Rows by their names in the fleet.
+pub(super) type Rows = BTreeMap<String, Row>;
+
+pub(super) fn rows(site: &Site, names: &Names, notes: &mut Notes) -> Rows {
+    let mut domains: Vec<&String> = names.domains.keys().collect();
+    // Every host has these names for itself.
+    domains.retain(|domain| domain.split('.').next() != Some("localhost"));
+    // Wildcards are known before the names below them.
+    domains.sort_by_key(|domain| domain.matches('.').count());
+    let (mut rows, mut refused) = (Rows::new(), Vec::new());
+    for name in domains.into_iter().flat_map(|domain| [domain.clone(), format!("*.{domain}")]) {
+        let row = Survey::new(site, names, &name).row(notes);
+        let Some(key) = row_name(&name) else {
+            if row.is_some() {
+                notes.insert(origin(site, &name).note_on(&name, "the fleet has no such domains"));
+            }
+            continue;
+        };
+        let cover = cover(&rows, &key);
+        match (row, cover) {
+            (Some(row), Some(cover)) if row == *cover && wildcard_parent(&key).is_some() => {}
+            (Some(row), _) => add(site, &mut rows, (&name, key), row, notes),
+            (None, None) => {}
+            // The wildcard above it would accept its mail.
+            (None, Some(cover)) => {
+                let row = closed(cover.way.clone());
+                if row != *cover && !rows.contains_key(&key) {
+                    refused.push(key.clone());
+                    rows.insert(key, row);
+                }
+            }
+        }
+    }
+    link_aliases(site, &mut rows, &refused, notes);
+    list_general_differences(site, &rows, notes);
+    rows
+}
+
+/// The name of a domain or wildcard in the fleet, which has no wildcards for top-level domains.
+fn row_name(name: &str) -> Option<String> {
+    domain_name(name).ok().filter(|name| wildcard_parent(name).is_none_or(|p| p.contains('.')))
+}
+
+/// A row that accepts nobody.
+fn closed(way: Way) -> Row {
+    Row { way, recipients: Some(BTreeSet::new()), has_callouts: false }
+}
+
+/// The longest wildcard above a row.
+fn cover<'a>(rows: &'a Rows, name: &str) -> Option<&'a Row> {
+    let domain = wildcard_parent(name).unwrap_or(name);
+    domain.match_indices('.').find_map(|(at, _)| rows.get(&format!("*{}", domain.get(at..)?)))
+}
+
+/// The entry that makes Postfix accept mail for a domain or wildcard.
+fn origin(site: &Site, name: &str) -> Place {
+    let class = site.class(&name.replacen('*', UNKNOWN, 1));
+    class.map_or_else(|| Place::parameter("smtpd_recipient_restrictions"), |(_, place)| place)
+}
+
+/// For Postfix, the two spellings of an international domain are different domains.
+fn add(site: &Site, rows: &mut Rows, (name, key): (&str, String), row: Row, notes: &mut Notes) {
+    if key.contains("xn--") {
+        let (unicode, _) = idna::domain_to_unicode(&key);
+        let reason = format!("the fleet treats {unicode} and {key} as one domain");
+        notes.insert(origin(site, name).note_on(name, &reason));
+    }
+    let is_itself = |row: &Row| {
+        row.way.alias_of.as_ref().is_some_and(|to| row_name(to).is_some_and(|to| to == key))
+    };
+    let mut row = row;
+    if is_itself(&row) {
+        row.way.alias_of = None;
+    }
+    if let Some(other) = rows.remove(&key) {
+        let both = other.recipients.zip(row.recipients);
+        row.recipients = both.map(|(first, second)| &first | &second);
+    }
+    rows.insert(key, row);
+}
+
+/// Give each alias a target with the hop that Postfix uses for its mail.
+fn link_aliases(site: &Site, rows: &mut Rows, refused: &[String], notes: &mut Notes) {
+    let aliases = rows.iter().filter_map(|(name, row)| {
+        Some((name.clone(), row.way.alias_of.clone()?, row.way.hop.clone(), row.has_callouts))
+    });
+    for (name, spelled, hop, has_callouts) in aliases.collect::<Vec<_>>() {
+        let way = Way { alias_of: None, hop };
+        let target = row_name(&spelled).filter(|target| {
+            // Postfix may know the target only as a next hop, or only by a wildcard.
+            if !rows.contains_key(target) || refused.contains(target) {
+                let inherited = cover(rows, target).filter(|_| !refused.contains(target)).cloned();
+                rows.insert(target.clone(), inherited.unwrap_or_else(|| closed(way.clone())));
+            }
+            rows.get(target).is_some_and(|row| row.way.alias_of.is_none())
+        });
+        let found = target.as_ref().and_then(|target| rows.get(target));
+        let reason = match found {
+            None => "its target cannot have aliases; the fleet delivers to the original address",
+            Some(row) if row.way != way => "the fleet uses the route of its target for all mail",
+            Some(row) if has_callouts && !row.has_callouts => {
+                "the fleet accepts all recipients, because its target has no callouts"
+            }
+            Some(_) => "",
+        };
+        if !reason.is_empty() {
+            notes.insert(origin(site, &name).note_on(&name, reason));
+        }
+        rows.entry(name).and_modify(|row| row.way.alias_of = target);
+    }
+}
+
+fn list_general_differences(site: &Site, rows: &Rows, notes: &mut Notes) {
+    let lacks_postmaster =
+        |row: &Row| row.recipients.as_ref().is_some_and(|list| !list.contains("postmaster"));
+    if rows.values().any(lacks_postmaster) {
+        notes.insert(Place::new("relay_recipient_maps", "postmaster@").note(
+            "the fleet accepts postmaster in every domain, also if no table has it (RFC 5321)",
+        ));
+    }
+    let own_name = site.config.get("myhostname");
+    for row in rows.values() {
+        let Route::Servers(servers) = &row.way.hop.route else { continue };
+        for host in servers.iter().map(|server| server.host.as_str()) {
+            let is_loopback = host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
+            if is_loopback || host == "localhost" || host == own_name {
+                notes.insert(Place::new("transport_maps", "(next hops on this host)").note(
+                    "`apply` refuses routes to a host of the fleet itself, unless they are \
+                     loopback addresses and the host has delivery.allow_loopback_routes",
+                ));
+            }
+        }
+    }
+}

@@ -1,0 +1,92 @@
+//! Writes the result of a conversion as a file for `apply`. Pure.
+
+use std::fmt::{self, Write as _};
+
+use mxfleet_cluster::{SenderRule, TlsPolicy};
+use serde_json::{Value, json};
+
+use super::customers::Customers;
+use super::domains::Rows;
+use super::notes::Notes;
+use super::senders::Rules;
+use super::settings::Values;
+use super::survey::Row;
+use crate::cli::desired::{key, toml};
+use crate::cli::output::clean;
+
+/// The desired state, and what it lacks.
+#[derive(Debug)]
+pub(super) struct Converted {
+    pub(super) settings: Values,
+    pub(super) senders: Rules,
+    pub(super) customers: Customers,
+    pub(super) rows: Rows,
+    pub(super) notes: Notes,
+}
+
+impl Converted {
+    /// A line for each note. Keys and errors may have any characters.
+    pub(super) fn note_lines(&self) -> impl Iterator<Item = String> {
+        self.notes.iter().map(|note| clean(&note.to_string().replace(['\n', '\t'], " ")))
+    }
+
+    pub(super) fn text(&self) -> Result<String, fmt::Error> {
+        let mut text = "# Made by `mxfleet import postfix`, for `mxfleet apply`.".to_owned();
+        if !self.notes.is_empty() {
+            text.push_str("\n#\n# Not converted exactly (TABLE: KEY: REASON):");
+        }
+        for line in self.note_lines() {
+            write!(text, "\n# {line}")?;
+        }
+        let settings = self.settings.iter().map(|(name, value)| (*name, json!(value)));
+        section(&mut text, "settings", settings)?;
+        let patterns = |wanted| {
+            let rules = self.senders.iter().filter(|(_, rule)| **rule == wanted);
+            rules.map(|(pattern, _)| pattern.as_str()).collect::<Value>()
+        };
+        let lists = [("blocked", SenderRule::Block), ("allowed", SenderRule::Allow)];
+        section(&mut text, "senders", lists.map(|(name, rule)| (name, patterns(rule))))?;
+        for (id, customer) in &self.customers.all {
+            let contacts = (!customer.contacts.is_empty()).then_some(&customer.contacts);
+            let values = [("name", json!(customer.name)), ("contacts", json!(contacts))];
+            section(&mut text, &format!("customers.{}", key(id)), values)?;
+        }
+        for (name, row) in &self.rows {
+            section(&mut text, &format!("domains.{}", key(name)), self.values(name, row))?;
+        }
+        Ok(text)
+    }
+
+    fn values(&self, name: &str, row: &Row) -> Vec<(&'static str, Value)> {
+        let Row { way, recipients, has_callouts } = row;
+        let mut values = vec![("customer", json!(self.customers.of_row.get(name)))];
+        let target = way.alias_of.as_ref().and_then(|target| self.rows.get(target));
+        if way.alias_of.is_some() {
+            values.push(("alias_of", json!(way.alias_of)));
+        } else {
+            let has_policy = way.hop.tls != TlsPolicy::Opportunistic;
+            values.push(("route", json!(way.hop.route.to_string())));
+            values.push(("tls", json!(has_policy.then(|| way.hop.tls.to_string()))));
+            values.push(("verify", json!(has_callouts.then_some("callout"))));
+        }
+        // `false` removes the list of an earlier import. An alias then has that of its target.
+        let list = match recipients {
+            Some(list) => json!(list),
+            None if target.is_some_and(|target| target.recipients.is_some()) => json!(["*"]),
+            None => json!(false),
+        };
+        values.push(("recipients", list));
+        values
+    }
+}
+
+/// A table with those values that are not null.
+fn section<'a>(
+    text: &mut String,
+    name: &str,
+    values: impl IntoIterator<Item = (&'a str, Value)>,
+) -> fmt::Result {
+    write!(text, "\n\n[{name}]")?;
+    let mut values = values.into_iter().filter(|(_, value)| !value.is_null());
+    values.try_for_each(|(name, value)| write!(text, "\n{} = {}", key(name), toml(&value)))
+}

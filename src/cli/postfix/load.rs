@@ -1,0 +1,238 @@
+//! Reads lookup tables and lists of domains from their files.
+
+use std::collections::{BTreeMap, HashMap};
+use std::rc::Rc;
+
+use anyhow::Context as _;
+
+use super::config::{logical_lines, unbraced, words};
+use super::networks;
+use super::notes::{Note, Place};
+use super::programs::Programs;
+use super::reach::Reach;
+use super::table::{Content, DomainList, Maps, Queried, Table};
+
+/// Files of a list that name further files, so that one that names itself ends.
+const NESTING_MAX: usize = 10;
+/// The index at the start of a `cdb` file.
+const CDB_HEADER_BYTES: usize = 2048;
+
+/// Reads each table once.
+#[derive(Debug)]
+pub(super) struct Loader<'a> {
+    programs: &'a Programs,
+    tables: BTreeMap<String, Rc<Table>>,
+}
+
+impl<'a> Loader<'a> {
+    pub(super) fn new(programs: &'a Programs) -> Self {
+        Self { programs, tables: BTreeMap::new() }
+    }
+
+    /// All tables that were read so far.
+    pub(super) fn tables(&self) -> Vec<Rc<Table>> {
+        self.tables.values().cloned().collect()
+    }
+
+    /// The tables in the value of a parameter.
+    pub(super) fn maps(&mut self, value: &str) -> Maps {
+        Maps(words(value).into_iter().map(|word| self.table(word)).collect())
+    }
+
+    /// The list in the value of the parameter `name`.
+    pub(super) fn list(
+        &mut self,
+        name: &str,
+        value: &str,
+        parent_matches: Option<bool>,
+    ) -> anyhow::Result<DomainList> {
+        let mut all = Vec::new();
+        expand(value, false, NESTING_MAX, &mut all).with_context(|| name.to_owned())?;
+        let is_table = |item: &str| item.contains(':') && !item.starts_with('[');
+        let mut items = Vec::new();
+        // Names in a row are one table, because a file may have thousands.
+        for run in all.chunk_by(|a, b| a.0 == b.0 && !is_table(&a.1) && !is_table(&b.1)) {
+            let Some((is_negated, first)) = run.first() else { continue };
+            let table = if is_table(first) {
+                self.table(first)
+            } else {
+                let names = run.iter().map(|(_, name)| (name.to_lowercase(), String::new()));
+                let content = Content::Entries(names.collect());
+                Rc::new(Table { name: name.to_owned(), content, warning: None })
+            };
+            items.push((*is_negated, Maps(vec![table])));
+        }
+        Ok(DomainList { items, parent_matches })
+    }
+
+    /// Ask the tables that cannot be listed for the keys that were missed. Whether there were any.
+    pub(super) fn answer_queries(&self) -> bool {
+        let mut has_asked = false;
+        for table in self.tables.values().filter_map(|table| table.queried()) {
+            let wanted = table.wanted.take();
+            if wanted.is_empty() {
+                continue;
+            }
+            has_asked = true;
+            let keys: String = wanted.iter().flat_map(|key| [key, "\n"]).collect();
+            let mut answers = table.answers.borrow_mut();
+            answers.extend(wanted.into_iter().map(|key| (key, None)));
+            match self.programs.query(&table.specification, &keys) {
+                Ok(found) => answers.extend(found.into_iter().map(|(k, value)| (k, Some(value)))),
+                Err(error) => *table.failure.borrow_mut() = Some(format!("{error:#}")),
+            }
+        }
+        has_asked
+    }
+
+    fn table(&mut self, specification: &str) -> Rc<Table> {
+        let specification = specification.trim_start_matches("proxy:");
+        if let Some(table) = self.tables.get(specification) {
+            return Rc::clone(table);
+        }
+        let (kind, argument) = specification.split_once(':').unwrap_or((specification, ""));
+        let name = match argument.starts_with('{') {
+            true => format!("{kind}:{{...}}"),
+            false => specification.to_owned(),
+        };
+        let mut warning = None;
+        let content = self.content(kind, argument, &mut warning).unwrap_or_else(|error| {
+            let failure = Some(format!("{error:#}")).into();
+            Content::Queried(Queried { reach: Reach::everything(), failure, ..Queried::default() })
+        });
+        let table = Rc::new(Table { name, content, warning });
+        self.tables.insert(specification.to_owned(), Rc::clone(&table));
+        table
+    }
+
+    fn content(
+        &mut self,
+        kind: &str,
+        argument: &str,
+        warning: &mut Option<Note>,
+    ) -> anyhow::Result<Content> {
+        let specification = format!("{kind}:{argument}");
+        let (has_patterns, reach) = match kind {
+            "hash" | "btree" | "lmdb" | "cdb" | "dbm" | "sdbm" => {
+                return self.indexed(kind, argument, warning).map(Content::Entries);
+            }
+            "texthash" | "inline" => return self.entries(&specification).map(Content::Entries),
+            "static" => return Ok(Content::Static(unbraced(argument).to_owned())),
+            "cidr" => return Ok(Content::Networks(networks::rules(&lines(argument)?))),
+            "unionmap" => return Ok(Content::Union(self.maps(unbraced(argument)))),
+            "regexp" | "pcre" => (true, Reach::of_patterns(&lines(argument)?)),
+            "ldap" | "mysql" | "pgsql" | "sqlite" => (false, reach_of_database(argument)),
+            "tcp" | "socketmap" | "randmap" => (true, Reach::everything()),
+            _ => (false, Reach::everything()),
+        };
+        Ok(Content::Queried(Queried { specification, has_patterns, reach, ..Queried::default() }))
+    }
+
+    fn entries(&self, specification: &str) -> anyhow::Result<HashMap<String, String>> {
+        Ok(self.programs.list(specification)?.into_iter().collect())
+    }
+
+    /// The entries of the indexed file, which Postfix uses, or else those of its source.
+    fn indexed(
+        &self,
+        kind: &str,
+        path: &str,
+        warning: &mut Option<Note>,
+    ) -> anyhow::Result<HashMap<String, String>> {
+        let specification = format!("{kind}:{path}");
+        let indexed = match kind {
+            "cdb" => cdb_entries(&format!("{path}.cdb")),
+            _ => self.entries(&specification),
+        };
+        let source = self.entries(&format!("texthash:{path}"));
+        match (indexed, source) {
+            (Ok(indexed), Ok(source)) => {
+                let keys = indexed.keys().chain(source.keys());
+                if let Some(key) = keys.filter(|key| indexed.get(*key) != source.get(*key)).min() {
+                    *warning = Some(Place::new(&specification, key).note(
+                        "the source file differs from the indexed file, first at this key; \
+                         Postfix uses the indexed file, and so does the import; if the source is \
+                         right, run postmap and import again",
+                    ));
+                }
+                Ok(indexed)
+            }
+            // Programs may write the indexed file without a source.
+            (Ok(indexed), Err(_)) => Ok(indexed),
+            (Err(error), Ok(source)) => {
+                *warning = Some(Place::new(&specification, "(all keys)").note(format!(
+                    "the source file is used, because the indexed file cannot be read ({error:#})"
+                )));
+                Ok(source)
+            }
+            (Err(error), Err(_)) => Err(error),
+        }
+    }
+}
+
+fn read(path: &str) -> anyhow::Result<String> {
+    let bytes = std::fs::read(path).with_context(|| format!("cannot read {path}"))?;
+    Ok(String::from_utf8_lossy(&bytes).into_owned())
+}
+
+/// The lines of a file, or of a table that is written as `{ {line}, {line} }`.
+fn lines(argument: &str) -> anyhow::Result<Vec<String>> {
+    Ok(match argument.starts_with('{') {
+        true => words(unbraced(argument)).into_iter().map(|l| unbraced(l).to_owned()).collect(),
+        false => logical_lines(&read(argument)?),
+    })
+}
+
+/// Add the items of a list, with the content of files in place of their names.
+fn expand(
+    text: &str,
+    is_negated: bool,
+    depth: usize,
+    items: &mut Vec<(bool, String)>,
+) -> anyhow::Result<()> {
+    anyhow::ensure!(depth > 0, "files name each other without end");
+    for line in text.lines() {
+        for word in words(line).into_iter().take_while(|word| !word.starts_with('#')) {
+            let item = word.trim_start_matches('!');
+            let is_negated = is_negated != ((word.len() - item.len()) % 2 == 1);
+            match item.starts_with('/') {
+                true => expand(&read(item)?, is_negated, depth - 1, items)?,
+                false => items.push((is_negated, item.to_owned())),
+            }
+        }
+    }
+    Ok(())
+}
+
+/// The option `domain` limits a database to these domains. Its file is often not readable, because
+/// it has a password; then any domain may be affected.
+fn reach_of_database(path: &str) -> Reach {
+    let lines = lines(path).unwrap_or_default();
+    let options = lines.iter().filter_map(|line| line.split_once('='));
+    let domains = options.rev().find(|(name, _)| name.trim() == "domain");
+    match domains.map(|(_, value)| value).filter(|value| !value.contains([':', '/', '!'])) {
+        Some(domains) if !domains.trim().is_empty() => Reach::of_domains(&words(domains)),
+        _ => Reach::everything(),
+    }
+}
+
+/// `postmap` cannot list this format. After the header, each record has the lengths of its key and
+/// value, and then these. The first number of the header is where the records end.
+fn cdb_entries(path: &str) -> anyhow::Result<HashMap<String, String>> {
+    let bytes = std::fs::read(path).with_context(|| format!("cannot read {path}"))?;
+    let number = |bytes: &mut &[u8]| {
+        usize::try_from(u32::from_le_bytes(bytes.split_off(..4)?.try_into().ok()?)).ok()
+    };
+    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim_end_matches('\0').to_owned();
+    let parse = || {
+        let mut rest = bytes.get(CDB_HEADER_BYTES..number(&mut bytes.as_slice())?)?;
+        let mut entries = HashMap::new();
+        while !rest.is_empty() {
+            let (key, value) = (number(&mut rest)?, number(&mut rest)?);
+            let (key, value) = (text(rest.split_off(..key)?), text(rest.split_off(..value)?));
+            entries.entry(key).or_insert(value);
+        }
+        Some(entries)
+    };
+    parse().with_context(|| format!("{path} is damaged"))
+}

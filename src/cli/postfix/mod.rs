@@ -1,0 +1,110 @@
+//! `mxfleet import postfix`: converts the configuration of Postfix to a file for `apply`.
+//!
+//! `programs`, `config`, `load` and `site` read it. `restrictions` and `fate` are a model of
+//! Postfix. `survey`, `domains`, `senders` and `settings` ask that model, and find rows, rules and
+//! settings that give the same answers.
+//!
+//! **Invariant:** whatever affects acceptance, next hop or recipient is converted or listed.
+
+mod address;
+mod config;
+mod customers;
+mod domains;
+mod fate;
+mod file;
+mod hop;
+mod load;
+mod networks;
+mod notes;
+mod parameters;
+mod programs;
+mod reach;
+mod restrictions;
+mod senders;
+mod settings;
+mod site;
+mod step;
+mod survey;
+mod table;
+
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, bail};
+use clap::Subcommand;
+
+use self::config::Config;
+use self::customers::Billing;
+use self::file::Converted;
+use self::load::Loader;
+use self::notes::Notes;
+use self::programs::Programs;
+use self::site::Site;
+use super::input;
+use super::output::{counted, write_out};
+
+/// Each round follows aliases one step further through tables that cannot be listed.
+const ROUNDS_MAX: usize = 120;
+
+/// What can be imported.
+#[derive(Debug, Subcommand)]
+pub(super) enum Source {
+    /// Print a file for `apply` that treats mail as Postfix does; needs no running node
+    #[command(after_help = "Run it on the host of Postfix, as a user who can read its tables. \
+        Each entry that is not converted exactly is listed on standard error, and as a comment in \
+        the file.\n\n\
+        Example:\n  \
+        mxfleet import postfix --config-dir /etc/postfix > fleet.toml")]
+    Postfix {
+        /// Folder with main.cf and master.cf
+        #[arg(long, value_name = "DIR")]
+        config_dir: PathBuf,
+        /// File with lines of DOMAIN,CUSTOMER and any contacts; without it, each domain is its own
+        /// customer
+        #[arg(long, value_name = "CSV")]
+        customers: Option<PathBuf>,
+    },
+}
+
+pub(super) fn import(source: &Source) -> anyhow::Result<()> {
+    let Source::Postfix { config_dir, customers } = source;
+    let billing = match customers {
+        Some(path) => Billing::parse(&path.display().to_string(), &input::read(path)?)?,
+        None => Billing::default(),
+    };
+    let converted = convert(config_dir, &billing)?;
+    write_out(&converted.text()?)?;
+    converted.note_lines().for_each(|line| eprintln!("not exact: {line}"));
+    eprintln!(
+        "converted {} of {}; listed {} for you to review",
+        counted(converted.rows.len() as u64, "domain"),
+        counted(converted.customers.all.len() as u64, "customer"),
+        counted(converted.notes.len() as u64, "difference"),
+    );
+    if converted.rows.is_empty() {
+        eprintln!("warning: no domain was found whose mail Postfix relays with SMTP");
+    }
+    Ok(())
+}
+
+fn convert(folder: &Path, billing: &Billing) -> anyhow::Result<Converted> {
+    let main = folder.join("main.cf");
+    std::fs::File::open(&main).with_context(|| format!("cannot read {}", main.display()))?;
+    let programs = Programs { folder: std::path::absolute(folder)? };
+    let mut loader = Loader::new(&programs);
+    let site = Site::read(Config::read(&programs)?, &mut loader)?;
+    let names = site.names();
+    for _ in 0..ROUNDS_MAX {
+        let mut notes = Notes::new();
+        let rows = domains::rows(&site, &names, &mut notes);
+        let senders = senders::rules(&site, &mut notes);
+        if loader.answer_queries() {
+            continue;
+        }
+        let settings = settings::values(&site, &mut notes);
+        let customers = billing.customers(&rows, &mut notes);
+        parameters::list(&site.config, &mut notes);
+        site.list_tables(&mut notes);
+        return Ok(Converted { settings, senders, customers, rows, notes });
+    }
+    bail!("a table that cannot be listed rewrites addresses without end")
+}

@@ -1,0 +1,95 @@
+//! Runs `postconf` and `postmap`, so that Postfix itself parses its files.
+
+use std::io::{ErrorKind, Write as _};
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use anyhow::{Context as _, bail};
+
+/// Where packages install the programs. It is not in the `PATH` of most users.
+const PROGRAM_FOLDER: &str = "/usr/sbin";
+
+/// The programs, for one configuration.
+#[derive(Debug)]
+pub(super) struct Programs {
+    /// The folder with `main.cf`.
+    pub(super) folder: PathBuf,
+}
+
+impl Programs {
+    /// The output of `postconf`.
+    pub(super) fn postconf(&self, arguments: &[&str]) -> anyhow::Result<String> {
+        // Otherwise it fails on a machine that lacks the addresses of the mail server.
+        let arguments = [&["-o", "inet_interfaces=all"], arguments].concat();
+        run("postconf", Some(&self.folder), &arguments, "")
+    }
+
+    /// The parameters that Postfix has, with their defaults.
+    pub(super) fn defaults(&self) -> anyhow::Result<String> {
+        run("postconf", Some(&self.folder), &["-dx"], "")
+    }
+
+    /// All entries of a table.
+    pub(super) fn list(&self, table: &str) -> anyhow::Result<Vec<(String, String)>> {
+        self.postmap(&["-s", table], "")
+    }
+
+    /// The entries of a table for those keys that have one.
+    pub(super) fn query(&self, table: &str, keys: &str) -> anyhow::Result<Vec<(String, String)>> {
+        self.postmap(&["-q", "-", table], keys)
+    }
+
+    fn postmap(&self, arguments: &[&str], input: &str) -> anyhow::Result<Vec<(String, String)>> {
+        let output = match run("postmap", Some(&self.folder), arguments, input) {
+            // It has no option to override a parameter, but tables are the same without them.
+            Err(error) if error.to_string().contains("inet_interfaces") => {
+                run("postmap", None, arguments, input)
+            }
+            output => output,
+        }?;
+        let entries = output.lines().filter_map(|line| line.split_once('\t'));
+        Ok(entries.map(|(key, value)| (key.to_owned(), value.trim().to_owned())).collect())
+    }
+}
+
+fn run(
+    program: &str,
+    folder: Option<&Path>,
+    arguments: &[&str],
+    input: &str,
+) -> anyhow::Result<String> {
+    let start = |path: &Path| {
+        let mut command = Command::new(path);
+        if let Some(folder) = folder {
+            command.arg("-c").arg(folder);
+        }
+        command.args(arguments);
+        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()
+    };
+    let mut child = match start(Path::new(program)) {
+        Err(error) if error.kind() == ErrorKind::NotFound => {
+            start(&Path::new(PROGRAM_FOLDER).join(program))
+        }
+        child => child,
+    }
+    .with_context(|| format!("cannot run {program}; run this command on the host of Postfix"))?;
+    let mut stdin = child.stdin.take().context("a program has no standard input")?;
+    let (written, output) = std::thread::scope(|scope| {
+        let writer = scope.spawn(move || stdin.write_all(input.as_bytes()));
+        let output = child.wait_with_output();
+        (writer.join(), output)
+    });
+    let output = output.with_context(|| format!("cannot read the output of {program}"))?;
+    let errors = String::from_utf8_lossy(&output.stderr);
+    // `postmap -q` also exits with 1 if it finds none of the keys.
+    let found_none = arguments.first() == Some(&"-q") && output.status.code() == Some(1);
+    let fatal = errors.lines().find(|line| line.contains("fatal: "));
+    if fatal.is_some() || !output.status.success() && !found_none {
+        match fatal.or(errors.lines().last()) {
+            Some(line) => bail!("{line}"),
+            None => bail!("{program} failed with {}", output.status),
+        }
+    }
+    anyhow::ensure!(matches!(written, Ok(Ok(()))), "{program} did not read all keys");
+    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+}

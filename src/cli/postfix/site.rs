@@ -1,0 +1,204 @@
+//! A configuration of Postfix with all its tables, and the names that occur in them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+
+use anyhow::Context as _;
+
+use super::address::{Addresses, parts};
+use super::config::{Config, words};
+use super::load::Loader;
+use super::notes::{Notes, Place};
+use super::restrictions::Restrictions;
+use super::step::Subject;
+use super::table::{Content, DomainList, Maps, Table};
+
+/// An address class (ADDRESS_CLASS_README).
+#[derive(Debug)]
+pub(super) struct Class {
+    pub(super) domains: DomainList,
+    /// The parameter with its transport. `None` for virtual alias domains, which have none.
+    pub(super) transport: Option<&'static str>,
+    /// The valid recipients; all are valid if it has no table.
+    pub(super) recipients: Maps,
+    /// The same without directories and databases, which need not be asked about each name.
+    pub(super) recipients_in_files: Maps,
+}
+
+/// Tables that replace recipients.
+#[derive(Debug)]
+pub(super) struct Rewriting {
+    pub(super) maps: Maps,
+    /// Whether the result gets the extension that the key lacks.
+    pub(super) keeps_extension: bool,
+    /// Whether it applies to the envelope. In any case, its keys are valid recipients.
+    pub(super) changes_envelope: bool,
+}
+
+/// All that decides about a recipient.
+#[derive(Debug)]
+pub(super) struct Site {
+    pub(super) config: Config,
+    pub(super) addresses: Addresses,
+    /// `$myorigin`.
+    pub(super) origin: String,
+    /// In the order in which a domain is looked for; the local one is the first.
+    pub(super) classes: Vec<Class>,
+    /// In the order of their use.
+    pub(super) rewritings: Vec<Rewriting>,
+    pub(super) transports: Maps,
+    pub(super) relocated: Maps,
+    pub(super) restrictions: Restrictions,
+    /// The tables of each value that `smtp_tls_policy_maps` has in any service.
+    pub(super) tls_policies: BTreeMap<String, Maps>,
+    /// The port of each name in `/etc/services`.
+    pub(super) ports: BTreeMap<String, u16>,
+    /// The tables that matter to a relay.
+    tables: Vec<Rc<Table>>,
+}
+
+/// The names in all tables.
+#[derive(Debug, Default)]
+pub(super) struct Names {
+    /// The domains with their local parts.
+    pub(super) domains: BTreeMap<String, BTreeSet<String>>,
+    /// Local parts with an entry for all domains.
+    pub(super) everywhere: BTreeSet<String>,
+    /// Local parts with an entry for local domains.
+    pub(super) local: BTreeSet<String>,
+}
+
+impl Site {
+    pub(super) fn read(config: Config, loader: &mut Loader<'_>) -> anyhow::Result<Self> {
+        let mut classes = Vec::new();
+        for (name, transport, recipients) in [
+            ("mydestination", Some("local_transport"), ""),
+            ("virtual_alias_domains", None, ""),
+            ("virtual_mailbox_domains", Some("virtual_transport"), "virtual_mailbox_maps"),
+            ("relay_domains", Some("relay_transport"), "relay_recipient_maps"),
+        ] {
+            let parent_matches = (name == "relay_domains").then(|| config.matches_subdomains(name));
+            let domains = loader.list(name, config.get(name), parent_matches)?;
+            classes.push(Class::new(domains, transport, loader.maps(config.of_server(recipients))));
+        }
+        let rewritings = ["recipient_canonical", "canonical", "virtual_alias"].map(|name| {
+            let feature = if name == "virtual_alias" { "virtual" } else { "canonical" };
+            Rewriting {
+                maps: loader.maps(config.get(&format!("{name}_maps"))),
+                keeps_extension: config.lists("propagate_unmatched_extensions", feature),
+                changes_envelope: feature == "virtual"
+                    || config.lists(&format!("{name}_classes"), "envelope_recipient"),
+            }
+        });
+        let services = config.all_services().map(Some).chain([None]);
+        let policies = services.map(|service| config.of(service, "smtp_tls_policy_maps"));
+        let tls_policies = policies.map(|value| (value.to_owned(), loader.maps(value))).collect();
+        let transports = loader.maps(config.get("transport_maps"));
+        let relocated = loader.maps(config.get("relocated_maps"));
+        let restrictions = Restrictions::new(&config, |table| loader.maps(table));
+        // The default tables of local users exist on few hosts, and matter on fewer.
+        let tables = loader.tables();
+        let Class { domains, transport, .. } = classes.remove(0);
+        let users = loader.maps(config.of_server("local_recipient_maps"));
+        classes.insert(0, Class::new(domains, transport, users));
+        Ok(Self {
+            addresses: Addresses::new(&config),
+            origin: origin(config.get("myorigin"))?,
+            rewritings: rewritings.into(),
+            ports: ports(),
+            config,
+            classes,
+            transports,
+            relocated,
+            restrictions,
+            tls_policies,
+            tables,
+        })
+    }
+
+    pub(super) fn names(&self) -> Names {
+        let mut names = Names::default();
+        let lists = self.classes.iter().flat_map(|class| &class.domains.items);
+        let access =
+            self.restrictions.tables.iter().filter(|((of, _), _)| *of == Subject::Recipient);
+        let with_domains = lists.map(|(_, maps)| maps).chain(access.map(|(_, maps)| maps));
+        for maps in with_domains.chain([&self.transports]) {
+            maps.visit(|_, key, _| names.add(key));
+        }
+        let recipients = self.classes.iter().map(|class| &class.recipients);
+        let rewritings = self.rewritings.iter().map(|rewriting| &rewriting.maps);
+        for maps in recipients.chain(rewritings).chain([&self.relocated]) {
+            maps.visit(|_, key, _| match key.contains('@') {
+                true => names.add(key),
+                false => drop(names.local.insert(key.to_owned())),
+            });
+        }
+        names
+    }
+
+    /// The tables whose entries may be incomplete or out of date.
+    pub(super) fn list_tables(&self, notes: &mut Notes) {
+        for table in &self.tables {
+            notes.extend(table.warning.clone());
+            let reason = match &table.content {
+                Content::Queried(queried) => match &*queried.failure.borrow() {
+                    Some(why) => format!("the table cannot be read, and is not converted ({why})"),
+                    None => "the table cannot be listed, so only its answers for names that are \
+                             known otherwise are converted; add other domains and rules yourself"
+                        .to_owned(),
+                },
+                Content::Static(_) => {
+                    "the table matches every key, but only names in other tables are converted"
+                        .to_owned()
+                }
+                Content::Entries(_) | Content::Networks(_) | Content::Union(_) => continue,
+            };
+            notes.insert(Place::new(&table.name, "(all keys)").note(reason));
+        }
+    }
+}
+
+impl Class {
+    fn new(domains: DomainList, transport: Option<&'static str>, recipients: Maps) -> Self {
+        let mut files = recipients.members();
+        files.retain(|table| table.queried().is_none_or(|queried| queried.has_patterns));
+        Self { domains, transport, recipients, recipients_in_files: Maps(files) }
+    }
+}
+
+impl Names {
+    fn add(&mut self, key: &str) {
+        let key = key.to_lowercase();
+        let (local, domain) = parts(&key);
+        let users = match domain.trim_start_matches('.') {
+            "*" => return,
+            "" => &mut self.everywhere,
+            domain => self.domains.entry(domain.to_owned()).or_default(),
+        };
+        users.extend(Some(local.to_owned()).filter(|local| !local.is_empty()));
+    }
+}
+
+/// Debian allows the name of a file as `myorigin`.
+fn origin(value: &str) -> anyhow::Result<String> {
+    let text = match value.starts_with('/') {
+        true => std::fs::read_to_string(value)
+            .with_context(|| format!("myorigin: cannot read {value}"))?,
+        false => value.to_owned(),
+    };
+    Ok(words(&text).first().map(|name| name.to_lowercase()).unwrap_or_default())
+}
+
+/// Small containers have no `/etc/services`. Next hops with other names are then listed.
+fn ports() -> BTreeMap<String, u16> {
+    let usual = "smtp 25/tcp\nsmtps 465/tcp submissions\nsubmission 587/tcp\n".to_owned();
+    let text = usual + &std::fs::read_to_string("/etc/services").unwrap_or_default();
+    let mut ports = BTreeMap::new();
+    for line in text.lines() {
+        let names = words(line.split('#').next().unwrap_or_default());
+        if let Some(Ok(port)) = names.iter().find_map(|n| n.strip_suffix("/tcp")).map(str::parse) {
+            ports.extend(names.into_iter().map(|name| (name.to_owned(), port)));
+        }
+    }
+    ports
+}

@@ -1,0 +1,121 @@
+//! One restriction of Postfix's SMTP server. Pure.
+
+use std::fmt;
+
+use mxfleet_cluster::settings;
+
+/// What an access table has entries for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Subject {
+    Client,
+    Sender,
+    Recipient,
+}
+
+impl Subject {
+    pub(super) fn named(name: &str) -> Option<Self> {
+        [Self::Client, Self::Sender, Self::Recipient].into_iter().find(|one| one.name() == name)
+    }
+
+    fn name(self) -> &'static str {
+        match self {
+            Self::Client => "client",
+            Self::Sender => "sender",
+            Self::Recipient => "recipient",
+        }
+    }
+}
+
+/// A restriction. `Display` shows it as Postfix writes it, without the keys of DNS lists.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Step {
+    Permit,
+    Reject,
+    PermitOwnDomains,
+    RejectOtherDomains {
+        is_temporary: bool,
+    },
+    RejectUnlisted,
+    RejectUnverified,
+    RejectUnknownSenderDomain,
+    Access(Subject, String),
+    /// A DNS list, as `zone` or `zone=answer`.
+    Blocklist(String),
+    Allowlist(String),
+    /// A restriction class, or something that the fleet does not have.
+    Other(String),
+}
+
+impl fmt::Display for Step {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&match self {
+            Self::Permit => "permit".into(),
+            Self::Reject => "reject".into(),
+            Self::PermitOwnDomains => "permit_auth_destination".into(),
+            Self::RejectOtherDomains { is_temporary: true } => "defer_unauth_destination".into(),
+            Self::RejectOtherDomains { is_temporary: false } => "reject_unauth_destination".into(),
+            Self::RejectUnlisted => "reject_unlisted_recipient".into(),
+            Self::RejectUnverified => "reject_unverified_recipient".into(),
+            Self::RejectUnknownSenderDomain => "reject_unknown_sender_domain".into(),
+            Self::Access(subject, table) => format!("check_{}_access {table}", subject.name()),
+            Self::Blocklist(list) => format!("reject_rbl_client {}", without_keys(list)),
+            Self::Allowlist(list) => format!("permit_dnswl_client {}", without_keys(list)),
+            Self::Other(text) => text.clone(),
+        })
+    }
+}
+
+/// DNS lists without the keys of their subscriber.
+pub(super) fn without_keys(lists: &str) -> String {
+    settings::without_secrets(settings::filter::DNS_LISTS.setting.name, lists).into_owned()
+}
+
+/// The restrictions in a list, except for those that have no effect on a stranger's mail.
+/// `implied`: what a table without the name of a check is for.
+pub(super) fn parse(words: &[&str], implied: Option<Subject>) -> Vec<Step> {
+    let (mut words, mut steps, mut only_warns) = (words.iter().copied(), Vec::new(), false);
+    while let Some(word) = words.next() {
+        let name = word.to_ascii_lowercase();
+        let mut argument = || words.next().unwrap_or_default().to_owned();
+        let subject = name.strip_prefix("check_").and_then(|rest| rest.strip_suffix("_access"));
+        let step = match (name.as_str(), subject.and_then(Subject::named), implied) {
+            ("warn_if_reject", ..) => {
+                only_warns = true;
+                continue;
+            }
+            (_, Some(subject), _) => Some(Step::Access(subject, argument())),
+            (_, _, Some(subject)) if word.contains(':') => Some(Step::Access(subject, word.into())),
+            ("permit", ..) => Some(Step::Permit),
+            ("reject", ..) => Some(Step::Reject),
+            ("permit_auth_destination", ..) => Some(Step::PermitOwnDomains),
+            ("reject_unauth_destination" | "defer_unauth_destination", ..) => {
+                Some(Step::RejectOtherDomains { is_temporary: name.starts_with("defer") })
+            }
+            ("reject_unlisted_recipient", ..) => Some(Step::RejectUnlisted),
+            ("reject_unverified_recipient", ..) => Some(Step::RejectUnverified),
+            ("reject_unknown_sender_domain", ..) => Some(Step::RejectUnknownSenderDomain),
+            ("reject_rbl_client" | "reject_rbl", ..) => Some(Step::Blocklist(argument())),
+            ("permit_dnswl_client", ..) => Some(Step::Allowlist(argument())),
+            // Trusted clients are listed with their parameters. The fleet rejects recipients
+            // without a domain, too.
+            (
+                "permit_mynetworks" | "permit_sasl_authenticated" | "reject_non_fqdn_recipient",
+                ..,
+            ) => None,
+            ("sleep", ..) => {
+                argument();
+                None
+            }
+            _ if name.contains("_rhs") => {
+                Some(Step::Other(format!("{word} {}", without_keys(&argument()))))
+            }
+            _ if name.starts_with("check_") && name != "check_relay_domains" => {
+                Some(Step::Other(format!("{word} {}", argument())))
+            }
+            _ => Some(Step::Other(word.to_owned())),
+        };
+        let is_active = !std::mem::take(&mut only_warns);
+        steps.extend(step.filter(|_| is_active));
+    }
+    steps
+}

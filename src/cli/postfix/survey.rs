@@ -1,0 +1,260 @@
+//! Finds the row that treats most addresses of a domain as Postfix does, and lists the others.
+//! Pure.
+//!
+//! No table is translated. Instead, each address that occurs in any table, and one that occurs in
+//! none, is followed through all of them. So the order of lookups is implemented only once.
+
+use std::collections::BTreeSet;
+
+use super::address::{UNKNOWN, parts};
+use super::fate::{Fate, Rewritten};
+use super::hop::Hop;
+use super::notes::{Note, Notes, Place};
+use super::restrictions::Probe;
+use super::site::{Names, Site};
+use super::step::Step;
+use crate::inbound::policy::list;
+
+/// Where the mail of a row goes.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Way {
+    /// The domain that recipients are moved to, as Postfix spells it.
+    pub(super) alias_of: Option<String>,
+    pub(super) hop: Hop,
+}
+
+/// A domain for the fleet.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Row {
+    pub(super) way: Way,
+    /// `None` accepts all.
+    pub(super) recipients: Option<BTreeSet<String>>,
+    pub(super) has_callouts: bool,
+}
+
+/// What Postfix does with one local part.
+struct Case {
+    local: String,
+    fate: Fate,
+    /// For accepted mail: the entry that decides, and the way or why the fleet has none.
+    way: Option<(Place, Result<Way, String>)>,
+    /// What is not exact about that way.
+    notes: Vec<Note>,
+}
+
+/// One domain, or all subdomains that no table names.
+pub(super) struct Survey<'a> {
+    site: &'a Site,
+    /// The domain that is looked up.
+    domain: String,
+    /// For people: the domain, or `*.PARENT`.
+    name: String,
+    /// A local part that no table has.
+    others: Case,
+    named: Vec<Case>,
+}
+
+impl<'a> Survey<'a> {
+    /// `name`: a domain, or `*.PARENT`.
+    pub(super) fn new(site: &'a Site, names: &Names, name: &str) -> Self {
+        let domain = name.replacen('*', UNKNOWN, 1);
+        let others = Case::new(site, UNKNOWN, &domain);
+        let mut domains = BTreeSet::from([&domain]);
+        if let Fate::Accepted(Rewritten { through, .. }) = &others.fate {
+            domains.extend(through);
+        }
+        let mut locals: BTreeSet<&String> = names.everywhere.iter().collect();
+        for domain in domains {
+            locals.extend(names.domains.get(domain).into_iter().flatten());
+            locals.extend(site.is_local(domain).then_some(&names.local).into_iter().flatten());
+        }
+        let named = locals.into_iter().map(|local| Case::new(site, local, &domain)).collect();
+        Self { site, domain, name: name.to_owned(), others, named }
+    }
+
+    /// The row; `None` if the domain needs none, or cannot have one.
+    pub(super) fn row(&self, notes: &mut Notes) -> Option<Row> {
+        let (site, domain) = (self.site, self.domain.as_str());
+        let class = site.class(domain);
+        let open = class.as_ref().and_then(|(class, _)| {
+            let mut aliases = site.rewritings.iter().map(|rewriting| &rewriting.maps);
+            let open = class.recipients.open_table(domain);
+            open.or_else(|| aliases.find_map(|maps| maps.open_table(domain)))
+        });
+        let open = open.filter(|_| matches!(self.others.fate, Fate::Unknown));
+        let accepts_any = open.is_some() || self.cases().any(|case| case.way.is_some());
+        let is_named =
+            class.is_some_and(|(class, place)| class.transport.is_some() && place.key == self.name);
+        let has_empty_list = is_named && matches!(self.others.fate, Fate::Unknown);
+        if !accepts_any && !has_empty_list {
+            return None;
+        }
+        let way = self.way(notes)?;
+        let recipients = match (&self.others.way, &open) {
+            (None, None) => Some(self.list(notes)),
+            _ => None,
+        };
+        let anybody = format!("{UNKNOWN}@{domain}");
+        let walk = site.restrictions.walk(Probe::Recipient(&anybody));
+        let verifier = walk.reached.get(&Step::RejectUnverified);
+        if let Some(list) = verifier.filter(|_| recipients.is_some() || way.alias_of.is_some()) {
+            notes.insert(Place::new(list, &Step::RejectUnverified.to_string()).note(
+                "domains with a recipient list get no callouts, which would accept unlisted \
+                 recipients; aliases get the callouts of their target",
+            ));
+        }
+        if let Some(table) = &open {
+            notes.insert(Place::new(table, &self.name).note(
+                "the table may have recipients of this domain that cannot be listed; the domain \
+                 gets no recipient list, and its server is asked with callouts",
+            ));
+        }
+        let has_callouts = recipients.is_none() && (open.is_some() || verifier.is_some());
+        let row = Row { way, recipients, has_callouts };
+        notes.extend(self.cases().flat_map(|case| self.differences(case, &row)));
+        Some(row)
+    }
+
+    fn cases(&self) -> impl Iterator<Item = &Case> {
+        std::iter::once(&self.others).chain(&self.named)
+    }
+
+    /// The way of unnamed recipients, or else the most common way, or else the domain's transport.
+    fn way(&self, notes: &mut Notes) -> Option<Way> {
+        let is_possible = |way: &&Way| way.alias_of.is_none() || self.name == self.domain;
+        let mut counts: Vec<(&Way, usize)> = Vec::new();
+        for way in self.named.iter().filter_map(Case::converted).filter(is_possible) {
+            match counts.iter_mut().find(|(counted, _)| *counted == way) {
+                Some((_, count)) => *count += 1,
+                None => counts.push((way, 1)),
+            }
+        }
+        let transport = self.site.transport(&format!("{UNKNOWN}@{}", self.domain));
+        let mut inexact = Vec::new();
+        let own = self.site.hop(&transport, &self.domain, &mut inexact);
+        let own = own.map(|hop| Way { alias_of: None, hop });
+        let is_used =
+            |case: &Case| case.way.as_ref().is_some_and(|(place, _)| *place == transport.place);
+        // Exceptions must attract neither the mail of a catch-all nor that for LMTP.
+        let may_follow_names = match own {
+            Ok(_) => self.others.way.is_none(),
+            Err(_) => !self.cases().any(is_used),
+        };
+        let common =
+            counts.into_iter().max_by_key(|(way, count)| (*count, own.as_ref() == Ok(way)));
+        let common = common.map(|(way, _)| way).filter(|_| may_follow_names);
+        if let Some(way) = self.others.converted().filter(is_possible).or(common) {
+            return Some(way.clone());
+        }
+        notes.extend(inexact);
+        let why = match own {
+            Ok(way) => return Some(way),
+            Err(why) => why,
+        };
+        let mut failures = self.cases().filter_map(|case| {
+            let (place, way) = case.way.as_ref()?;
+            Some((place, way.as_ref().err()?))
+        });
+        let first = failures.next().filter(|_| transport.service == "error");
+        let (place, why) = first.unwrap_or((&transport.place, &why));
+        let reason = format!("{why}; the domain is left out, so the fleet rejects all its mail");
+        notes.insert(place.note_on(&self.name, &reason));
+        None
+    }
+
+    fn list(&self, notes: &mut Notes) -> BTreeSet<String> {
+        let mut entries = BTreeSet::new();
+        for case in &self.named {
+            let Some((place, _)) = &case.way else { continue };
+            match exact_entry(&case.local) {
+                Some(entry) => drop(entries.insert(entry)),
+                None => drop(notes.insert(place.note_on(
+                    &format!("{}@{}", case.local, self.name),
+                    "a recipient list cannot have this local part; the fleet rejects it",
+                ))),
+            }
+        }
+        entries
+    }
+
+    fn differences(&self, case: &Case, row: &Row) -> Vec<Note> {
+        let local = if case.local == UNKNOWN { "" } else { &case.local };
+        let address = format!("{local}@{}", self.name);
+        let instead = || match &row.way.alias_of {
+            Some(target) => format!("the fleet delivers to the same local part at {target}"),
+            None => format!("the fleet delivers to the original address by {}", row.way.hop.route),
+        };
+        let note = match (&case.fate, &case.way) {
+            (_, Some((_, Ok(way)))) if *way == row.way => return case.notes.clone(),
+            (_, Some((place, Ok(Way { alias_of, hop })))) => {
+                let to = alias_of.as_ref().map(|to| format!(" to {to}")).unwrap_or_default();
+                let (route, tls) = (&hop.route, &hop.tls);
+                let why = format!("Postfix delivers{to} by {route} (TLS: {tls})");
+                place.note_on(&address, &format!("{why}; {}", instead()))
+            }
+            (_, Some((place, Err(why)))) => {
+                place.note_on(&address, &format!("{why}; {}", instead()))
+            }
+            (Fate::Rejected(place), None) => {
+                let user = self.site.addresses.user(local).and_then(exact_entry);
+                let has_user = |list: &BTreeSet<_>| user.is_some_and(|user| list.contains(&user));
+                if !row.recipients.as_ref().is_none_or(has_user) {
+                    return Vec::new();
+                }
+                place.note_on(&address, "Postfix rejects this address; the fleet accepts it")
+            }
+            // Only in tables of patterns, or in tables that cannot be listed.
+            (Fate::Unknown | Fate::Accepted(_), None) => return Vec::new(),
+        };
+        vec![note]
+    }
+}
+
+/// The entry of a recipient list that matches only this local part.
+fn exact_entry(local: &str) -> Option<String> {
+    let entry = list::entry("any.example", &format!("{local}@any.example"))?.ok()?;
+    (!entry.contains('*')).then_some(entry)
+}
+
+impl Case {
+    fn new(site: &Site, local: &str, domain: &str) -> Self {
+        let (fate, mut notes) = (site.fate(&format!("{local}@{domain}")), Vec::new());
+        let way = match &fate {
+            Fate::Accepted(rewritten) => Some(way(site, local, domain, rewritten, &mut notes)),
+            Fate::Unknown | Fate::Rejected(_) => None,
+        };
+        Self { local: local.to_owned(), fate, way, notes }
+    }
+
+    fn converted(&self) -> Option<&Way> {
+        self.way.as_ref()?.1.as_ref().ok()
+    }
+}
+
+fn way(
+    site: &Site,
+    local: &str,
+    domain: &str,
+    Rewritten { recipients, by, .. }: &Rewritten,
+    notes: &mut Vec<Note>,
+) -> (Place, Result<Way, String>) {
+    let first = recipients.first().map_or("", String::as_str);
+    let (transport, (user, target)) = (site.transport(first), parts(first));
+    let is_alias = target != domain;
+    // An alias must not make the fleet responsible for a stranger's domain.
+    let is_ours = || transport.is_own || site.class(target).is_some();
+    let is_convertible = recipients.len() == 1 && user == local && (!is_alias || is_ours());
+    let way = match is_convertible {
+        true => site
+            .hop(&transport, target, notes)
+            .map(|hop| Way { alias_of: is_alias.then(|| target.to_owned()), hop }),
+        false => {
+            let all = recipients.iter().rev().map(String::as_str).collect::<Vec<_>>();
+            Err(format!(
+                "Postfix forwards to {}",
+                mxfleet_cluster::some_of(&all).replace(UNKNOWN, "")
+            ))
+        }
+    };
+    (by.clone().filter(|_| is_alias || !is_convertible).unwrap_or(transport.place), way)
+}

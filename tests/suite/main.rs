@@ -5,6 +5,15 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test may panic")]
 #![allow(unreachable_pub, reason = "a test program has no interface")]
 
+mod adoption {
+    mod ansible;
+    mod compare;
+    mod guide;
+    mod import;
+    mod lab;
+    mod same_answers;
+}
+
 mod blacklist {
     mod broken_directory;
     mod dictionary_attack;
@@ -72,7 +81,7 @@ mod operations {
     mod console;
     mod dev;
     mod explain;
-    mod guide;
+    pub mod guide;
     mod http_limits;
     mod local_store;
     mod monitoring;

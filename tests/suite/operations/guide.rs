@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use crate::support::filters::GTUBE;
 use crate::support::hosts::Hosts;
-use crate::support::node::PROGRAM;
+
 use crate::support::process::{Process, attempt_with, output};
 use crate::support::{SOON, eventually, scratch};
 
@@ -15,20 +15,28 @@ fn root(path: &str) -> PathBuf {
 
 /// A block of commands and its hosts.
 #[derive(Debug)]
-struct Block {
+pub struct Block {
     page: String,
     hosts: Vec<String>,
-    script: String,
+    pub script: String,
+}
+
+impl Block {
+    pub fn run(&self, hosts: &Hosts) {
+        for host in &self.hosts {
+            hosts.run(host, &self.script);
+        }
+    }
 }
 
 /// The installation and the how-to guides, by their paths below `ops/docs`.
 fn pages() -> Vec<String> {
     let guides = std::fs::read_dir(root("ops/docs/guides")).unwrap();
     let guides = guides.map(|entry| format!("guides/{}", entry.unwrap().file_name().display()));
-    guides.chain([INSTALL.to_owned()]).collect()
+    guides.filter(|page| page != FROM_POSTFIX).chain([INSTALL.to_owned()]).collect()
 }
 
-fn blocks(page: &str) -> Vec<Block> {
+pub fn blocks(page: &str) -> Vec<Block> {
     let text = std::fs::read_to_string(root("ops/docs").join(page)).unwrap();
     let mut blocks: Vec<Block> = Vec::new();
     let mut inside = false;
@@ -80,9 +88,7 @@ impl Site {
         let blocks: Vec<&Block> = blocks.collect();
         assert!(which.end <= blocks.len(), "{page} has {} blocks", blocks.len());
         for block in &blocks[which] {
-            for host in &block.hosts {
-                self.hosts.run(host, &block.script);
-            }
+            block.run(&self.hosts);
         }
     }
 
@@ -154,6 +160,8 @@ impl Site {
     }
 }
 
+/// It needs other hosts, and has its own test.
+pub const FROM_POSTFIX: &str = "guides/move-from-postfix.md";
 const INSTALL: &str = "install.md";
 const CUSTOMER: &str = "guides/add-customer.md";
 const OPERATORS: &str = "guides/operator-mail.md";
@@ -181,10 +189,7 @@ fn every_command_of_the_guide_works() {
         site.hosts.run(host, "echo nameserver 192.0.2.4 > /etc/resolv.conf");
     }
     let package = scratch();
-    let build = root("ops/debian/build");
-    output(build.to_str().unwrap(), &[PROGRAM, package.path().to_str().unwrap()]);
-    let package = std::fs::read_dir(package.path()).unwrap().next().unwrap().unwrap().path();
-    site.hosts.copy(&package);
+    site.hosts.copy(&Hosts::package(package.path()));
 
     site.follow(INSTALL, 0..5);
     site.follow(CUSTOMER, 0..1);

@@ -1,9 +1,11 @@
 //! Hosts with their own address, name and files, as the operator's guide expects them. A stand-in
 //! for systemd starts and stops nodes and name servers; `ssh` connects the hosts.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Output;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
+use super::node::PROGRAM;
 use super::process::{Process, attempt, attempt_with, output};
 use super::{SOON, eventually, scratch};
 
@@ -42,11 +44,18 @@ while true; do
 done
 "#;
 
-/// The systemctl commands that the guide uses.
+/// The systemctl commands that the guides and Ansible use.
 const SYSTEMCTL: &str = r#"#!/bin/bash
 set -e
+if [ "$1" = is-enabled ]; then exec test -e "/run/$2.enabled"; fi
 unit=${*: -1}
+if [ "$1" = enable ]; then touch "/run/$unit.enabled"; fi
 unit=${unit%.service}
+unit=${unit%.socket}
+if [ "$unit" = postfix ]; then
+  if [ "$1" = restart ]; then postfix stop; fi
+  exec postfix start
+fi
 pid=/run/$unit.pid
 running() { [ -e "$pid" ] && kill -0 "$(cat "$pid")" 2>/dev/null; }
 answers() {
@@ -70,6 +79,10 @@ case "$1" in
   restart) stop; start ;;
   try-restart) if running; then stop; start; fi ;;
   daemon-reload) ;;
+  show)
+    echo LoadState=loaded
+    if running; then echo ActiveState=active; else echo ActiveState=inactive; fi
+    ;;
   *) echo "no systemctl $1 here" >&2; exit 1 ;;
 esac
 "#;
@@ -92,7 +105,9 @@ pub struct Hosts {
 impl Hosts {
     /// Create hosts at 192.0.2.1 and following. Outside are 192.0.2.99 and 192.0.2.254.
     pub fn with(names: &[&str]) -> Self {
-        let network = format!("guide{}", std::process::id());
+        static NEXT: AtomicUsize = AtomicUsize::new(0);
+        let network =
+            format!("guide{}-{}", std::process::id(), NEXT.fetch_add(1, Ordering::Relaxed));
         let names: Vec<String> = names.iter().map(|&name| name.to_owned()).collect();
         let mut hosts = Self { network, names, holders: Vec::new(), folder: scratch() };
         let outside = hosts.space("outside");
@@ -158,14 +173,20 @@ impl Hosts {
         format!("{}-{name}", self.network)
     }
 
-    /// Run a script as root in its home folder. The first failing command ends it.
-    pub fn try_run(&self, host: &str, script: &str) -> Output {
+    /// The prefix of a command that runs on a host.
+    pub fn inside(&self, host: &str) -> Vec<String> {
         let number = self.names.iter().position(|name| name == host).unwrap();
         let target = self.holders[number].id().to_string();
         let shims = format!("SHIMS={}", self.folder.path().display());
         let words = ["nsenter", "-t", &target, "-m", "-u", "-n", "--", "env"];
         let mut words = words.map(str::to_owned).to_vec();
         words.extend([self.path(), shims]);
+        words
+    }
+
+    /// Run a script as root in its home folder. The first failing command ends it.
+    pub fn try_run(&self, host: &str, script: &str) -> Output {
+        let mut words = self.inside(host);
         let script = format!("cd /root\n{script}");
         // A script that hangs must end, so that the test can report the reason.
         let limit = ["timeout", "--kill-after=5", "120"];
@@ -196,6 +217,13 @@ impl Hosts {
         let script = "pid=$(cat /run/mxfleet.pid); kill -9 $pid; \
                       while kill -0 $pid 2>/dev/null; do sleep 0.05; done";
         self.run(host, script);
+    }
+
+    /// Build the Debian package in an empty folder.
+    pub fn package(folder: &Path) -> PathBuf {
+        let build = concat!(env!("CARGO_MANIFEST_DIR"), "/ops/debian/build");
+        output(build, &[PROGRAM, folder.to_str().unwrap()]);
+        std::fs::read_dir(folder).unwrap().next().unwrap().unwrap().path()
     }
 
     /// Copy a file to the home folder of root on every host.

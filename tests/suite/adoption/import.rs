@@ -1,0 +1,115 @@
+//! What the import makes of tables that it cannot read, of secrets, and of the file of customers.
+
+use std::process::Output;
+
+use crate::support::node::{Node, PROGRAM};
+use crate::support::process::{attempt, output, stderr};
+use crate::support::scratch;
+
+/// A folder without `master.cf`, in which `script` has run.
+fn site(main: &str, script: &str) -> tempfile::TempDir {
+    let folder = scratch();
+    let main =
+        format!("compatibility_level = 3.6\nmyhostname = a.example\nmydestination =\n{main}");
+    std::fs::write(folder.path().join("main.cf"), main).unwrap();
+    let start = format!("cd {}; touch -d '1 minute ago' main.cf", folder.path().display());
+    output("sh", &["-ec", &format!("{start}\n{script}")]);
+    folder
+}
+
+fn import(folder: &tempfile::TempDir, customers: Option<&str>) -> Output {
+    let (path, csv) = (folder.path().to_str().unwrap(), folder.path().join("customers.csv"));
+    let mut words = vec!["import", "postfix", "--config-dir", path];
+    if let Some(text) = customers {
+        std::fs::write(&csv, text).unwrap();
+        words.extend(["--customers", csv.to_str().unwrap()]);
+    }
+    attempt(PROGRAM, &words)
+}
+
+/// A node with the printed file.
+fn applied(folder: &tempfile::TempDir, done: &Output) -> Node {
+    assert!(done.status.success(), "{}", stderr(done));
+    let (node, file) = (Node::start(), folder.path().join("fleet.toml"));
+    std::fs::write(&file, &done.stdout).unwrap();
+    node.admin(&["apply", file.to_str().unwrap()]);
+    node
+}
+
+#[test]
+fn a_list_that_may_be_incomplete_is_replaced_by_callouts_and_no_secret_is_printed() {
+    let folder = site(
+        "relay_domains = ad.test plain.test\n\
+         transport_maps = hash:$config_directory/transport\n\
+         relay_recipient_maps = hash:$config_directory/users ldap:$config_directory/ad.cf\n\
+         smtp_sasl_auth_enable = yes\nsmtp_sasl_password_maps = static:me:hunter2\n\
+         smtpd_client_restrictions = reject_rbl_client k7q2m9x4c1.zen.dq.example.net,\n \
+         reject_rbl_client bl.example.net=127.0.0.[2..4], check_policy_service inet:[::1]:10023\n\
+         smtpd_milters = inet:127.0.0.1:8891\nsoft_bounce = yes\n",
+        "echo 'ad.test smtp:[192.0.2.1]' > transport; postmap transport\n\
+         echo 'plain.test smtp:[192.0.2.2]' >> transport\n\
+         printf 'jane@ad.test OK\\njane@plain.test OK\\n' > users\n\
+         printf 'bind_pw = hunter2\\ndomain = ad.test\\n' > ad.cf",
+    );
+    let done = import(&folder, None);
+    let (node, errors) = (applied(&folder, &done), stderr(&done));
+    let file = String::from_utf8(done.stdout).unwrap();
+    let check = |address| node.json(&["explain", "rcpt", address])["check"].clone();
+    assert_eq!(["bob@ad.test", "bob@plain.test"].map(check), ["callout", "recipient_list"]);
+    // Postfix does not have the line that was added after postmap.
+    assert_eq!(node.json(&["domain", "show", "plain.test"])["route"], "mx");
+    for note in [
+        "ad.cf: ad.test: the table may have recipients",
+        "transport: plain.test: the source file differs",
+        "users: (all keys): the source file is used",
+        "reject_rbl_client ***.zen.dq.example.net: its name has a key",
+        "check_policy_service inet:[::1]:10023: the fleet has no such restriction",
+        "main.cf: soft_bounce",
+        "main.cf: smtp_sasl_auth_enable",
+    ] {
+        assert!(errors.contains(note) && file.contains(note), "{note} is not in:\n{errors}");
+    }
+    assert!(file.contains("\"filter.dns_lists\" = \"bl.example.net=127.0.0.[2..4]\""), "{file}");
+    assert!(file.contains("\"filter.milters\" = \"inet:127.0.0.1:8891\""), "{file}");
+    assert!(!["hunter2", "k7q2"].iter().any(|secret| (file.clone() + &errors).contains(secret)));
+}
+
+#[test]
+fn a_route_that_cannot_be_read_is_not_guessed() {
+    let folder = site(
+        "relay_domains = a.test b.test\nparent_domain_matches_subdomains =\n\
+         transport_maps = inline:{a.test=smtp:[192.0.2.1]} mysql:$config_directory/missing.cf\n",
+        "",
+    );
+    let done = import(&folder, None);
+    let node = applied(&folder, &done);
+    let accepted = |address| node.json(&["explain", "rcpt", address])["accepted"].clone();
+    assert_eq!(["jane@a.test", "jane@b.test"].map(accepted), [true, false]);
+    assert!(stderr(&done).contains("for b.test, the next hop may be in mysql:"), "{done:?}");
+}
+
+#[test]
+fn customers_get_valid_and_unique_ids() {
+    let folder = site(
+        "relay_domains = a-b.test a.b.test alias.test bücher.test\nrelayhost = [192.0.2.1]\n\
+         virtual_alias_maps = inline:{@alias.test=@a-b.test}\n",
+        "",
+    );
+    let names = ["a-b.test", "*.a-b.test", "alias.test", "a.b.test", "xn--bcher-kva.test"];
+    let customers = |csv| {
+        let node = applied(&folder, &import(&folder, csv));
+        names.map(|name| node.json(&["domain", "show", name])["customer"].clone())
+    };
+    let own = ["a-b-test", "a-b-test", "a-b-test", "a-b-test-2", "xn--bcher-kva-test"];
+    assert_eq!(customers(None), own);
+    let csv = "Domain;Customer;Contact\nA-B.test;\"Acme \"\"Inc\"\"\";it@x.test\nalias.test;other\n\
+               bücher.test;books;\n";
+    assert_eq!(
+        customers(Some(csv)),
+        ["acme--inc-", "acme--inc-", "acme--inc-", "a-b-test", "books"]
+    );
+    let refused = import(&folder, Some("a.test,one,nobody\nb.test\n"));
+    let errors = stderr(&refused);
+    assert!(refused.status.code() == Some(1) && refused.stdout.is_empty(), "{refused:?}");
+    assert!(errors.contains("line 1: contact nobody") && errors.contains("line 2"), "{errors}");
+}

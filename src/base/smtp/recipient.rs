@@ -49,6 +49,11 @@ impl Recipient {
         self.wildcard.as_deref().unwrap_or(self.address.domain())
     }
 
+    /// [`Recipient::row`], unless that is the domain that the client gave.
+    pub fn indirect_row(&self) -> Option<&str> {
+        (self.wildcard.is_some() || self.original.is_some()).then(|| self.row())
+    }
+
     /// Its key in the blacklist and in the results of callouts.
     pub fn key(&self) -> String {
         recipient_key(self.address.canonical(), self.row())

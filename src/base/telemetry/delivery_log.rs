@@ -175,6 +175,8 @@ pub struct Rejection<'a> {
     pub kind: RejectionKind,
     /// Sender and recipient, if a recipient was rejected.
     pub addresses: Option<(&'a str, &'a str)>,
+    /// The row that the recipient belongs to, unless that is its domain.
+    pub row: Option<&'a str>,
     /// Our reply.
     pub reply: &'a str,
 }

@@ -54,7 +54,10 @@ pub(super) fn run(call: TraceCall, client: &AdminClient, output: Output) -> anyh
 fn cells(found: &OnHost<TraceRow>) -> Vec<String> {
     let row = &found.row;
     let to = match (&row.to, row.count) {
-        (Some(to), 1) => to.clone(),
+        (Some(to), 1) => match &row.orig_to {
+            Some(given) => format!("{to} (sent to {given})"),
+            None => to.clone(),
+        },
         (Some(to), count) => format!("{to} ({count} times)"),
         (None, count) => counted(count, "recipient"),
     };

@@ -155,6 +155,7 @@ impl<I: Intake> Inbound<I> {
             tls: session.is_secured(),
             kind: RejectionKind { name: check, command: "RCPT", is_error: false },
             addresses: Some((from, to.map_or("postmaster", |to| to.given().as_str()))),
+            row: to.and_then(Recipient::indirect_row),
             reply: &reply.to_string(),
         });
     }
@@ -200,6 +201,7 @@ impl<I: Intake> Inbound<I> {
                 tls: session.is_secured(),
                 kind: RejectionKind { name: refusal.check, command: "DATA", is_error: false },
                 addresses: Some((from, recipient.given().as_str())),
+                row: recipient.indirect_row(),
                 reply: &refusal.reply.to_string(),
             });
         }
@@ -216,6 +218,7 @@ impl<I: Intake> Inbound<I> {
                 tls: session.is_secured(),
                 kind: rejections::kind(reply),
                 addresses: None,
+                row: None,
                 reply: &reply.to_string(),
             });
         }
@@ -247,7 +250,16 @@ impl<I: Intake> Inbound<I> {
         if let Some(log) = &self.log {
             let (kind, reply) = (rejections::kind(reply), reply.to_string());
             let (id, helo, tls, addresses) = (None, None, false, None);
-            log.rejected(&Rejection { id, client: ip, helo, tls, kind, addresses, reply: &reply });
+            log.rejected(&Rejection {
+                id,
+                client: ip,
+                helo,
+                tls,
+                kind,
+                addresses,
+                row: None,
+                reply: &reply,
+            });
         }
     }
 

@@ -278,7 +278,7 @@ impl Policy {
         // The state learns the name of this host only after it has started.
         let is_host =
             |to: &Recipient| self.hostnames.iter().any(|name| name == to.given().domain());
-        let is_indirect = to.wildcard.is_some() || to.original.is_some();
+        let is_indirect = to.indirect_row().is_some();
         if is_indirect && is_host(&to) { Recipient::new(to.given().clone()) } else { to }
     }
 

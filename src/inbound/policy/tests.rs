@@ -153,8 +153,8 @@ async fn a_blacklisted_recipient_is_rejected_unless_it_is_postmaster() {
     assert_eq!(decide(&policy, "Postmaster@acme.test"), "accept");
     let explained = policy.explain(&None, address("jürgen.x@acme.test"), NOW_MS).decision;
     assert!(matches!(explained, Decision::Reject { check: "blacklist", .. }));
-    let later =
-        policy.rcpt(&None, &Recipient::new(address("jürgen.x@acme.test")), NOW_MS + 5 * 86_400_000);
+    let to = Recipient::new(address("jürgen.x@acme.test"));
+    let later = policy.rcpt(&None, &to, NOW_MS + 5 * 86_400_000);
     assert_eq!(later, Decision::Accept);
 }
 

@@ -10,7 +10,7 @@ use rusqlite::{Connection, OpenFlags, OptionalExtension as _, params};
 
 use super::batch::DayRecords;
 use super::writing::{Names, Writing};
-use super::{address_list, value};
+use super::{address_list, indirect, value};
 
 /// Increase this when the tables change. Databases of other versions count as damaged: they are set
 /// aside before anything is written to them, and deleted when an address is erased.
@@ -133,6 +133,7 @@ impl Day {
         } else if version != VERSION {
             return Err(rusqlite::Error::InvalidQuery);
         }
+        indirect::create(&db)?;
         Ok(Self { db, start_us, names: Names::default() })
     }
 
@@ -172,6 +173,7 @@ impl Day {
             db.execute(names, [id])?;
             for (table, column) in [
                 ("recipient", "address"),
+                ("indirect", "original"),
                 ("message", "sender"),
                 ("message", "author"),
                 ("rejection", "recipient"),

@@ -15,8 +15,11 @@ const MESSAGE: &str = "SELECT s.value, m.client, h.value, t.value, m.bytes, m.me
     LEFT JOIN address u ON u.id = m.author LEFT JOIN word h ON h.id = m.helo \
     LEFT JOIN word t ON t.id = m.tls WHERE m.id = ?";
 const RECIPIENTS: &str = "SELECT r.first, r.last, r.count, r.status, w.value, r.reply, r.dsn, \
-    r.number, a.value, r.address FROM recipient r JOIN address a ON a.id = r.address \
-    LEFT JOIN word w ON w.id = r.server WHERE r.message = ? ORDER BY r.number";
+    r.number, a.value, r.address, o.value, d.value FROM recipient r \
+    JOIN address a ON a.id = r.address LEFT JOIN word w ON w.id = r.server \
+    LEFT JOIN indirect x ON x.message = r.message AND x.number = r.number \
+    LEFT JOIN address o ON o.id = x.original LEFT JOIN word d ON d.id = x.wildcard \
+    WHERE r.message = ? ORDER BY r.number";
 const ATTEMPTS: &str = "SELECT e.first, e.last, e.count, e.status, w.value, e.reply, e.dsn \
     FROM attempt e LEFT JOIN word w ON w.id = e.server \
     WHERE e.message = ? AND e.number = ? ORDER BY e.first";
@@ -73,6 +76,8 @@ fn read(db: &Connection, start_us: u64, id: EntryId) -> rusqlite::Result<Option<
         }
         history.recipients.push(RecipientHistory {
             address: recipient.get(8)?,
+            orig_to: recipient.get(10)?,
+            wildcard: recipient.get(11)?,
             status: outcome(recipient)?,
             attempts,
             notifications: notifications::find(db, start_us, row, recipient.get(9)?)?,

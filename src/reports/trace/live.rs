@@ -6,12 +6,13 @@ use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use mxfleet_cluster::domain_of;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use super::record::{Filter, Outcome, OwnDomain, TraceRow, cut};
 use super::value;
-use crate::base::smtp::Envelope;
+use crate::base::smtp::{Envelope, Recipient};
 use crate::base::system::clock::wall_us;
 use crate::base::telemetry::delivery_log::{Acceptance, Attempt, Rejection};
 
@@ -50,6 +51,8 @@ struct Kept {
 
 struct Event {
     row: TraceRow,
+    /// The row that the recipient belongs to, unless that is its domain.
+    domain: Option<String>,
     /// As it would be stored.
     author: Option<String>,
     message_id: Option<String>,
@@ -59,17 +62,17 @@ impl Live {
     pub(super) fn accepted(&self, acceptance: &Acceptance<'_>) {
         if self.is_followed.load(Ordering::Relaxed) {
             let recipients = acceptance.envelope.recipients.iter();
-            let events = recipients.map(|recipient| {
-                let to = recipient.address.as_str();
-                event(acceptance.id, acceptance.envelope, to, Outcome::Queued)
-            });
+            let events =
+                recipients.map(|to| event(acceptance.id, acceptance.envelope, to, Outcome::Queued));
             self.keep(events);
         }
     }
 
     pub(super) fn attempted(&self, attempt: &Attempt<'_>) {
-        if self.is_followed.load(Ordering::Relaxed) {
-            let event = event(attempt.id, attempt.envelope, attempt.to(), attempt.status.into());
+        if self.is_followed.load(Ordering::Relaxed)
+            && let Some(to) = attempt.envelope.recipients.get(attempt.recipient as usize)
+        {
+            let event = event(attempt.id, attempt.envelope, to, attempt.status.into());
             let reply = Some(cut(attempt.reply).to_owned());
             let row = TraceRow { reply, server: attempt.relay.map(str::to_owned), ..event.row };
             self.keep(std::iter::once(Event { row, ..event }));
@@ -82,7 +85,8 @@ impl Live {
             let reply = Some(cut(rejection.reply).to_owned());
             let row = row(from, to, Outcome::Rejected, Some(rejection.client));
             let row = TraceRow { reply, ..row };
-            self.keep(std::iter::once(Event { row, author: None, message_id: None }));
+            let domain = rejection.row.map(str::to_owned);
+            self.keep(std::iter::once(Event { row, domain, author: None, message_id: None }));
         }
     }
 
@@ -130,12 +134,19 @@ impl Live {
     }
 }
 
-fn event(id: &str, envelope: &Envelope, to: &str, status: Outcome) -> Event {
+fn event(id: &str, envelope: &Envelope, to: &Recipient, status: Outcome) -> Event {
     let from = envelope.mail_from.as_ref().map_or("", |from| from.as_str());
-    let row = TraceRow { id: Some(id.to_owned()), ..row(from, to, status, envelope.origin.ip) };
+    let orig_to = to.original.as_ref().map(|to| value::stored_address(to.as_str()).into_owned());
+    let row = row(from, to.address.as_str(), status, envelope.origin.ip);
+    let row = TraceRow { id: Some(id.to_owned()), orig_to, ..row };
     let field = envelope.origin.from.as_deref().unwrap_or_default();
     let author = value::author(field).1.map(|author| value::stored_address(author).into_owned());
-    Event { row, author, message_id: envelope.origin.message_id.clone() }
+    Event {
+        row,
+        domain: to.indirect_row().map(str::to_owned),
+        author,
+        message_id: envelope.origin.message_id.clone(),
+    }
 }
 
 fn row(from: &str, to: &str, status: Outcome, client: Option<IpAddr>) -> TraceRow {
@@ -145,6 +156,7 @@ fn row(from: &str, to: &str, status: Outcome, client: Option<IpAddr>) -> TraceRo
         id: None,
         from: value::stored_address(from).into_owned(),
         to: Some(value::stored_address(to).into_owned()),
+        orig_to: None,
         status,
         updated_us: Some(at_us),
         server: None,
@@ -181,9 +193,12 @@ impl<'a> Wanted<'a> {
     }
 
     fn matches(&self, event: &Event) -> bool {
-        let Event { row, author, message_id } = event;
+        let Event { row, domain, author, message_id } = event;
         let to = row.to.as_deref().unwrap_or_default();
-        let domain = to.rsplit_once('@').map_or("", |(_, domain)| domain);
+        let domain = domain.as_deref().unwrap_or(domain_of(to));
+        let is_to = |forms: &[String; 2]| {
+            is_match(forms, to) || row.orig_to.as_ref().is_some_and(|to| is_match(forms, to))
+        };
         let is_from = |forms: &[String; 2]| {
             is_match(forms, &row.from)
                 || author.as_ref().is_some_and(|author| is_match(forms, author))
@@ -194,7 +209,7 @@ impl<'a> Wanted<'a> {
         domains.as_ref().is_none_or(|own| own.iter().any(is_own))
             && (status.is_empty() || status.contains(&row.status))
             && client.is_none_or(|client| row.client == Some(client))
-            && self.to.as_ref().is_none_or(|forms| is_match(forms, to))
+            && self.to.as_ref().is_none_or(is_to)
             && self.from.as_ref().is_none_or(is_from)
             && (self.message_id.is_none() || self.message_id == message_id)
     }
@@ -215,6 +230,7 @@ mod tests {
 
     fn reject(live: &Live, to: &str) {
         live.rejected(&Rejection {
+            row: None,
             id: None,
             client: [192, 0, 2, 9].into(),
             helo: None,

@@ -13,6 +13,7 @@ mod day;
 mod days;
 mod failures;
 mod history;
+mod indirect;
 mod live;
 mod notifications;
 mod record;

@@ -95,7 +95,7 @@ pub struct Filter {
     /// The address of the sender or author (From field), its domain, or a part of it; empty is the
     /// null reverse-path.
     pub from: Option<String>,
-    /// The recipient's address, its domain, or a part of it.
+    /// The recipient's address, its domain, or a part of it; also the one in an alias domain.
     pub to: Option<String>,
     /// Only recipients in these domains; `None` stands for all.
     #[serde(default)]
@@ -125,7 +125,7 @@ pub struct OwnDomain {
 }
 
 impl OwnDomain {
-    /// Whether mail of this time may be shown, to a recipient in this domain.
+    /// Whether mail of this time may be shown, to a recipient of the row with this name.
     pub fn allows(&self, domain: &str, at_us: u64) -> bool {
         self.name == domain && (self.since_us..self.until_us).contains(&at_us)
     }
@@ -174,6 +174,9 @@ pub struct TraceRow {
     pub from: String,
     /// The recipient's address; `None` for rejections that were only counted.
     pub to: Option<String>,
+    /// The address that the client gave, if it is in an alias domain.
+    #[serde(default)]
+    pub orig_to: Option<String>,
     /// The outcome.
     pub status: Outcome,
     /// When this host reached it: microseconds since 1970, UTC.
@@ -203,7 +206,7 @@ impl TraceRow {
 
     /// Its size in an answer, at most.
     pub fn bytes(&self) -> usize {
-        let texts = [&self.to, &self.server, &self.reply].into_iter().flatten();
+        let texts = [&self.to, &self.orig_to, &self.server, &self.reply].into_iter().flatten();
         let replies = self.notifications.iter().map(|notification| &notification.reply);
         // Names and numbers take the rest, and some characters are escaped.
         400 + 2 * (self.from.len() + texts.chain(replies).map(String::len).sum::<usize>())
@@ -267,6 +270,12 @@ impl MessageHistory {
 pub struct RecipientHistory {
     /// The address.
     pub address: String,
+    /// The address that the client gave, if it is in an alias domain.
+    #[serde(default)]
+    pub orig_to: Option<String>,
+    /// The wildcard that it was accepted for.
+    #[serde(default)]
+    pub wildcard: Option<String>,
     /// The current outcome.
     pub status: Outcome,
     /// All attempts, oldest first.

@@ -23,6 +23,8 @@ pub(super) struct RejectionRow {
     pub(super) sender: String,
     /// `None` stands for many recipients.
     pub(super) recipient: Option<String>,
+    /// The row that the recipient belongs to, unless that is its domain.
+    pub(super) row: Option<String>,
     /// The name of the check.
     pub(super) reason: &'static str,
     /// The last reply.
@@ -64,6 +66,7 @@ impl Rejections {
             client,
             sender: if is_alone { sender.to_owned() } else { String::new() },
             recipient: is_alone.then(|| to.to_owned()),
+            row: rejection.row.filter(|_| is_alone).map(str::to_owned),
             reason,
             reply: if is_alone { cut(rejection.reply).to_owned() } else { String::new() },
             count: 1,

@@ -6,6 +6,7 @@ use super::*;
 use crate::base::smtp::{DsnKind, Envelope, Origin, RejectionKind};
 use crate::base::telemetry::delivery_log::{Delays, Status};
 
+mod indirect;
 mod rejections;
 
 const LIMITS: TraceLimits =

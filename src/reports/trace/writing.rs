@@ -9,7 +9,7 @@ use super::batch::{AttemptResult, Change, DayRecords, Notified};
 use super::record::Outcome;
 use super::rejections::RejectionRow;
 use super::{days, value};
-use crate::base::smtp::{Address, DsnKind, Envelope};
+use crate::base::smtp::{Address, DsnKind, Envelope, Recipient};
 
 /// Results that did not change are counted, so that days of retries take little space.
 const REPEAT: &str = "UPDATE recipient \
@@ -32,7 +32,12 @@ const FIND_DELIVERED: &str =
     "SELECT number FROM recipient WHERE message = ? AND address = ? AND status = ?";
 const ADD_NOTIFICATION: &str = "INSERT INTO notification VALUES (NULL, ?, ?, ?, ?, ?, ?, ?, ?)";
 const ADD_REJECTION: &str = "INSERT INTO rejection VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8) \
-    ON CONFLICT DO UPDATE SET last = ?6, count = count + ?7, reply = ?8";
+    ON CONFLICT DO UPDATE SET last = ?6, count = count + ?7, reply = ?8 RETURNING rowid";
+const ADD_INDIRECT: &str = "INSERT OR IGNORE INTO indirect VALUES (?, ?, ?, ?)";
+const FIND_WILDCARD: &str = "SELECT x.wildcard FROM indirect x JOIN recipient r \
+    USING (message, number) WHERE x.message = ? AND r.address = ? AND x.wildcard IS NOT NULL";
+const SET_REJECTION_ROW: &str = "INSERT OR REPLACE INTO indirect_rejection VALUES (?, ?)";
+const CLEAR_REJECTION_ROW: &str = "DELETE FROM indirect_rejection WHERE rejection = ?";
 
 /// The IDs of recently used addresses and words.
 #[derive(Default)]
@@ -192,6 +197,7 @@ impl<'a> Writing<'a> {
         };
         for (number, recipient) in recipients.iter().enumerate() {
             let address = self.address(recipient.address.as_str())?;
+            self.indirect(row, number, recipient)?;
             let at = first.map(|(first, _)| self.ms(first.at_us));
             self.add_recipient.execute(params![
                 row,
@@ -207,6 +213,18 @@ impl<'a> Writing<'a> {
             ])?;
         }
         Ok(rest)
+    }
+
+    fn indirect(&mut self, row: i64, number: usize, to: &Recipient) -> rusqlite::Result<()> {
+        let original =
+            to.original.as_ref().map(|given| self.address(given.as_str())).transpose()?;
+        let wildcard = self.word(to.wildcard.as_deref())?;
+        if original.or(wildcard).is_some() {
+            self.db
+                .prepare_cached(ADD_INDIRECT)?
+                .execute(params![row, number, original, wildcard])?;
+        }
+        Ok(())
     }
 
     /// Returns `false` if the message is missing.
@@ -232,10 +250,12 @@ impl<'a> Writing<'a> {
         let Notified { id, to, dsn, notification } = notified;
         let (row, address) = (days::row(*id), self.address(to)?);
         let domain = to.rsplit_once('@').map(|(_, domain)| value::stored_domain(domain));
+        let mut find = self.db.prepare_cached(FIND_WILDCARD)?;
+        let wildcard: Option<i64> = find.query_row([row, address], |row| row.get(0)).optional()?;
         self.db.prepare_cached(ADD_NOTIFICATION)?.execute(params![
             row,
             address,
-            self.word(domain.as_deref())?,
+            wildcard.or(self.word(domain.as_deref())?),
             self.ms(notification.at_us),
             value::dsn_code(notification.kind),
             self.word(notification.suppressed.as_deref())?,
@@ -272,7 +292,7 @@ impl<'a> Writing<'a> {
             Some(recipient) => Some(self.address(recipient)?),
             None => None,
         };
-        self.db.prepare_cached(ADD_REJECTION)?.execute(params![
+        let values = params![
             recipient,
             rejection.client.map(value::client_bytes),
             self.word(Some(&value::stored_domain(sender)))?,
@@ -281,7 +301,12 @@ impl<'a> Writing<'a> {
             self.ms(rejection.last_us),
             i64::try_from(*count).unwrap_or(i64::MAX),
             reply,
-        ])?;
+        ];
+        let id: i64 = self.db.prepare_cached(ADD_REJECTION)?.query_row(values, |row| row.get(0))?;
+        match self.word(rejection.row.as_deref())? {
+            Some(row) => self.db.prepare_cached(SET_REJECTION_ROW)?.execute([id, row])?,
+            None => self.db.prepare_cached(CLEAR_REJECTION_ROW)?.execute([id])?,
+        };
         Ok(())
     }
 }

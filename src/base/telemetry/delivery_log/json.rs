@@ -100,7 +100,7 @@ pub(super) fn rejected(rejection: &Rejection<'_>, time: Time) -> String {
         check: &'a str,
         reply: &'a str,
     }
-    let Rejection { id, client, helo, tls, kind, addresses, reply } = *rejection;
+    let Rejection { id, client, helo, tls, kind, addresses, reply, .. } = *rejection;
     let RejectionKind { name: check, command, is_error } = kind;
     let (from, to) = addresses.unzip();
     let event = if is_error { "error" } else { "rejected" };

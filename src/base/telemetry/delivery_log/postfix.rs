@@ -96,7 +96,7 @@ impl PostfixFormat {
     }
 
     pub(super) fn rejected(&self, rejection: &Rejection<'_>, time: Time) -> String {
-        let Rejection { id, client, helo, tls, kind, addresses, reply } = rejection;
+        let Rejection { id, client, helo, tls, kind, addresses, reply, .. } = rejection;
         let id = id.unwrap_or("NOQUEUE");
         let RejectionKind { name, command, is_error } = kind;
         let mut line = String::with_capacity(320);

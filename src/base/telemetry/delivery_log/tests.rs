@@ -56,6 +56,7 @@ fn acceptance() -> Acceptance<'static> {
 }
 
 const REJECTION: Rejection<'static> = Rejection {
+    row: None,
     id: None,
     client: CLIENT,
     helo: Some("client.example"),

@@ -208,10 +208,10 @@ impl TraceHandler {
         let read = self.read(own.is_some(), move |trace| trace.history(id)).await?;
         let Some(mut history) = read.map_err(|error| error.to_string())? else { return Ok(None) };
         if let Some(own) = own {
-            let is_theirs = |address: &str| {
-                own.iter().any(|domain| domain.allows(domain_of(address), id.micros()))
-            };
-            history.recipients.retain(|recipient| is_theirs(&recipient.address));
+            history.recipients.retain(|to| {
+                let row = to.wildcard.as_deref().unwrap_or(domain_of(&to.address));
+                own.iter().any(|domain| domain.allows(row, id.micros()))
+            });
             let attempts = history.recipients.iter_mut().flat_map(|one| &mut one.attempts);
             attempts.for_each(|attempt| redact(attempt.status, &mut attempt.reply));
             // As in a search, generated mail is not theirs.

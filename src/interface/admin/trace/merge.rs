@@ -79,7 +79,8 @@ fn newest(rows: Vec<OnHost<TraceRow>>, from: Option<&str>) -> Vec<OnHost<TraceRo
     let mut positions = HashMap::new();
     let mut merged: Vec<OnHost<TraceRow>> = Vec::with_capacity(rows.len());
     for found in rows {
-        let key = found.row.id.clone().map(|id| (id, found.row.to.clone()));
+        let key =
+            found.row.id.clone().map(|id| (id, found.row.to.clone(), found.row.orig_to.clone()));
         let Some(position) = key.map(|key| *positions.entry(key).or_insert(merged.len())) else {
             merged.push(found);
             continue;
@@ -109,6 +110,7 @@ mod tests {
 
     fn row(at_us: u64, id: &str, updated_us: Option<u64>, status: Outcome) -> TraceRow {
         TraceRow {
+            orig_to: None,
             at_us,
             id: Some(id.to_owned()),
             from: "carol@partner.test".to_owned(),

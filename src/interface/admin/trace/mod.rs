@@ -212,7 +212,12 @@ fn subject(call: &TraceCall, limit: usize) -> Result<Subject, ApiError> {
     };
     let filter = Filter {
         from: call.from.as_deref().map(address),
-        to: call.to.as_deref().map(address),
+        // The subdomains of a wildcard are the addresses that contain the rest of its name.
+        to: call
+            .to
+            .as_deref()
+            .map(address)
+            .map(|to| to.strip_prefix("*.").map_or(to.clone(), |rest| format!(".{rest}"))),
         domains: None,
         message_id: call.message_id.clone(),
         client: call.client,

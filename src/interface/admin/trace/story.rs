@@ -33,7 +33,10 @@ impl Story {
                 let notified = |one: &Notification| Some((one.at_us, notified(one)?));
                 let notifications = recipient.notifications.iter().filter_map(notified);
                 let events = recipients.entry(&recipient.address).or_default();
-                events.extend(attempts.chain(notifications));
+                let alias = |to| (0, format!("It was sent to {to}, which is in an alias domain."));
+                events.extend(
+                    recipient.orig_to.iter().map(alias).chain(attempts).chain(notifications),
+                );
             }
         }
         let recipients = recipients.into_iter().map(|(address, mut events)| {
@@ -236,7 +239,14 @@ mod tests {
             message_id: Some("<1@partner.test>".to_owned()),
             authentication: None,
             filters: vec!["Yes, score=7.5, Rspamd".to_owned()],
-            recipients: vec![RecipientHistory { address, status, attempts, notifications }],
+            recipients: vec![RecipientHistory {
+                address,
+                orig_to: None,
+                wildcard: None,
+                status,
+                attempts,
+                notifications,
+            }],
         }
     }
 

@@ -77,18 +77,17 @@ impl Addresses {
         }
     }
 
-    /// The number of rows with these addresses in some columns, at most about [`COUNT_MAX`].
+    /// The number of rows with these addresses in columns of tables, at most about [`COUNT_MAX`].
     pub(super) fn count(
         &self,
         db: &Connection,
-        table: &str,
-        columns: &[&str],
+        columns: [(&str, &str); 2],
     ) -> rusqlite::Result<i64> {
         if self.is_cut {
             return Ok(COUNT_MAX);
         }
         let mut count = 0;
-        for column in columns {
+        for (table, column) in columns {
             let sql = format!(
                 "SELECT count(*) FROM (SELECT 1 FROM {table} WHERE {column} = ? LIMIT {COUNT_MAX})"
             );

@@ -7,7 +7,7 @@ use rusqlite::types::Value;
 use rusqlite::{Connection, Row, params_from_iter};
 
 use super::super::record::{Filter, Outcome, TraceRow};
-use super::super::{days, notifications, value};
+use super::super::{days, indirect, notifications, value};
 use super::addresses::{Addresses, COUNT_MAX, in_domains};
 use super::list;
 use super::owned::Owned;
@@ -16,6 +16,10 @@ use super::owned::Owned;
 const FIXED: usize = 3;
 /// The column of an index without delivered mail ([`Outcome::code`] 2), which most messages are.
 const UNDELIVERED: &str = "r.status <> 2 AND r.status";
+
+/// The tables, if an index of `indirect` is used.
+const BY_INDIRECT: &str = "indirect x CROSS JOIN message m ON m.id = x.message \
+    CROSS JOIN recipient r ON r.message = x.message AND r.number = x.number";
 
 /// A search in one day.
 pub(super) struct Search<'a> {
@@ -93,18 +97,17 @@ impl<'a> Search<'a> {
             return Ok(Plan::Index(vec![("m.message_id_hash", vec![hash])]));
         }
         let mut plan = (COUNT_MAX, Plan::Scan);
-        let indexes = [
-            (&self.senders, "message", &["sender", "author"][..], &["m.sender", "m.author"][..]),
-            (&self.recipients, "recipient", &["address"], &["r.address"]),
-        ];
-        for (addresses, table, names, columns) in indexes {
+        let recipients =
+            [("recipient", "address", "r.address"), ("indirect", "original", "x.original")];
+        let senders = [("message", "sender", "m.sender"), ("message", "author", "m.author")];
+        for (addresses, columns) in [(&self.senders, senders), (&self.recipients, recipients)] {
             let Some(addresses) = addresses else { continue };
-            let count = addresses.count(self.db, table, names)?;
+            let count = addresses.count(self.db, columns.map(|(table, name, _)| (table, name)))?;
             // A single value needs no sorting, so the newest rows are found at once.
             let is_quick = !addresses.is_cut && addresses.ids.len() == 1;
             if count < plan.0 || (is_quick && matches!(plan.1, Plan::Scan)) {
-                let keys = |column: &&'static str| (*column, integers(&addresses.ids));
-                plan = (count, Plan::Index(columns.iter().map(keys).collect()));
+                let keys = columns.map(|(_, _, column)| (column, integers(&addresses.ids)));
+                plan = (count, Plan::Index(keys.into()));
             }
         }
         if !matches!(plan.1, Plan::Scan) {
@@ -117,7 +120,8 @@ impl<'a> Search<'a> {
         if let Some(domains) = &self.domains
             && let (ids, false) = in_domains(self.db, &domains.ids)?
         {
-            return Ok(Plan::Index(vec![("r.address", integers(&ids))]));
+            let wildcards = ("x.wildcard", integers(&domains.wildcards));
+            return Ok(Plan::Index(vec![("r.address", integers(&ids)), wildcards]));
         }
         match self.filter.status.as_slice() {
             [] => Ok(Plan::Scan),
@@ -133,15 +137,21 @@ impl<'a> Search<'a> {
     /// Add the newest messages with each key.
     fn read(&self, key: &str, keys: &[Value], found: &mut Vec<Match>) -> rusqlite::Result<()> {
         // The first table in the list is read first.
-        let (tables, order) = match key.starts_with("r.") {
-            true => ("recipient r CROSS JOIN message m ON m.id = r.message", "r.message"),
-            false => ("message m CROSS JOIN recipient r ON r.message = m.id", "m.id"),
+        let (tables, join, order) = match key.split_once('.') {
+            Some(("r", _)) => (
+                "recipient r CROSS JOIN message m ON m.id = r.message",
+                indirect::JOIN,
+                "r.message",
+            ),
+            Some(("x", _)) => (BY_INDIRECT, "", "x.message"),
+            _ => ("message m CROSS JOIN recipient r ON r.message = m.id", indirect::JOIN, "m.id"),
         };
         let limit = self.filter.limit;
         let mut sql = format!(
             "SELECT m.id, s.value, a.value, r.status, iif(r.count, r.last, NULL), w.value, \
-             r.reply, m.client, r.number, r.address \
-             FROM {tables} JOIN address s ON s.id = m.sender JOIN address a ON a.id = r.address \
+             r.reply, m.client, r.number, r.address, o.value \
+             FROM {tables} {join} LEFT JOIN address o ON o.id = x.original \
+             JOIN address s ON s.id = m.sender JOIN address a ON a.id = r.address \
              LEFT JOIN address u ON u.id = m.author LEFT JOIN word w ON w.id = r.server \
              WHERE {order} >= ?2 AND {order} <= ?3 AND {key}"
         );
@@ -179,12 +189,15 @@ impl<'a> Search<'a> {
         }
         if let Some(recipients) = &self.recipients {
             values.push(recipients.value());
-            let _ = write!(sql, " AND {}", recipients.condition("a", values.len() + FIXED));
+            let [to, given] =
+                ["a", "o"].map(|table| recipients.condition(table, values.len() + FIXED));
+            let _ = write!(sql, " AND ({to} OR {given})");
         }
         if let Some(domains) = &self.domains {
             // Generated mail has no client. It is not the customer's, who may not own the domain.
             *sql += " AND m.client IS NOT NULL";
-            *sql += &domains.condition("m.id", |at_us| days::first_row(self.start_us, at_us));
+            *sql += &domains
+                .condition("x.wildcard", "m.id", |at_us| days::first_row(self.start_us, at_us));
         }
         if let Some(client) = self.filter.client {
             values.push(Value::Blob(value::client_bytes(client)));
@@ -207,6 +220,7 @@ impl<'a> Search<'a> {
             id: id.map(|id| id.to_string()),
             from: row.get(1)?,
             to: Some(row.get(2)?),
+            orig_to: row.get(10)?,
             status: Outcome::from_code(row.get(3)?).unwrap_or(Outcome::Queued),
             updated_us: row.get::<_, Option<u64>>(4)?.map(|ms| self.start_us + ms * 1000),
             server: row.get(5)?,
@@ -221,7 +235,7 @@ impl<'a> Search<'a> {
     }
 }
 
-/// Keep the newest messages. One may have been found twice: by its sender and its author.
+/// Keep the newest messages. One may have been found twice: for example by sender and author.
 fn keep_newest(found: &mut Vec<Match>, limit: usize) {
     found.sort_unstable_by_key(|found| (Reverse(found.message), found.number));
     found.dedup_by_key(|found| (found.message, found.number));

@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 use rusqlite::{Connection, OpenFlags, OptionalExtension as _};
 
 use super::record::{Filter, Found, Outcome, TraceRow};
-use super::{day, days};
+use super::{day, days, indirect};
 use messages::Search;
 
 /// A search ends after this time, with what it has found.
@@ -29,8 +29,9 @@ pub(super) fn open(path: &Path) -> rusqlite::Result<Connection> {
     // Without a mutex, reading all addresses of a day takes less time. Only one thread uses it.
     let flags = OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_NO_MUTEX;
     let db = day::connect(path, flags)?;
-    db.pragma_update(None, "query_only", true)?;
     db.busy_timeout(TIMEOUT)?;
+    indirect::pretend(&db)?;
+    db.pragma_update(None, "query_only", true)?;
     Ok(db)
 }
 

@@ -19,6 +19,7 @@ impl Search<'_> {
     pub(super) fn rejections(&self) -> rusqlite::Result<Vec<TraceRow>> {
         let mut sql = "SELECT r.last, s.value, a.value, r.reply, r.client, r.count, w.value \
              FROM rejection r JOIN word s ON s.id = r.sender JOIN word w ON w.id = r.reason \
+             LEFT JOIN indirect_rejection x ON x.rejection = r.rowid \
              LEFT JOIN address a ON a.id = r.recipient WHERE r.last >= ?1 AND r.first < ?2"
             .to_owned();
         let mut values = Vec::new();
@@ -43,7 +44,7 @@ impl Search<'_> {
             }
         }
         if let Some(domains) = &self.domains {
-            sql += &domains.condition("r.last", |at_us| self.ms(at_us));
+            sql += &domains.condition("x.domain", "r.last", |at_us| self.ms(at_us));
         }
         if let Some(client) = self.filter.client {
             values.push(Value::Blob(value::client_bytes(client)));
@@ -91,6 +92,7 @@ impl Search<'_> {
             id: None,
             from,
             to,
+            orig_to: None,
             status: Outcome::Rejected,
             updated_us: None,
             server: None,

@@ -15,11 +15,14 @@ const TIMEOUT: Duration = Duration::from_millis(300);
 /// How similar a suggestion must be, from 0 to 1.
 const SIMILARITY: f64 = 0.85;
 /// Whether a client has sent mail to an address. Others in a customer's domain are senders, or
-/// recipients of generated mail, and the customer may not own the domain.
+/// recipients of generated mail, and the customer may not own the domain. Mail that a wildcard
+/// matched may be another customer's.
 const IS_RECIPIENT: &str = "SELECT 1 FROM address a WHERE a.value = ? AND ( \
-    EXISTS (SELECT 1 FROM rejection WHERE recipient = a.id) OR \
+    EXISTS (SELECT 1 FROM rejection r WHERE recipient = a.id \
+    AND r.rowid NOT IN (SELECT rejection FROM indirect_rejection)) OR \
     EXISTS (SELECT 1 FROM recipient r CROSS JOIN message m ON m.id = r.message \
-    WHERE r.address = a.id AND m.client IS NOT NULL))";
+    LEFT JOIN indirect x ON x.message = r.message AND x.number = r.number \
+    WHERE r.address = a.id AND m.client IS NOT NULL AND x.wildcard IS NULL))";
 
 /// Known addresses that differ little from the ones searched for, the most similar first.
 pub(super) fn find<'a>(

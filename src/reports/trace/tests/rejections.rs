@@ -5,6 +5,7 @@ use super::*;
 /// A recipient that is rejected because of the blacklist.
 fn rejection<'a>(client: u8, from: &'a str, to: &'a str) -> Rejection<'a> {
     Rejection {
+        row: None,
         id: None,
         client: [192, 0, 2, client].into(),
         helo: None,

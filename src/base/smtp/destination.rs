@@ -1,6 +1,8 @@
 //! Destinations: the queues that a message waits in, one for each domain of its recipients. All
 //! subdomains of a wildcard are one domain, unless they have MX records of their own.
 
+use mxfleet_cluster::wildcard_parent;
+
 use std::fmt;
 use std::sync::Arc;
 
@@ -33,6 +35,19 @@ impl Destination {
             Self::Subdomain(names) => &names.0,
             Self::Webhook => "",
         }
+    }
+
+    /// Whether an operator who names this destination also means the other one.
+    pub fn includes(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Self::Relayed(row), Self::Subdomain(names)) => **row == *names.0,
+            _ => self == other,
+        }
+    }
+
+    /// Whether it may include others.
+    pub fn is_wildcard(&self) -> bool {
+        matches!(self, Self::Relayed(row) if wildcard_parent(row).is_some())
     }
 
     /// The name whose MX records lead to the recipients.

@@ -1,6 +1,6 @@
 //! The queued jobs and their destinations.
 
-use std::collections::{BinaryHeap, HashMap, HashSet};
+use std::collections::{BTreeSet, BinaryHeap, HashMap, HashSet};
 use std::time::Instant;
 
 use super::destination::DestinationQueue;
@@ -205,17 +205,19 @@ impl<I: Id> Jobs<I> {
         after: Option<I>,
         limit: usize,
     ) -> Vec<JobSummary<I>> {
-        let number = match destination {
-            Some(destination) => match self.numbers.get(destination) {
-                Some(number) => Some(*number),
-                None => return Vec::new(),
-            },
-            None => None,
-        };
+        let numbers: Option<BTreeSet<u32>> = destination.map(|wanted| match wanted.is_wildcard() {
+            true => {
+                self.numbers.iter().filter(|(to, _)| wanted.includes(to)).map(|(_, n)| *n).collect()
+            }
+            false => self.numbers.get(wanted).copied().into_iter().collect(),
+        });
+        if numbers.as_ref().is_some_and(BTreeSet::is_empty) {
+            return Vec::new();
+        }
         // A heap of the `limit` lowest, to avoid sorting all jobs.
         let mut least: BinaryHeap<(I, u32)> = BinaryHeap::new();
         for (slot, job) in self.slab.iter() {
-            let wanted = number.is_none_or(|number| job.destination == number)
+            let wanted = numbers.as_ref().is_none_or(|all| all.contains(&job.destination))
                 && after.is_none_or(|after| job.id > after);
             if wanted && (least.len() < limit || least.peek().is_some_and(|top| job.id < top.0)) {
                 least.push((job.id, slot));

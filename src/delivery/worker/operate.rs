@@ -1,7 +1,5 @@
 //! Actions of operators on queued messages.
 
-use mxfleet_cluster::wildcard_parent;
-
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -51,12 +49,9 @@ impl QueueManager {
     /// The same for one destination.
     pub fn retry_destination(&self, destination: &Destination, by: &str) -> (usize, usize) {
         self.engine.parts.log.operated(None, &format!("retry of {destination}"), by);
-        self.engine.update(|state, now| match destination {
-            // Also its subdomains with their own MX records.
-            Destination::Relayed(row) if wildcard_parent(row).is_some() => {
-                state.schedule.retry_where(|to| to.relayed_domain() == Some(row), now)
-            }
-            _ => state.schedule.retry_destination(destination, now),
+        self.engine.update(|state, now| match destination.is_wildcard() {
+            true => state.schedule.retry_where(|other| destination.includes(other), now),
+            false => state.schedule.retry_destination(destination, now),
         })
     }
 

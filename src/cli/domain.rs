@@ -117,7 +117,10 @@ fn list(domains: &Vec<DomainRow>, output: Output) -> anyhow::Result<()> {
                 d.name.clone(),
                 or_dash(own(&d.values.customer)),
                 server(d),
-                or_dash(own(&d.values.route)),
+                match own(&d.values.alias_of) {
+                    Some(target) => format!("alias of {target}"),
+                    None => or_dash(own(&d.values.route)),
+                },
                 or_dash(own(&d.values.tls)),
                 or_dash(Some(&options(d).join(", "))),
             ]
@@ -154,7 +157,14 @@ fn server(domain: &DomainRow) -> String {
 /// The options that differ from their defaults and have no column, by their names in `domain set`.
 fn options(domain: &DomainRow) -> Vec<String> {
     let own = domain.values.unlike(&DEFAULTS);
-    let own = DomainValues { customer: None, route: None, tls: None, recipients: None, ..own };
+    let own = DomainValues {
+        customer: None,
+        route: None,
+        alias_of: None,
+        tls: None,
+        recipients: None,
+        ..own
+    };
     // Texts and numbers always serialize.
     let own = serde_json::to_value(own).unwrap_or_default();
     let options = DomainValues::FIELDS.iter().filter_map(|field| {

@@ -18,7 +18,7 @@ pub(super) fn run(call: ExplainCall, client: &AdminClient, output: Output) -> an
         &explanation
         && output == Output::Table
     {
-        write_out(&format!("\nDomain:     {domain}\nRecipient:  {to}\nRoute:      {route}\n"))?;
+        write_out(&format!("\nDomain:     {domain}\nRecipient:  {to}\nRoute:      {route}"))?;
     }
     match &explanation.last_check {
         Some(callout) if output == Output::Table => write_out(&callout_text(callout)),

@@ -110,7 +110,10 @@ fn check<'a>(
 ) -> anyhow::Result<(Check<'a>, usize)> {
     status.show(&format!("reading {}", args.file.display()));
     let folder = args.file.parent().unwrap_or(Path::new(""));
-    let file::Read { rows, problems, has_senders } = file::read(&input::read(&args.file)?, folder);
+    let file::Read { mut rows, problems, has_senders } =
+        file::read(&input::read(&args.file)?, folder);
+    // A target may be in a later part than its alias.
+    rows.sort_by_key(|placed| is_alias(&placed.row));
     let Begun { draft, is_current, .. } = call(client, DesiredCall::Begin)?;
     ensure!(
         is_current,
@@ -126,9 +129,9 @@ fn check<'a>(
         let placed = |row| Placed { row, line: 0, fields: Vec::new() };
         check.rows(&absent.drain(..).map(placed).collect::<Vec<_>>(), status)?;
     }
-    call::<()>(client, DesiredCall::End { draft })?;
+    let ended = call::<()>(client, DesiredCall::End { draft });
     if check.problems.is_empty() {
-        return Ok((check, absent.len()));
+        return ended.map(|()| (check, absent.len()));
     }
     check.problems.sort_by_key(|(line, _)| *line);
     let lines = check.problems.iter().map(|(line, text)| match line {
@@ -201,6 +204,10 @@ fn parts<T>(mut all: &[T], row: impl Fn(&T) -> &Row) -> impl Iterator<Item = &[T
         (part, all) = all.split_at(fitting.count());
         (!part.is_empty()).then_some(part)
     })
+}
+
+fn is_alias(row: &Row) -> bool {
+    matches!(row, Row::Domain { values, .. } if own(&values.alias_of).is_some())
 }
 
 fn entries(row: &Row) -> usize {

@@ -3,12 +3,13 @@
 //! **Invariant:** the target of an alias exists, is neither an alias nor a wildcard, and has the
 //! same customer.
 //!
-//! It holds after each command. A series of commands reaches any valid state in this order:
+//! It holds after each command. So the aliases of a domain move to another customer with it, and a
+//! series of commands reaches any valid state in this order:
 //!
-//! 1. Remove the aliases that go. Give those that get another customer, another target or a route
-//!    the route `mx` for the moment.
+//! 1. Remove the aliases that go.
 //! 2. Add and change the domains that are no aliases in the end.
-//! 3. Add and change the aliases.
+//! 3. Change the aliases that stay, and then add the others. A target that becomes an alias has no
+//!    aliases of its own by then.
 //! 4. Remove the other domains that go.
 
 use super::{Domain, Domains};
@@ -19,9 +20,6 @@ impl Domains {
     /// Check a row that is added or changed, against its target and its aliases.
     pub(super) fn check_aliases(&self, row: &Domain) -> Result<(), CommandError> {
         let Domain { name, customer, .. } = row;
-        if self.get(name).is_some_and(|old| old.customer != *customer) {
-            self.check_no_aliases(name, "move to another customer")?;
-        }
         let Some(target) = row.alias_of() else { return Ok(()) };
         self.check_no_aliases(name, "become an alias")?;
         let refuse = |why: &str| format!("{name} cannot be an alias of {target}: {why}");
@@ -37,13 +35,19 @@ impl Domains {
         Err(CommandError::conflict(refuse(&why)))
     }
 
-    /// `action` completes the sentence "NAME cannot ...".
+    /// The aliases of a domain, in order of name.
+    pub fn aliases_of(&self, name: &str) -> Vec<&str> {
+        let target = self.targets.get(name).and_then(|_| self.get(name));
+        let rows = target.into_iter().flat_map(|target| self.of_customer(&target.customer));
+        rows.filter(|row| row.alias_of() == Some(name)).map(|row| row.name.as_str()).collect()
+    }
+
+    /// Fail if a domain has aliases. `action` completes the sentence "NAME cannot ...".
     pub(super) fn check_no_aliases(&self, name: &str, action: &str) -> Result<(), CommandError> {
-        if self.targets.get(name).is_none() {
+        let aliases = self.aliases_of(name);
+        if aliases.is_empty() {
             return Ok(());
         }
-        let aliases = self.iter().filter(|row| row.alias_of() == Some(name));
-        let aliases: Vec<&str> = aliases.map(|row| row.name.as_str()).collect();
         Err(CommandError::conflict(format!(
             "{name} cannot {action} while it has aliases; change or remove {} first",
             some_of(&aliases)

@@ -93,10 +93,19 @@ impl DomainCommand {
                 if let Some(customer) = &change.customer {
                     state.customers.require(customer)?;
                 }
+                let is_moved = change.customer.as_ref().is_some_and(|customer| *customer != before);
+                let aliases = if is_moved { state.domains.aliases_of(name) } else { Vec::new() };
+                let aliases: Vec<String> = aliases.into_iter().map(str::to_owned).collect();
                 let changed = state.domains.set(at, name, change)?;
-                if change.customer.as_ref().is_some_and(|customer| *customer != before) {
-                    state.domains.leave(name, before, state.request_ms);
-                    state.known.forget_domain(name);
+                if is_moved {
+                    state.domains.leave(name, before.clone(), state.request_ms);
+                }
+                let along =
+                    DomainChange { customer: change.customer.clone(), ..DomainChange::default() };
+                for alias in aliases {
+                    // This cannot fail: the alias was valid, and its target has this customer now.
+                    state.domains.set(at, &alias, &along)?;
+                    state.domains.leave(&alias, before.clone(), state.request_ms);
                 }
                 Ok(changed)
             }

@@ -5,22 +5,8 @@ use crate::state::{
     Command, Customer, CustomerCommand, CustomerStatus, Request, SettingCommand, State, domain_of,
 };
 
-fn row(name: &str, customer: &str, route: Route) -> Domain {
-    Domain {
-        name: name.to_owned(),
-        customer: customer.to_owned(),
-        route,
-        tls: TlsPolicy::Opportunistic,
-        connections_max: None,
-        copies: None,
-        smtp: SmtpOptions::default(),
-        recipients: RecipientPolicy::default(),
-        filter: FilterPolicy::default(),
-    }
-}
-
 fn alias(name: &str, customer: &str, target: &str) -> Domain {
-    row(name, customer, Route::Alias(target.to_owned()))
+    Domain::new(name, customer, Route::Alias(target.to_owned()))
 }
 
 fn apply(state: &mut State, command: impl Into<Command>) -> Result<(), String> {
@@ -42,7 +28,7 @@ fn with(domains: &[(&str, &str)]) -> State {
         apply(&mut state, CustomerCommand::Add(customer)).unwrap();
     }
     for (name, customer) in domains {
-        apply(&mut state, DomainCommand::Add(row(name, customer, Route::Mx))).unwrap();
+        apply(&mut state, DomainCommand::Add(Domain::new(name, customer, Route::Mx))).unwrap();
     }
     state
 }
@@ -50,7 +36,10 @@ fn with(domains: &[(&str, &str)]) -> State {
 #[test]
 fn pinned_names_are_at_most_20_host_names() {
     let pinned = |names: Vec<String>| {
-        check(&Domain { tls: TlsPolicy::Pinned(names), ..row("acme.test", "acme", Route::Mx) })
+        check(&Domain {
+            tls: TlsPolicy::Pinned(names),
+            ..Domain::new("acme.test", "acme", Route::Mx)
+        })
     };
     assert!(pinned(vec!["mail.acme.test".to_owned(); 20]).is_ok());
     assert!(pinned(vec!["mail.acme.test".to_owned(); 21]).is_err());
@@ -79,7 +68,7 @@ fn an_exact_row_or_the_longest_wildcard_matches() {
         assert_eq!(state.row_of(domain).map(|row| row.name.as_str()), expected, "{domain}");
     }
     for name in ["*.test", "*", "*.", "a.*.acme.test", "*.*.acme.test", "*acme.test"] {
-        assert!(check(&row(name, "acme", Route::Mx)).is_err(), "{name}");
+        assert!(check(&Domain::new(name, "acme", Route::Mx)).is_err(), "{name}");
     }
 }
 
@@ -120,14 +109,16 @@ fn an_alias_always_has_a_target_of_its_customer() {
         (DomainCommand::Add(alias("x.test", "bravo", "acme.test")), "belongs to customer acme"),
         (DomainCommand::Import { domains: ring }, "no such domain"),
         (set("one.test", moved()), "belongs to customer acme"),
-        (set("acme.test", moved()), "remove *.two.test, one.test first"),
-        (set("acme.test", to_b()), "cannot become an alias"),
+        (set("acme.test", to_b()), "remove *.two.test, one.test first"),
         (set("b.test", to_b()), "the same domain"),
     ] {
         let error = apply(&mut state, command).unwrap_err();
         assert!(error.contains(why), "{error}");
     }
     apply(&mut state, set("one.test", to_b())).unwrap();
+    apply(&mut state, set("acme.test", moved())).unwrap();
+    let names: Vec<_> = state.domains().of_customer("bravo").map(|row| row.name.clone()).collect();
+    assert_eq!(names, ["*.two.test", "acme.test"]);
     assert!(remove(&mut state, "acme.test").unwrap_err().contains("remove *.two.test first"));
     for name in ["*.two.test", "acme.test", "one.test", "b.test", "*.acme.test"] {
         assert!(state.domains().has_indirect());
@@ -138,11 +129,11 @@ fn an_alias_always_has_a_target_of_its_customer() {
 
 #[test]
 fn new_kinds_of_rows_need_cluster_version_3() {
-    let plain = row("acme.test", "acme", Route::Mx);
+    let plain = Domain::new("acme.test", "acme", Route::Mx);
     assert_eq!(Command::from(DomainCommand::Add(plain.clone())).since(), 1);
     for new in [
-        row("*.acme.test", "acme", Route::Mx),
-        row("acme.test", "acme", "mx:other.test".parse().unwrap()),
+        Domain::new("*.acme.test", "acme", Route::Mx),
+        Domain::new("acme.test", "acme", "mx:other.test".parse().unwrap()),
         alias("other.test", "acme", "acme.test"),
         Domain { tls: TlsPolicy::Encrypt, ..plain.clone() },
     ] {

@@ -1,12 +1,12 @@
 //! Tries rows on a copy of the state: finds their steps, differences and problems. Pure.
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
 use mxfleet_cluster::settings::{find, without_secrets};
 use mxfleet_cluster::{
     CustomerCommand, DomainCommand, SenderCommand, SenderRule, SettingCommand, State,
-    sender_pattern,
+    sender_pattern, some_of,
 };
 use serde::Serialize;
 use serde_json::{Map, Value, json};
@@ -27,6 +27,9 @@ pub(super) struct Draft {
     mentioned: HashSet<Key>,
     /// When the check began: milliseconds since 1970, UTC.
     now_ms: u64,
+    /// Aliases that have moved to another customer with their target before their own row was
+    /// checked, each with its former customer.
+    moved: BTreeMap<String, String>,
 }
 
 /// The values of a row in a state.
@@ -37,7 +40,13 @@ enum Values {
 
 impl Draft {
     pub(super) fn new(state: &State, own: Arc<HostIdentity>, now_ms: u64) -> Self {
-        Self { state: state.clone(), own, mentioned: HashSet::new(), now_ms }
+        Self {
+            state: state.clone(),
+            own,
+            mentioned: HashSet::new(),
+            now_ms,
+            moved: BTreeMap::new(),
+        }
     }
 
     /// A row that the state refuses is tried again after the others, as long as that helps. So the
@@ -71,6 +80,7 @@ impl Draft {
             });
         }
         for (at, row, key, faults) in waiting {
+            self.moved.remove(&key.name);
             // Otherwise each of its domains would have a problem, too.
             if let Row::Customer { .. } = row {
                 let bare = customers::plan_new(&key.name, &CustomerValues::default());
@@ -94,10 +104,15 @@ impl Draft {
         mode: Mode,
     ) -> Result<Option<(Difference, Vec<Step>)>, Vec<Fault>> {
         let steps = self.plan(row, &key.name, mode)?;
-        if steps.is_empty() {
+        let former = self.moved.get(&key.name).cloned();
+        if steps.is_empty() && former.is_none() {
             return Ok(None);
         }
-        let before = values(&self.state, key);
+        let mut before = values(&self.state, key);
+        if let (Some(Values::Domain(before)), Some(customer)) = (&mut before, former) {
+            before.customer = Own::given(customer);
+        }
+        let owner = self.state.domains().get(&key.name).map(|row| row.customer.clone());
         // A single step changes nothing if it is refused.
         let saved = (steps.len() > 1).then(|| self.state.clone());
         let faults = try_out(&mut self.state, &steps);
@@ -107,10 +122,35 @@ impl Draft {
             }
             return Err(faults);
         }
+        self.note_moved(&key.name, owner);
         let after = values(&self.state, key);
         let [before, after] = [(&before, &after), (&after, &before)]
             .map(|(these, others)| these.as_ref().map(|these| these.unlike(others.as_ref())));
         Ok(Some((Difference { row: at, before, after }, steps)))
+    }
+
+    /// The row of this name has taken effect. `former` was its customer, if it is a domain.
+    fn note_moved(&mut self, name: &str, former: Option<String>) {
+        self.moved.remove(name);
+        let domains = self.state.domains();
+        let has_left =
+            |former: &String| domains.get(name).is_some_and(|row| row.customer != *former);
+        let Some(former) = former.filter(has_left) else { return };
+        let aliases = domains.aliases_of(name).into_iter();
+        self.moved.extend(aliases.map(|alias| (alias.to_owned(), former.clone())));
+    }
+
+    /// What the file does not mention must stay, so it must name each alias that moves.
+    pub(super) fn check_moved(&self) -> Result<(), ApiError> {
+        let aliases: Vec<&str> = self.moved.keys().map(String::as_str).collect();
+        if aliases.is_empty() {
+            return Ok(());
+        }
+        Err(ApiError::conflict(format!(
+            "nothing was changed: a domain can move to another customer only with its aliases; \
+             add {} to the file",
+            some_of(&aliases)
+        )))
     }
 
     fn plan(&self, row: &Row, name: &str, mode: Mode) -> Plan {
@@ -156,7 +196,11 @@ impl Draft {
 
     pub(super) fn unmentioned(&self) -> Vec<Row> {
         let senders = self.state.senders().iter().map(|(pattern, _)| (Table::Sender, pattern));
-        let domains = self.state.domains().iter().map(|row| (Table::Domain, row.name.as_str()));
+        // Aliases must be removed before their targets.
+        let (aliases, others): (Vec<_>, Vec<_>) =
+            self.state.domains().iter().partition(|row| row.alias_of().is_some());
+        let domains =
+            aliases.into_iter().chain(others).map(|row| (Table::Domain, row.name.as_str()));
         let customers = self.state.customers().iter().map(|row| (Table::Customer, row.id.as_str()));
         let all = senders.chain(domains).chain(customers);
         let keys = all.map(|(table, name)| Key { table, name: name.to_owned() });

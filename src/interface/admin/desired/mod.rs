@@ -161,7 +161,11 @@ answers! {
         admin.drafts.work_on(draft, move |draft| draft.check(&rows, mode).0).await?;
     Unmentioned { draft } => Vec<Row> =
         admin.drafts.work_on(draft, |draft| draft.unmentioned()).await?;
-    End { draft } => () = admin.drafts.remove(draft).await?;
+    End { draft } => () = {
+        let moved = admin.drafts.work_on(draft, |draft| draft.check_moved()).await?;
+        admin.drafts.remove(draft).await?;
+        moved?
+    };
     Apply { rows, mode, is_itemized } => Changed =
         apply(admin, rows, mode, is_itemized, &options.actor).await?;
 }

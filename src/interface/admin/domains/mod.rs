@@ -1,5 +1,6 @@
 //! Calls about customers' domains.
 
+mod aliases;
 mod incidents;
 mod onboarding;
 mod ownership;
@@ -40,11 +41,13 @@ use crate::delivery::route::FleetIdentity;
 #[serde(tag = "verb", rename_all = "snake_case")]
 pub enum DomainCall {
     /// Add a domain
-    #[command(mut_arg("customer", |arg| arg.required(true)))]
-    #[command(mut_arg("route", |arg| arg.required(true)))]
+    #[command(mut_arg("customer", |arg| arg.required_unless_present("alias_of")))]
+    #[command(mut_arg("route", |arg| arg.required_unless_present("alias_of")))]
     #[command(after_help = "Examples:\n  \
         mxfleet domain add acme.test --customer acme --route mail.acme.test:25\n  \
-        mxfleet domain add acme.test --customer acme --route mx --tls require")]
+        mxfleet domain add acme.test --customer acme --route mx --tls require\n  \
+        mxfleet domain add '*.acme.test' --customer acme --route mail.acme.test:25\n  \
+        mxfleet domain add other.test --alias-of acme.test")]
     Add(Box<DomainArgs>),
     /// List domains
     List(DomainFilter),
@@ -156,7 +159,7 @@ pub struct DomainFilter {
 /// A domain to add or to change.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema, Args)]
 pub struct DomainArgs {
-    /// The domain
+    /// The domain; `*.acme.test` stands for all subdomains of acme.test
     pub name: String,
     /// Its new values.
     #[command(flatten)]
@@ -271,15 +274,20 @@ async fn add(admin: &Admin, args: &DomainArgs, options: &CallOptions) -> Answer<
     };
     let version = admin.view().domains().version(&domain_name(&args.name)?);
     let added = admin.take_steps(steps, version, options).await?;
-    Ok(with_contact_warning(admin, own(&args.values.customer).map_or("", String::as_str), added))
+    let added =
+        with_contact_warning(admin, own(&args.values.customer).map_or("", String::as_str), added);
+    Ok(aliases::with_warning(&admin.view(), &domain_name(&args.name)?, added))
 }
 
 async fn set(admin: &Admin, args: &DomainArgs, options: &CallOptions) -> Answer<Changed> {
     let (name, state) = (domain_name(&args.name)?, admin.current().await?);
     let old = state.domains().get(&name).ok_or_else(|| no_such_domain(&name))?;
+    aliases::check_not_moved(&state, old, &args.values)?;
     let plan =
         plan(FleetIdentity { own: &admin.own, fleet: &state }, Some(old), args, admin.now().ms());
-    admin.take_steps(checked(&state, plan, options)?, state.domains().version(&name), options).await
+    let (steps, version) = (checked(&state, plan, options)?, state.domains().version(&name));
+    let changed = admin.take_steps(steps, version, options).await?;
+    Ok(aliases::with_warning(&admin.view(), &name, changed))
 }
 
 async fn show(admin: &Admin, name: &str) -> Answer<DomainRow> {

@@ -69,6 +69,11 @@ fn to_ascii(route: &str) -> String {
 /// A route that does not lead back to the fleet.
 pub(super) fn route(us: FleetIdentity<'_>, text: &str) -> Answer<Route> {
     let route: Route = to_ascii(text).parse().map_err(|error| invalid(&error))?;
+    if let Route::MxOf { name, .. } = &route
+        && us.is_named(name)
+    {
+        return Err(ApiError::invalid(format!("{name} is this fleet itself, so mail would loop")));
+    }
     let Route::Servers(servers) = &route else { return Ok(route) };
     match servers.iter().find_map(|server| Some((server, objection(us, server)?))) {
         Some((server, why)) => {

@@ -9,7 +9,7 @@ use super::super::own::{Own, own};
 use super::super::protocol::ApiError;
 use super::super::steps::{Fault, Plan, ROW, Step};
 use super::super::{Answer, domain_name};
-use super::{DomainArgs, DomainValues, parse, recipients};
+use super::{DomainArgs, DomainValues, no_such_domain, parse, recipients};
 use crate::delivery::route::FleetIdentity;
 
 /// A domain while it gets its values, one after the other, so that all faults are found.
@@ -35,14 +35,7 @@ pub(in super::super) fn plan(
         domain.customer.clone_from(&state.customers().require(id)?.id);
         Ok(())
     });
-    draft.set("route", &values.route, |domain, text| {
-        let text = text.ok_or_else(|| ApiError::invalid("a domain needs a route"))?;
-        // A route that has become a loop must not stand in the way of other changes.
-        if old.is_none_or(|old| old.route.to_string() != *text) {
-            domain.route = parse::route(us, text)?;
-        }
-        Ok(())
-    });
+    draft.set_route(us, old, values);
     draft.set_delivery(values);
     draft.set_recipient_policy(values);
     draft.set_filter(args);
@@ -69,8 +62,10 @@ impl Draft {
         }
         let domain = Domain::new(&name, "", Route::Mx);
         domain.check()?;
-        let is_complete = values.customer.is_some() && own(&values.route).is_some();
-        let missing = || ApiError::invalid("a new domain needs a customer and a route");
+        let is_complete = own(&values.alias_of).is_some()
+            || (values.customer.is_some() && own(&values.route).is_some());
+        let missing =
+            || ApiError::invalid("a new domain needs a customer and a route, or alias_of");
         let faults = (!is_complete).then(|| Fault::new(ROW, missing())).into_iter().collect();
         Ok(Self { domain, faults })
     }
@@ -105,6 +100,35 @@ impl Draft {
         place: impl FnOnce(&mut Domain) -> &mut V,
     ) {
         self.set(field, value, |domain, value| read(value).map(|value| *place(domain) = value));
+    }
+
+    /// A domain has a route or is an alias. Giving one of the two ends the other.
+    fn set_route(&mut self, us: FleetIdentity<'_>, old: Option<&Domain>, values: &DomainValues) {
+        let was_alias = old.is_some_and(|old| old.alias_of().is_some());
+        let (field, present) =
+            if was_alias { ("alias_of", &values.alias_of) } else { ("route", &values.route) };
+        match (own(&values.route), own(&values.alias_of)) {
+            (None, None) if present.is_none() => {}
+            (None, None) | (Some(_), Some(_)) => {
+                let error = ApiError::invalid("a domain needs either a route or alias_of");
+                self.faults.push(Fault::new(field, error));
+            }
+            // A route that has become a loop must not stand in the way of other changes.
+            (Some(text), None) if old.is_some_and(|old| old.route.to_string() == *text) => {}
+            (Some(text), None) => self.change("route", |domain| {
+                domain.route = parse::route(us, text)?;
+                Ok(())
+            }),
+            (None, Some(text)) => self.change("alias_of", |domain| {
+                let name = domain_name(text)?;
+                let target = us.fleet.domains().get(&name).ok_or_else(|| no_such_domain(&name))?;
+                if domain.customer.is_empty() {
+                    domain.customer.clone_from(&target.customer);
+                }
+                domain.route = Route::Alias(name);
+                Ok(())
+            }),
+        }
     }
 
     fn set_delivery(&mut self, values: &DomainValues) {

@@ -43,11 +43,16 @@ values! {
     #[arg(long)]
     customer: String,
     /// Customer's mail servers in order of preference, with `=` instead of `,` between servers of
-    /// equal preference; or `mx` if the fleet is the backup MX: the MX hosts preferred to it
+    /// equal preference; `mx` if the fleet is the backup MX: the MX hosts preferred to it; or
+    /// `mx:NAME[:PORT]`: the MX hosts of another name
     #[arg(long, value_name = "HOST:PORT,...")]
     route: String,
-    /// TLS to these servers: `opportunistic`, `require` (a valid certificate) or
-    /// `pinned:NAME[,NAME]` (a valid certificate for one of these names)
+    /// Instead of a route: another domain of the customer. Mail goes to the recipients with the
+    /// same local parts there, with the options of that domain
+    #[arg(long, value_name = "DOMAIN", conflicts_with = "route")]
+    alias_of: String,
+    /// TLS to the servers: `opportunistic`, `encrypt` (any certificate), `require` (a valid
+    /// certificate) or `pinned:NAME[,NAME]` (a valid certificate for one of these names)
     #[arg(long, value_name = "POLICY")]
     tls: String,
     /// Maximum number of connections from all hosts together to each of the domain's servers; 0
@@ -165,7 +170,8 @@ impl DomainValues {
         let uses_verp = state.return_paths().uses_verp(name);
         Self {
             customer: text(Some(customer)),
-            route: Own::given(route.to_string()),
+            route: Own::given(domain.alias_of().is_none().then(|| route.to_string())),
+            alias_of: text(domain.alias_of()),
             tls: Own::given(tls.to_string()),
             connections_max: Own::given(*connections_max),
             copies: text(copies.map(|rule| rule.as_str())),

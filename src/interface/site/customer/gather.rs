@@ -51,6 +51,8 @@ pub(super) struct Gathered {
 pub(super) struct Domain {
     pub(super) name: String,
     pub(super) route: String,
+    /// The domain that it is an alias of.
+    pub(super) alias_of: Option<String>,
     /// The fleet is its backup MX.
     pub(super) is_backup: bool,
     /// Waiting messages on all nodes that answered.
@@ -129,6 +131,7 @@ fn read_state(tables: &Tables, customer: &str, now_ms: u64) -> Gathered {
     let domain = |row: &&mxfleet_cluster::Domain| Domain {
         name: row.name.clone(),
         route: row.route.to_string(),
+        alias_of: row.alias_of().map(str::to_owned),
         is_backup: row.route == Route::Mx,
         ..Domain::default()
     };

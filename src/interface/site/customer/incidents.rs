@@ -131,7 +131,10 @@ pub(super) fn domains(gathered: &Gathered, id: &str) -> Markup {
         label for=(id) { "Domain" }
         select id=(id) name="domain" {
             option value="" { "all domains" }
-            @for domain in &gathered.domains { option { (domain.name) } }
+            // An alias has the options of its target.
+            @for domain in gathered.domains.iter().filter(|domain| domain.alias_of.is_none()) {
+                option { (domain.name) }
+            }
         }
     }
 }

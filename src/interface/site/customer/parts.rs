@@ -75,7 +75,9 @@ fn domain_row(login: &Login, domain: &Domain) -> Markup {
                 span { (waiting(domain)) }
             }
             p .facts {
-                @if domain.is_backup {
+                @if let Some(target) = &domain.alias_of {
+                    span { "delivered to the same recipients at " code { (target) } }
+                } @else if domain.is_backup {
                     span { "backup MX: delivered to your own MX hosts" }
                 } @else {
                     span { "delivered to " code { (domain.route) } }

@@ -104,6 +104,7 @@ fn gathered() -> Gathered {
     };
     let reply = |node: &str, answer| NodeAnswer { node: node.to_owned(), answer };
     let domain = Domain {
+        alias_of: None,
         name: "acme.test".to_owned(),
         route: HOSTILE.to_owned(),
         messages: 4,

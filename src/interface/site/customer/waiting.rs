@@ -121,7 +121,7 @@ pub(super) fn theirs(login: &Login, domain: String) -> Vec<String> {
         return vec![domain];
     }
     let all = login.tables.domains().of_customer(&login.customer.id);
-    all.map(|domain| domain.name.clone()).collect()
+    all.filter(|domain| domain.alias_of().is_none()).map(|domain| domain.name.clone()).collect()
 }
 
 /// Change one domain, or all if `domain` is empty.

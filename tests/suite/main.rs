@@ -36,6 +36,7 @@ mod delivery {
     mod bounces;
     mod classification;
     mod delivery_log;
+    mod encrypt;
     mod misbehaving_servers;
     mod mx_routes;
     mod original_client;
@@ -44,6 +45,7 @@ mod delivery {
     mod real_servers;
     mod return_paths;
     mod shared_servers;
+    mod wildcards;
 }
 
 mod fleet {
@@ -98,6 +100,7 @@ mod operations {
 }
 
 mod smtp {
+    mod addresses;
     mod authentication;
     mod callout;
     mod dialogs;

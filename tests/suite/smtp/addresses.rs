@@ -5,8 +5,9 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use serde_json::json;
 
+use crate::support::dns::{NameServer, Software};
 use crate::support::fleet::assert_fails;
-use crate::support::node::Node;
+use crate::support::node::{Node, Setup};
 use crate::support::postfix::Postfix;
 use crate::support::sink::{Action, Sink, SinkOptions, Step};
 use crate::support::smtp::Smtp;
@@ -111,7 +112,10 @@ fn a_mailbox_that_accepts_any_extension_needs_no_more_callouts() {
 #[test]
 fn mail_to_an_alias_is_delivered_to_its_target_and_keeps_the_original_address() {
     let (postfix, senders) = (Postfix::start("acme.test", &["jane"]), Sink::start());
-    let node = Node::start();
+    // Only a sender that passes SPF gets a bounce.
+    let spf = "@ TXT \"v=spf1 ip4:127.0.0.1 -all\"";
+    let names = NameServer::start(Software::Bind, &[("nut.test", spf)]);
+    let node = Node::with(&Setup { dns: Some(names.address()), ..Setup::default() });
     node.serve("acme.test", &postfix.address().to_string());
     node.admin(&["domain", "add", "other.test", "--alias-of", "acme.test"]);
     set_list(&node, "acme.test", "jane");

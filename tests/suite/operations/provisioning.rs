@@ -135,8 +135,15 @@ fn a_change_with_a_key_is_applied_once_and_the_id_of_a_proxy_is_ignored() {
 #[test]
 fn maintenance_needs_either_an_end_or_over() {
     let api = Api::start();
-    for mut body in [json!({}), json!({ "over": true, "ends_ms": 1 }), json!({ "starts_ms": 1 })] {
+    let with = |mut body: Value| {
         body["name"] = "acme.test".into();
-        assert_eq!(api.with("", "domain/maintenance", &body).0, 422, "{body}");
-    }
+        (
+            api.with("", "domain/maintenance", &body).0,
+            api.domain("acme.test")["maintenance"].is_null(),
+        )
+    };
+    let ends_ms = jiff::Timestamp::now().as_millisecond() + 3_600_000;
+    assert_eq!(with(json!({ "ends_ms": ends_ms })), (200, false));
+    assert_eq!(with(json!({})), (422, false));
+    assert_eq!(with(json!({ "over": true, "ends_ms": ends_ms })), (200, true));
 }

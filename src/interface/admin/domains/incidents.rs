@@ -63,13 +63,14 @@ pub(super) async fn set_maintenance(
     is_over: bool,
     options: &CallOptions,
 ) -> Answer<Changed> {
-    if is_over == ends_ms.is_some() || is_over && starts_ms.is_some() {
+    if !is_over && ends_ms.is_none() {
         return Err(ApiError::invalid(
             "set either `over`, or `ends_ms` and optionally `starts_ms`",
         ));
     }
     let starts_ms = starts_ms.unwrap_or_else(|| admin.now().ms());
-    let window = ends_ms.map(|ends_ms| MaintenanceWindow { starts_ms, ends_ms });
+    let window =
+        ends_ms.filter(|_| !is_over).map(|ends_ms| MaintenanceWindow { starts_ms, ends_ms });
     let change = WaitingChange::Maintenance(window);
     let command = IncidentCommand::SetWaiting { domains: vec![domain.to_owned()], change };
     let changed = admin.change(command, options).await?;

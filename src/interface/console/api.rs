@@ -117,15 +117,13 @@ pub(super) fn call(subject: &str, verb: Option<String>, body: &[u8]) -> Result<C
     };
     let path = verb.as_ref().map_or(subject.to_owned(), |verb| format!("{subject}/{verb}"));
     openapi::check(&path, fields.keys())?;
-    let wrong = openapi::field_of_wrong_type(&path, &fields).map(str::to_owned);
+    openapi::check_types(&path, &fields)?;
     fields.insert("call".to_owned(), openapi::of_all_hosts(subject).into());
     if let Some(verb) = verb {
         fields.insert("verb".to_owned(), verb.replace('-', "_").into());
     }
     let posted: Result<PostedCall, _> = serde_json::from_value(Value::Object(fields));
-    posted.map(|PostedCall(call)| call).map_err(|error| {
-        ApiError::invalid(wrong.map_or(error.to_string(), |field| format!("{field}: {error}")))
-    })
+    posted.map(|PostedCall(call)| call).map_err(|error| ApiError::invalid(error.to_string()))
 }
 
 #[cfg(test)]
@@ -147,7 +145,7 @@ mod tests {
         assert_eq!(call("name", verb("cert"), br#"{"list":null}"#), Ok(list));
         let text = br#"{"address":"a@acme.test","reason":"x","until_ms":"30d"}"#;
         let refused = call("blacklist", verb("allow"), text).unwrap_err().error;
-        assert!(refused.starts_with("until_ms: invalid type: string \"30d\""), "{refused}");
+        assert_eq!(refused, "until_ms: expected integer or null, not string");
         let typo = r#"{"id":"acme","nmae":"Acme"}"#;
         for (subject, body) in
             [("customer", "[]"), ("nothing", "{}"), ("customer", "{}"), ("customer", typo)]

@@ -121,30 +121,31 @@ pub(super) fn check<'a>(
     }
 }
 
-/// The first of these fields whose value has another type than the description.
-pub(super) fn field_of_wrong_type<'a>(
-    call: &str,
-    fields: &'a Map<String, Value>,
-) -> Option<&'a str> {
+/// Whether these fields have the types of the description.
+pub(super) fn check_types(call: &str, fields: &Map<String, Value>) -> Result<(), ApiError> {
     let operation = &DESCRIPTION["paths"][format!("/api/v1/{call}")]["post"];
     let known = &operation["requestBody"]["content"]["application/json"]["schema"]["properties"];
-    let is_wrong = |(name, value): &(&String, &Value)| {
+    for (name, value) in fields {
         let found = match value {
             Value::Null => "null",
             Value::Bool(_) => "boolean",
-            Value::Number(number) if number.is_u64() => "integer",
-            Value::Number(_) => "number",
+            Value::Number(number) if number.is_f64() => "number",
+            Value::Number(_) => "integer",
             Value::String(_) => "string",
             Value::Array(_) => "array",
             Value::Object(_) => "object",
         };
-        match &known[name.as_str()]["type"] {
-            Value::String(kind) => kind != found,
-            Value::Array(kinds) => !kinds.iter().any(|kind| kind == found),
-            _ => false,
+        let kinds: Vec<&str> = match &known[name.as_str()]["type"] {
+            Value::String(kind) => vec![kind],
+            Value::Array(kinds) => kinds.iter().filter_map(Value::as_str).collect(),
+            _ => continue,
+        };
+        if !kinds.iter().any(|kind| *kind == found || (*kind, found) == ("number", "integer")) {
+            let kinds = kinds.join(" or ");
+            return Err(ApiError::invalid(format!("{name}: expected {kinds}, not {found}")));
         }
-    };
-    fields.iter().find(is_wrong).map(|(name, _)| name.as_str())
+    }
+    Ok(())
 }
 
 /// Describe times as the API expects them. The command line accepts texts such as `30d`.
@@ -170,7 +171,7 @@ fn describe_alternatives(schema: &mut Value) {
             *alternative = json!({
                 "type": "object",
                 "description": description,
-                "properties": { &name: { "type": "null" } },
+                "properties": { &name: { "type": ["null", "object"], "maxProperties": 0 } },
                 "required": [name],
             });
         }

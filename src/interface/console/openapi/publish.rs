@@ -47,10 +47,13 @@ pub(super) fn published(mut description: Value) -> Value {
 fn complete(call: &str, operation: &mut Value) {
     operation["operationId"] = call.replace(['/', '-'], "_").into();
     operation["tags"] = json!([call.split('/').next()]);
-    operation["parameters"] = json!([
-        { "$ref": "#/components/parameters/IdempotencyKey" },
-        { "$ref": "#/components/parameters/ExpectedVersion" },
-    ]);
+    // Only changes of the replicated state have a request ID and a version.
+    if operation["responses"]["200"].to_string().contains("/Changed\"") {
+        operation["parameters"] = json!([
+            { "$ref": "#/components/parameters/IdempotencyKey" },
+            { "$ref": "#/components/parameters/ExpectedVersion" },
+        ]);
+    }
     let schema = &mut operation["requestBody"]["content"]["application/json"]["schema"];
     // `domain/set` has the same type, and needs only the name. The route of an alias is `null`.
     if call == "domain/add" {

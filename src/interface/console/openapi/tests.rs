@@ -62,7 +62,7 @@ fn fields_are_described_as_the_api_expects_them() {
     }
     let cert = body("name/cert");
     let list = cert["oneOf"].as_array().unwrap().iter().find(|one| {
-        one["required"] == json!(["list"]) && one["properties"]["list"]["type"] == "null"
+        one["required"] == json!(["list"]) && one["properties"]["list"]["type"][0] == "null"
     });
     assert!(list.is_some(), "{cert:#}");
 }

@@ -3,13 +3,17 @@
 //! Each table has a command enum of its own, in its `commands.rs`. The enums serialize to the
 //! binary format of the log and to JSON.
 
+pub(super) mod batch;
+
 use serde::{Deserialize, Serialize};
+
+pub use batch::Edit;
 
 use super::{
     BlacklistCommand, CertificateCommand, ClusterCommand, ConnectionReport, CustomerCommand,
-    DomainCommand, Edit, HostCommand, IncidentCommand, LinkCommand, LossCommand, MigrationCommand,
+    DomainCommand, HostCommand, IncidentCommand, LinkCommand, LossCommand, MigrationCommand,
     NameCommand, NoticeCommand, OperatorCommand, RecipientObservation, RecipientsCommand,
-    ReturnPathCommand, RowKey, SenderCommand, SettingCommand, TrafficCount, batch,
+    ReturnPathCommand, RowKey, SenderCommand, SettingCommand, TrafficCount,
 };
 use crate::state::senders::pattern;
 use crate::state::{Domain, HostId, settings};

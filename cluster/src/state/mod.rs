@@ -8,7 +8,7 @@
 
 mod audit;
 mod authserv;
-mod batch;
+
 mod blacklist;
 mod certificates;
 mod collections;
@@ -42,7 +42,6 @@ mod text;
 
 use crate::clocks::StateTime;
 pub use audit::AuditRecord;
-pub use batch::Edit;
 
 use blacklist::{Blacklist, DefaultPolicy, Policies};
 pub use blacklist::{
@@ -52,7 +51,7 @@ pub use blacklist::{
 pub use certificates::{Certificate, CertificateCommand, CertificatesView, NextCertificate};
 #[cfg(test)]
 pub(crate) use collections::mix;
-pub use command::{Command, Request};
+pub use command::{Command, Edit, Request};
 pub use connections::{
     CONNECTION_REPORTS_MAX, ConnectionReport, ConnectionShare, ConnectionsView, HostShare,
 };
@@ -217,7 +216,9 @@ impl State {
             Command::Traffic { counts } => names::count(self, counts),
             Command::Connections { host, reports } => connections::report(self, at, *host, reports),
             Command::Observations { observations } => recipients::record(self, observations),
-            Command::Batch(edits) => self.all_or_nothing(|state| batch::apply(state, at, edits)),
+            Command::Batch(edits) => {
+                self.all_or_nothing(|state| command::batch::apply(state, at, edits))
+            }
             Command::Tick => {
                 self.sweep();
                 Ok(0)

@@ -11,7 +11,7 @@ use super::address::Address;
 use super::authentication::Authentication;
 use super::generated::{Generated, GeneratedKind, OperatorMail};
 use super::insertion::{Inserter, Insertion};
-use super::recipient::Recipient;
+use super::recipient::{Notify, Recipient};
 
 /// The envelope of a message.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -200,22 +200,6 @@ pub enum Ret {
     Full,
     /// Return the headers only.
     Hdrs,
-}
-
-/// NOTIFY= of RFC 3461 section 4.1; all false is `NEVER`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct Notify {
-    /// Report successful delivery.
-    pub success: bool,
-    /// Report failed delivery.
-    pub failure: bool,
-    /// Report delayed delivery.
-    pub delay: bool,
-}
-
-impl Notify {
-    /// `NOTIFY=NEVER`.
-    pub const NEVER: Self = Self { success: false, failure: false, delay: false };
 }
 
 #[cfg(test)]

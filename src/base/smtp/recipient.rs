@@ -6,7 +6,7 @@ use std::fmt::Write as _;
 use mxfleet_cluster::recipient_key;
 use serde::{Deserialize, Serialize};
 
-use super::{Address, Notify, xtext};
+use super::{Address, xtext};
 
 /// A recipient with its parameters.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -95,6 +95,22 @@ fn as_orcpt(address: &str) -> String {
         }
         orcpt
     })
+}
+
+/// NOTIFY= of RFC 3461 section 4.1; all false is `NEVER`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Notify {
+    /// Report successful delivery.
+    pub success: bool,
+    /// Report failed delivery.
+    pub failure: bool,
+    /// Report delayed delivery.
+    pub delay: bool,
+}
+
+impl Notify {
+    /// `NOTIFY=NEVER`.
+    pub const NEVER: Self = Self { success: false, failure: false, delay: false };
 }
 
 #[cfg(test)]

@@ -13,6 +13,8 @@ pub const CALL_PATH: &str = "/api/v1/admin/call";
 pub const BODY_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// The header that carries [`CallOptions::request_id`] on the admin socket, in hexadecimal.
 pub const REQUEST_ID_HEADER: &str = "x-request-id";
+/// The header with which a client of the HTTP API names a change, so that it can repeat it safely.
+pub const IDEMPOTENCY_KEY: &str = "Idempotency-Key";
 /// The header that carries [`CallOptions::expected_version`].
 pub const EXPECTED_VERSION_HEADER: &str = "x-expected-version";
 /// The header that carries [`CallOptions::actor`].

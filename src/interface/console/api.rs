@@ -24,11 +24,9 @@ use tokio::time::timeout;
 use super::{Console, openapi, session};
 use crate::interface::admin::Answer;
 use crate::interface::admin::call::{Call, PostedCall};
-use crate::interface::admin::protocol::{ApiError, BODY_BYTES_MAX, ErrorKind};
+use crate::interface::admin::protocol::{ApiError, BODY_BYTES_MAX, ErrorKind, IDEMPOTENCY_KEY};
 use crate::interface::admin::server::{options, respond};
 
-/// The header with which a client names a change, so that it can repeat it safely.
-pub(super) const IDEMPOTENCY_KEY: &str = "Idempotency-Key";
 /// Size of a body, except from an admin, whose recipient lists may be long.
 const BYTES_MAX: usize = 1 << 20;
 /// How long it may take to arrive.

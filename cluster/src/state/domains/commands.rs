@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::{Domain, DomainChange, wildcard_parent};
-use crate::state::{CommandError, OutageRecipients, Outcome, RowKey, State};
+use crate::state::{CommandError, Outcome, RowKey, State};
 
 /// A change of domains.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -116,7 +116,7 @@ impl DomainCommand {
                 state.recipient_lists.remove(name);
                 state.answers.forget_domain(name);
                 state.known.forget_domain(name);
-                state.outage_rules.set(name, OutageRecipients::default());
+                state.outage_rules.set(name, Default::default());
                 state.return_paths.forget(name);
                 state.incidents.forget_domain(name);
                 Ok(1)

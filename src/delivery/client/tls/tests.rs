@@ -16,8 +16,8 @@ use tempfile::NamedTempFile;
 use tokio_rustls::TlsAcceptor;
 
 use crate::base::config::Limits;
-use crate::base::smtp::envelope::{Envelope, Notify};
 use crate::base::smtp::{Cause, Response};
+use crate::base::smtp::{Envelope, Notify};
 use crate::delivery::client::testing::{
     Acceptor, Server, acceptor, client_with, envelope, outgoing, self_signed, short,
 };

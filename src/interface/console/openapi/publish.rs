@@ -2,8 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::super::api::IDEMPOTENCY_KEY;
-use crate::interface::admin::protocol::EXPECTED_VERSION_HEADER;
+use crate::interface::admin::protocol::{EXPECTED_VERSION_HEADER, IDEMPOTENCY_KEY};
 
 /// Calls that need the command line on a host. A test compares this with the permissions.
 pub(super) const LOCAL_CALLS: [&str; 7] = [

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{
+use crate::state::{
     Command, CommandError, CustomerCommand, DomainCommand, IncidentCommand, Outcome,
     RecipientsCommand, ReturnPathCommand, SenderCommand, SettingCommand, State,
 };
@@ -60,7 +60,7 @@ pub(super) fn since(edits: &[Edit]) -> u16 {
 }
 
 /// The outcome is the number of commands.
-pub(super) fn apply(state: &mut State, at: u64, edits: &[Edit]) -> Outcome {
+pub(in crate::state) fn apply(state: &mut State, at: u64, edits: &[Edit]) -> Outcome {
     commands(edits).try_for_each(|command| state.change(at, &command).map(drop))?;
     Ok(edits.len() as u64)
 }

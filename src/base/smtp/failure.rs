@@ -15,6 +15,7 @@ use super::{Enhanced, Reply, Stage};
 /// What went wrong. The spool stores the numbers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
+#[schemars(rename = "FailureCause")]
 pub enum Cause {
     /// The server replied, and did not accept.
     Reply = 0,

@@ -180,7 +180,8 @@ fn send(client: &AdminClient, rows: &[Row], mode: Mode, status: &StatusLine) -> 
             Ok(Changed { warning: None, .. }) => {}
             Ok(Changed { warning: Some(warning), .. }) => eprintln!("warning: {}", clean(&warning)),
             Err(error) => bail!(
-                "{}\nAt least {done} of {} changes were made. Repeat the command to make the others",
+                "{}\nAt least {done} of {} changes were made. Repeat the command to make the \
+                 others",
                 error_text(&error),
                 rows.len()
             ),

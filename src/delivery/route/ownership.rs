@@ -31,7 +31,7 @@ pub fn ownership_record(domain: &Domain) -> String {
     format!("{}. IN TXT \"{}\"", proof_name(&domain.name), proof(domain))
 }
 
-/// The name whose TXT records prove control of a domain. Whoever controls a domain controls its
+/// The name whose TXT records prove control of a domain. The owner of a domain controls its
 /// subdomains, so a wildcard has the name of its parent.
 pub fn proof_name(domain: &str) -> String {
     format!("{PROOF_LABEL}.{}", wildcard_parent(domain).unwrap_or(domain))

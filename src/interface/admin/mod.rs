@@ -124,7 +124,8 @@ impl Admin {
         match self.cluster.catch_up(CATCH_UP_TIMEOUT).await {
             true => Ok(self.view()),
             false => Err(ApiError::unavailable(
-                "no quorum of the fleet can be reached, or this host is behind it; nothing was changed",
+                "no quorum of the fleet can be reached, or this host is behind it; nothing was \
+                 changed",
             )),
         }
     }

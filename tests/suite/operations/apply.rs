@@ -84,7 +84,8 @@ fn a_dry_run_prints_the_difference_and_changes_nothing() {
          [settings]\nqueue.lifetime = \"10d\"\n"
     );
     let expected = "~ setting queue.lifetime: 5d -> 10d\n\
-        ~ domain acme.test\n    tls: opportunistic -> require\n    recipients: add joe; remove bob\n\
+        ~ domain acme.test\n    tls: opportunistic -> require\n    \
+        recipients: add joe; remove bob\n\
         + domain Bücher.test\n    customer: acme\n    route: mail.acme.test:25\n\
         1 to add, 2 to change, 0 to remove\n";
     assert_eq!(outcome(&apply(&node, &text, &["--dry-run"])), (3, expected.to_owned()));

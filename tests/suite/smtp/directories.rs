@@ -95,7 +95,7 @@ fn a_part_of_an_openldap_directory_bounces_no_mail() {
 
 #[test]
 fn a_customer_pushes_the_addresses_of_active_directory() {
-    let long = "a-name-that-is-so-long-that-ldapsearch-folds-its-line-in-two";
+    let long = "a-name-of-such-a-length-that-ldapsearch-folds-its-line-in-two";
     let staff: String = (0..6).map(|n| format!("proxyAddresses: smtp:s{n}@acme.test\n")).collect();
     let directory = Directory::active_directory(&format!(
         "dn: cn=jane,cn=users,dc=ad,dc=test\nobjectClass: user\nmail: jane@acme.test\n\

@@ -1,4 +1,4 @@
-//! What operators must be told about alias domains. Pure.
+//! What operators must know about alias domains. Pure.
 
 use mxfleet_cluster::{Domain, State, some_of};
 

@@ -32,7 +32,9 @@ macro_rules! values {
             /// The values that differ from the other ones.
             #[must_use]
             pub fn unlike(&self, other: &Self) -> Self {
-                Self {$($field: self.$field.as_ref().filter(|_| self.$field != other.$field).cloned(),)*}
+                Self {$(
+                    $field: self.$field.as_ref().filter(|_| self.$field != other.$field).cloned(),
+                )*}
             }
         }
     };

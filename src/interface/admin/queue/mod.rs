@@ -119,6 +119,7 @@ pub struct Selection {
     /// Queue IDs
     #[arg(value_name = "ID")]
     #[serde(rename = "id", default, deserialize_with = "one_or_several")]
+    #[schemars(extend("type" = ["array", "string", "null"]))]
     pub ids: Vec<String>,
     /// All messages to this domain
     #[arg(long)]

@@ -37,7 +37,10 @@ impl RejectionLog {
     /// The first rejection of each kind.
     pub fn replies(&self) -> impl Iterator<Item = Canned> {
         let is_effect = |reply: &Canned| {
-            matches!(*reply, canned::NO_RECIPIENTS | canned::TOO_MANY_ERRORS) && self.has_recipients
+            matches!(
+                *reply,
+                canned::NO_RECIPIENTS | canned::RECIPIENTS_DEFERRED | canned::TOO_MANY_ERRORS
+            ) && self.has_recipients
         };
         self.replies.iter().filter(move |reply| !is_effect(reply)).copied()
     }
@@ -68,7 +71,7 @@ pub fn kind(reply: Canned) -> RejectionKind {
         | canned::TOO_MANY_RECIPIENTS => rejected("limit", "DATA"),
         canned::TIMED_OUT => error("timeout"),
         canned::TOO_MANY_ERRORS => error("too_many_errors"),
-        canned::NO_RECIPIENTS => error("no_recipients"),
+        canned::NO_RECIPIENTS | canned::RECIPIENTS_DEFERRED => error("no_recipients"),
         _ if reply.code() == 503 => error("sequence"),
         _ => error("syntax"),
     }

@@ -61,7 +61,11 @@ impl Outages {
     fn admit(&mut self, domain: &str, most: usize, is_failing: bool, now: Instant) -> Admission {
         if now.saturating_duration_since(self.swept) >= HOUR {
             self.swept = now;
-            self.domains.retain(|_, one| one.running.is_some() || one.accepted.is_used(HOUR, now));
+            self.domains.retain(|_, one| {
+                let has_failed =
+                    one.failed.is_some_and(|at| now.saturating_duration_since(at) < HOUR);
+                has_failed || one.running.is_some() || one.accepted.is_used(HOUR, now)
+            });
         }
         let is_down = is_failing || self.is_down(domain, now);
         let watched = self.domains.entry(domain.to_owned()).or_default();

@@ -116,7 +116,7 @@ impl DomainCommand {
                 state.recipient_lists.remove(name);
                 state.answers.forget_domain(name);
                 state.known.forget_domain(name);
-                state.outage_rules.set(name, Default::default());
+                state.outage_rules.forget_domain(name);
                 state.return_paths.forget(name);
                 state.incidents.forget_domain(name);
                 Ok(1)

@@ -71,6 +71,10 @@ impl OutageRules {
         before.map(|row| row.value).unwrap_or_default() != rule
     }
 
+    pub(crate) fn forget_domain(&mut self, domain: &str) {
+        self.0.remove(domain);
+    }
+
     pub(crate) fn rows(&self) -> impl Iterator<Item = (String, OutageRecipients)> {
         self.0.sorted().into_iter().map(|row| (row.key.to_string(), row.value))
     }
@@ -91,9 +95,10 @@ impl<'a> RecipientsView<'a> {
     /// Whether the server of an address accepted mail for it within `outage.known_lifetime`.
     pub fn is_known(self, address: &str, now_ms: u64) -> bool {
         let since_ms = known_since(self.state, now_ms);
+        let lifetime_ms = self.state.settings.ms(outage::KNOWN_LIFETIME);
         // The blacklist knows the last days before an upgrade.
         last_received(self.state, address).is_some_and(|at_ms| at_ms >= since_ms)
-            || self.state.blacklist.accepted_within(address, now_ms - since_ms, now_ms)
+            || self.state.blacklist.accepted_within(address, lifetime_ms, now_ms)
     }
 
     /// The local parts of a domain's known recipients, in order.

@@ -14,7 +14,8 @@ fn apply(state: &mut State, at_ms: u64, command: impl Into<Command>) {
 fn after_mail(protocol_version: u16) -> State {
     let mut state = State::default();
     let (name, address) = ("mx1".to_owned(), "192.0.2.1:4190".to_owned());
-    let host = NewHost { name, address, version: String::new(), key: [0; 32], protocol_version };
+    let host =
+        NewHost { name, address, version: "1.0.0".to_owned(), key: [0; 32], protocol_version };
     apply(&mut state, 0, ClusterCommand::Bootstrap { host, seed: 1 });
     apply(&mut state, 0, ClusterCommand::RaiseVersion { to: protocol_version });
     apply(&mut state, 0, customer("acme"));

@@ -109,7 +109,11 @@ impl Converter<'_> {
                     let code = "unknown_address_reject_code";
                     let value = if is_permanent(code) { "reject" } else { "defer" };
                     self.set(settings::sender::UNKNOWN_DOMAIN.setting, code, value);
-                    continue;
+                    if is_permanent(code) {
+                        continue;
+                    }
+                    "if the recipient is unknown, too, Postfix may answer 450; the fleet checks \
+                     the recipient first, and answers 550"
                 }
                 Step::RejectUnverified if !is_permanent("unverified_recipient_reject_code") => {
                     "Postfix answers 450 for recipients that a server rejects, the fleet 550"

@@ -60,7 +60,10 @@ fn assert_same(lab: &Lab, options: &[&str], mails: &[Mail], listed_max: usize) -
         let [theirs, ours] = ["postfix", "fleet"].map(|name| arrivals.get(&format!("{name} {at}")));
         let is_foreign = codes == [454, 550] && listed.0.contains("defer_unauth_destination");
         let mail = &mails[at];
-        if listed.has(&mail.to) || listed.has(&mail.from) {
+        let has_two_faults = codes == [450, 550]
+            && mail.from == "a@no.test"
+            && listed.0.contains("reject_unknown_sender_domain");
+        if has_two_faults || listed.has(&mail.to) || listed.has(&mail.from) {
             excused += 1;
         } else if !is_foreign && (codes[0] / 100, theirs) != (codes[1] / 100, ours) {
             writeln!(faults, "{mail:?}: {codes:?}, Postfix {theirs:?}, fleet {ours:?}").unwrap();

@@ -43,7 +43,8 @@ pub(in crate::cli) struct ApplyArgs {
     /// senders lack
     #[arg(long)]
     prune: bool,
-    /// Accept recipient lists that lose more than 10% of their entries
+    /// Accept recipient lists that lose more than 10% of their entries, and prune with a file that
+    /// has no domain
     #[arg(long)]
     force: bool,
     /// Do not ask for confirmation before something is removed
@@ -112,6 +113,12 @@ fn check<'a>(
     let folder = args.file.parent().unwrap_or(Path::new(""));
     let file::Read { mut rows, problems, has_senders } =
         file::read(&input::read(&args.file)?, folder);
+    ensure!(
+        !args.prune || args.force || !problems.is_empty() || rows.iter().any(is_domain),
+        "nothing was changed: {} has no domain, so --prune would remove all. If the command that \
+         wrote the file did not fail, add --force",
+        args.file.display()
+    );
     // A target may be in a later part than its alias.
     rows.sort_by_key(|placed| is_alias(&placed.row));
     let Begun { draft, is_current, .. } = call(client, DesiredCall::Begin)?;
@@ -205,6 +212,10 @@ fn parts<T>(mut all: &[T], row: impl Fn(&T) -> &Row) -> impl Iterator<Item = &[T
         (part, all) = all.split_at(fitting.count());
         (!part.is_empty()).then_some(part)
     })
+}
+
+fn is_domain(placed: &Placed) -> bool {
+    matches!(placed.row, Row::Domain { .. })
 }
 
 fn is_alias(row: &Row) -> bool {

@@ -105,6 +105,7 @@ fn nothing_is_deleted_without_prune() {
     let with_rules = format!("{ACME}{rules}");
     assert_eq!(changed(&node, &with_rules), 0);
     assert_fails(&apply(&node, ACME, &["--prune"]), "removes 1 customer and 1 domain");
+    assert_fails(&apply(&node, "", &["--prune", "--yes"]), "has no domain");
     node.admin(&["domain", "show", "old.test"]);
 
     assert_eq!(outcome(&apply(&node, ACME, &["--prune", "--yes"])).0, 0);

@@ -194,6 +194,6 @@ fn an_alias_moves_to_another_customer_only_together_with_its_target() {
     assert!(shown.contains("a.test") && shown.contains("z.test"), "{shown}");
     assert!(apply(&wanted, &[]).status.success());
     assert_eq!(node.admin(&["export"]), wanted);
-    assert!(apply("", &["--prune", "--yes"]).status.success());
+    assert!(apply("", &["--prune", "--yes", "--force"]).status.success());
     assert_eq!(node.json(&["domain", "list"]), json!([]));
 }

@@ -73,6 +73,8 @@ impl Converted {
         let list = match recipients {
             Some(list) => json!(list),
             None if target.is_some_and(|target| target.recipients.is_some()) => json!(["*"]),
+            // Its table could not be listed, so the operator may have uploaded a list.
+            None if *has_callouts => Value::Null,
             None => json!(false),
         };
         values.push(("recipients", list));

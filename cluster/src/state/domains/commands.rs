@@ -99,6 +99,7 @@ impl DomainCommand {
                 let changed = state.domains.set(at, name, change)?;
                 if is_moved {
                     state.domains.leave(name, before.clone(), state.request_ms);
+                    state.known.forget_domain(name);
                 }
                 let along =
                     DomainChange { customer: change.customer.clone(), ..DomainChange::default() };

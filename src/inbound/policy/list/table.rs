@@ -54,8 +54,10 @@ fn single(reader: &mut Reader<'_>, row: &str) {
     if is_key && is_rejection(value) && (key.contains('@') || !value.contains('@')) {
         return reader.leave_out(Omission::Rejected, row);
     }
-    if key.eq_ignore_ascii_case(reader.domain) && !value.is_empty() {
-        return reader.leave_out(Omission::NoAddress, row); // declares the domain in virtual(5)
+    if key.eq_ignore_ascii_case(reader.domain) && !value.is_empty()
+        || key.contains('.') && !key.contains('@') && value == "anything"
+    {
+        return reader.leave_out(Omission::NoAddress, row); // declares a domain in virtual(5)
     }
     let text = if is_ok(value) || key.starts_with('@') { key } else { unquoted(row) };
     let why = match super::read(reader.domain, text) {

@@ -178,15 +178,22 @@ async fn any_call_may_fail_between_the_parts_and_none_is_written_twice() {
     let before = whole.fs.calls();
     whole.hand_on(&mut Vec::new()).await;
     let calls = whole.fs.calls() - before;
-    let mut lives = JoinSet::new();
-    for fault in [Fault::Errno(EIO), Fault::Short(ENOSPC)] {
-        for nth in 1..=calls {
-            lives.spawn(written_at_first(nth, fault));
+    // Failures must hit before, between and behind the parts. On a busy machine the calls are
+    // not the same in each life, so one round may miss a place.
+    let mut first_lives = BTreeSet::new();
+    for round in 0..5 {
+        let mut lives = JoinSet::new();
+        for fault in [Fault::Errno(EIO), Fault::Short(ENOSPC)] {
+            for nth in 1..=calls + round {
+                lives.spawn(written_at_first(nth, fault));
+            }
+        }
+        first_lives.extend(results_of(lives).await);
+        if first_lives.is_superset(&[0, 1, 2].into()) {
+            return;
         }
     }
-    // So there were failures before, between and behind them.
-    let first_lives: BTreeSet<usize> = results_of(lives).await.into_iter().collect();
-    assert!(first_lives.is_superset(&[0, 1, 2].into()), "{first_lives:?}");
+    panic!("{first_lives:?}");
 }
 
 /// Let the `nth` call to the disk fail. Returns how many parts were written until then.

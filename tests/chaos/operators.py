@@ -83,8 +83,7 @@ class Operator(Worker):
     def move_domain(self):
         if name := self.pick(self.domains):
             owner, route = self.domains[name][0], self.route()
-            call = {"call": "domain_set", "name": name, "customer": None, "route": route,
-                    "tls": None, "connections_max": None}
+            call = {"call": "domain_set", "name": name, "route": route}
             if self.apply(call):
                 self.domains[name] = (owner, route)
 

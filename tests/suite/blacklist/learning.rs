@@ -234,12 +234,12 @@ fn a_domains_own_thresholds_apply_to_earlier_rejections_too() {
     let row = second.json(&["domain", "show", "acme.test"]);
     let own = ["blacklist", "blacklist_threshold", "blacklist_window", "blacklist_hold"];
     let own = own.map(|name| row[name].clone());
-    assert_eq!(own, ["on".into(), 4.into(), Value::Null, "1s".into()]);
+    assert_eq!(own, [true.into(), 4.into(), Value::Null, "1s".into()]);
     set(first, &["--blacklist-threshold", "0", "--blacklist-hold", "0s"]);
     let row = first.json(&["domain", "show", "acme.test"]);
     assert!(row["blacklist_threshold"].is_null() && row["blacklist_hold"].is_null(), "{row:#}");
     let refused = first.try_admin(&["domain", "set", "acme.test", "--blacklist-window", "1y"]);
-    assert!(String::from_utf8_lossy(&refused.stderr).contains("is a duration"), "{refused:?}");
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("is not a duration"), "{refused:?}");
 }
 
 /// Send messages that are rejected, without waiting for the count.

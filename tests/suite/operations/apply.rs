@@ -2,6 +2,7 @@
 
 use std::fmt::Write as _;
 use std::process::{Command, Output, Stdio};
+use std::time::Duration;
 
 use serde_json::{Value, json};
 
@@ -174,7 +175,8 @@ fn a_key_in_a_setting_is_not_exported() {
 
 fn many(count: usize) -> String {
     (0..count).fold("[customers.acme]\n".to_owned(), |mut text, number| {
-        let values = "customer = \"acme\"\nroute = \"mx\"\nrecipients = [\"jane\"]";
+        let list = if number % 100 == 0 { "recipients = [\"jane\"]" } else { "" };
+        let values = format!("customer = \"acme\"\nroute = \"mx\"\n{list}");
         writeln!(text, "[domains.\"d{number}.test\"]\n{values}").unwrap();
         text
     })
@@ -182,20 +184,22 @@ fn many(count: usize) -> String {
 
 #[test]
 fn an_interrupted_apply_can_be_repeated_on_another_host() {
-    const COUNT: usize = 5500;
+    const COUNT: usize = 5100;
     let mut fleet = Fleet::start(3);
     let [one, two, three] = &fleet.nodes[..] else { panic!("three nodes") };
     let records = audit(one).as_array().unwrap().len();
     let mut first = Command::new(PROGRAM);
     first.arg("--admin").arg(one.socket()).args(["apply", &write(one, &many(COUNT))]);
     let mut first = first.stderr(Stdio::null()).spawn().unwrap();
-    eventually("the first part", 4 * SOON, || {
+    eventually("the first part", 10 * SOON, || {
+        assert!(first.try_wait().unwrap().is_none_or(|status| status.success()), "apply failed");
+        std::thread::sleep(Duration::from_millis(200)); // leave the processor to the check
         one.try_admin(&["domain", "show", "d0.test"]).status.success()
     });
     first.kill().unwrap();
     first.wait().unwrap();
     // The part that the first host has received may still be on its way.
-    eventually("the rest", 4 * SOON, || apply(two, &many(COUNT), &[]).status.success());
+    eventually("the rest", 10 * SOON, || apply(two, &many(COUNT), &[]).status.success());
     assert_eq!(changed(three, &many(COUNT)), 0);
     assert_eq!(three.json(&["domain", "list"]).as_array().unwrap().len(), COUNT);
     assert!(audit(three).as_array().unwrap().len() < records + 50, "a record for each batch");

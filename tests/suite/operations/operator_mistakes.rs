@@ -95,7 +95,8 @@ fn unusable_domains_and_routes_are_rejected_with_a_reason() {
         let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
         assert_refused(&node, &[(&arguments, 1, words)]);
     }
-    let bad_names = ["*.test", "ex ample", "a-.test", "a..test", "127.0.0.1", "xn--zzzzzz99.test"];
+    let bad_names =
+        ["a.*.test", "ex ample", "a-.test", "a..test", "127.0.0.1", "xn--zzzzzz99.test"];
     for name in bad_names {
         let arguments = domain(name, "mail.acme.test:25");
         let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();

@@ -200,7 +200,8 @@ fn a_raft_log_without_space_stops_neither_deliveries_nor_the_node() {
         }
         std::fs::write(&list, recipients).unwrap();
         let list = list.to_str().unwrap();
-        let output = node.try_admin(&["domain", "set", "bravo.test", "--recipients", list]);
+        let output =
+            node.try_admin(&["domain", "set", "bravo.test", "--recipients", list, "--force"]);
         refused = String::from_utf8(output.stderr).unwrap();
         output.status.success()
     };

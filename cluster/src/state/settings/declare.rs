@@ -1,4 +1,4 @@
-//! The macro with which `catalog.rs` declares the settings.
+//! The macro with which the catalog declares the settings.
 
 macro_rules! settings {
     ($($(#[$doc:meta])* $module:ident {
@@ -12,7 +12,7 @@ macro_rules! settings {
         })*
     })*) => {
         $($(#[$doc])* pub mod $module {
-            use super::*;
+            use super::super::*;
             $(#[doc = $about]
             pub const $key: Key<$type> = Key::new(&Setting {
                 name: $name,
@@ -24,8 +24,7 @@ macro_rules! settings {
             });)*
         })*
 
-        /// Every setting, in order of name.
-        pub const SETTINGS: &[&Setting] = &[$($($module::$key.setting,)*)*];
+        pub(super) const ALL: &[&super::Setting] = &[$($($module::$key.setting,)*)*];
     };
 }
 pub(super) use settings;

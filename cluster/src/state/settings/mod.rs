@@ -1,4 +1,4 @@
-//! Fleet-wide settings: typed, with defaults and ranges. `catalog.rs` declares them.
+//! Fleet-wide settings: typed, with defaults and ranges. `catalog/` declares them.
 
 mod catalog;
 mod commands;

@@ -5,11 +5,11 @@ use super::*;
 
 #[test]
 fn every_default_is_valid_and_the_list_is_sorted() {
-    for setting in SETTINGS {
+    for setting in SETTINGS.iter() {
         setting.check(setting.default).unwrap();
         assert_eq!(find(setting.name).unwrap().name, setting.name);
     }
-    assert!(SETTINGS.is_sorted_by_key(|setting| setting.name));
+    assert!(SETTINGS.is_sorted_by(|one, next| one.name < next.name), "a name is used twice");
 }
 
 #[test]

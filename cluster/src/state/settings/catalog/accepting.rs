@@ -1,0 +1,166 @@
+//! Settings that decide which mail is accepted.
+
+super::settings! {
+    /// When recipients are blacklisted.
+    blacklist {
+        HOLD: Duration {
+            name: "blacklist.hold", default: "5d", kind: UP_TO_60_DAYS,
+            about: "how long a recipient stays on the blacklist",
+            caution: "too low: mail for nonexistent recipients reaches customers' servers again; \
+                      too high: a new mailbox receives no mail until then",
+        }
+        THRESHOLD: u64 {
+            name: "blacklist.threshold", default: "10",
+            kind: SettingKind::Count { min: 1, max: 10 },
+            about: "rejections within blacklist.window that put a recipient on the blacklist",
+            caution: "too low: a short failure of a customer's server blacklists valid recipients; \
+                      too high: dictionary attacks reach the customer's server",
+        }
+        UNFREEZE_AFTER: Duration {
+            name: "blacklist.unfreeze_after", default: "1h", kind: UP_TO_60_DAYS,
+            about: "when a frozen domain is unfrozen: after its server has rejected no valid \
+                    recipient for this long",
+            caution: "too low: a directory that is still broken blacklists valid recipients; too \
+                      high: after an outage, dictionary attacks reach the customer's server for \
+                      longer",
+        }
+        WINDOW: Duration {
+            name: "blacklist.window", default: "5d", kind: UP_TO_60_DAYS,
+            about: "how long a rejection counts towards blacklist.threshold",
+            caution: "too low: slow dictionary attacks are not detected; too high: a few \
+                      rejections over a long time blacklist a valid recipient",
+        }
+    }
+
+    /// Asking customers' servers whether a recipient exists.
+    callout {
+        NEGATIVE_LIFETIME: Duration {
+            name: "callout.negative_lifetime", default: "2h", kind: UP_TO_60_DAYS,
+            about: "how long the answer that a recipient does not exist is cached",
+            caution: "too low: dictionary attacks reach the customer's server as callouts; too \
+                      high: a new mailbox receives no mail until then",
+        }
+        POSITIVE_LIFETIME: Duration {
+            name: "callout.positive_lifetime", default: "1d", kind: UP_TO_60_DAYS,
+            about: "how long the answer that a recipient exists is cached",
+            caution: "too low: more callouts to customers' servers; too high: mail for removed \
+                      mailboxes is accepted and then bounces",
+        }
+    }
+
+    /// Filters that check mail before it is accepted.
+    filter {
+        AUTHENTICATION: AuthenticatedMail {
+            name: "filter.authentication", default: "all",
+            kind: SettingKind::Choice(AuthenticatedMail::WORDS),
+            about: "which mail is checked with SPF, DKIM and DMARC before it is accepted: `all`: \
+                    all mail, so that customers' servers can rely on Authentication-Results; \
+                    `needed`: only mail for which this relay uses the result",
+            caution: "`all`: each message needs several DNS lookups, so run a caching name server \
+                      on each host; `needed`: customers' servers cannot check SPF themselves",
+        }
+        AUTHSERV_ID: Option<&'static str> {
+            name: "filter.authserv_id", default: "", kind: SettingKind::DomainName,
+            about: "name of the fleet in Authentication-Results fields; when empty, the hostname \
+                    that its first host had",
+            caution: "customers' servers trust our results by this name, so set it early",
+        }
+        DNS_LISTS: Vec<DnsList> {
+            name: "filter.dns_lists", default: "",
+            kind: SettingKind::DnsLists { max: 40 },
+            about: "DNS blocklists and allowlists of clients, each as zone=answer*weight as in \
+                    Postfix; without `=answer` every answer counts, without `*weight` it counts 1",
+            caution: "blocklists also contain servers of legitimate senders; most refuse queries \
+                      through public name servers, so use your own (`[dns] servers`)",
+        }
+        DNS_THRESHOLD: u64 {
+            name: "filter.dns_threshold", default: "1",
+            kind: SettingKind::Count { min: 1, max: 100 },
+            about: "minimum total weight of matching filter.dns_lists entries at which a client's \
+                    mail is treated as spam",
+            caution: "too low: one wrong entry rejects legitimate mail; too high: the lists have \
+                      no effect",
+        }
+        MILTERS: Option<&'static str> {
+            name: "filter.milters", default: "",
+            kind: SettingKind::Sockets { max: 10 },
+            about: "milters that each host asks, such as 127.0.0.1:8891, inet:rspamd:11332 or \
+                    unix:/run/clamav/clamav-milter.ctl, in this order",
+            caution: "a milter can reject and change mail; it cannot add recipients outside of \
+                      customers' domains",
+        }
+        MODE: FilterMode {
+            name: "filter.mode", default: "reject",
+            kind: SettingKind::Choice(FilterMode::WORDS),
+            about: "what happens to mail that a filter regards as spam: `reject`, `tag` accepts it \
+                    with header fields that mark it, `off` does not filter",
+            caution: "`off` and `tag`: customers' servers receive spam from this relay, and may \
+                      reject or delay all its mail",
+        }
+        ON_FAILURE: FilterFailure {
+            name: "filter.on_failure", default: "accept",
+            kind: SettingKind::Choice(FilterFailure::WORDS),
+            about: "what happens to mail while a filter fails its health test: `accept` marks it, \
+                    `defer` lets the sender try again",
+            caution: "`accept`: spam and malware pass during a failure; `defer`: no mail is \
+                      accepted during a failure",
+        }
+        RSPAMD: Option<&'static str> {
+            name: "filter.rspamd", default: "", kind: SettingKind::LocalServer,
+            about: "URL of the Rspamd worker that each host asks, such as http://127.0.0.1:11333",
+            caution: "when empty, Rspamd is not used",
+        }
+        TIMEOUT: Duration {
+            name: "filter.timeout", default: "10s",
+            kind: SettingKind::Duration { min_ms: SECOND_MS, max_ms: 120 * SECOND_MS },
+            about: "how long a message waits for a filter",
+            caution: "too low: long messages are deferred; too high: clients may give up while \
+                      a filter does not answer",
+        }
+    }
+
+    /// Recipients while a customer's server is down.
+    outage {
+        KNOWN_LIFETIME: Duration {
+            name: "outage.known_lifetime", default: "90d",
+            kind: SettingKind::Duration { min_ms: SECOND_MS, max_ms: 400 * DAY_MS },
+            about: "how long the fleet remembers that a recipient received mail",
+            caution: "too low: `--outage-recipients known` defers mail for rarely used mailboxes; \
+                      too high: addresses of people are kept for longer",
+            since: 3,
+        }
+        UNKNOWN_PER_HOUR: u64 {
+            name: "outage.unknown_per_hour", default: "20",
+            kind: SettingKind::Count { min: 0, max: 10_000 },
+            about: "unknown recipients that each host accepts per hour for a domain with \
+                    `--outage-recipients known` whose server is down",
+            caution: "too low: mail for new mailboxes waits at its senders, and servers that work \
+                      are tested more often; too high: more bounces after an outage",
+            since: 3,
+        }
+    }
+
+    /// The recipients of customers' domains.
+    recipient {
+        DELIMITER: str {
+            name: "recipient.delimiter", default: "+", kind: SettingKind::Delimiters,
+            about: "characters that begin an address extension, as in jane+shop; empty for none",
+            caution: "one that is missing: recipient lists reject addresses with it; one that \
+                      customers' servers do not use: mail is accepted that they reject",
+            since: 3,
+        }
+    }
+
+    /// Checks of senders.
+    sender {
+        UNKNOWN_DOMAIN: UnknownDomain {
+            name: "sender.unknown_domain", default: "accept",
+            kind: SettingKind::Choice(UnknownDomain::WORDS),
+            about: "what happens to mail from a domain that has neither MX nor address records, \
+                    or a null MX: `accept`, `defer` with 450, or `reject` with 550",
+            caution: "`defer` and `reject`: mail from misconfigured devices is not accepted, and \
+                      no mail is while the name servers fail",
+            since: 3,
+        }
+    }
+}

@@ -1,0 +1,114 @@
+//! Settings of queues, deliveries and bounces.
+
+super::settings! {
+    /// Who receives bounces.
+    bounce {
+        BUDGET: Rate {
+            name: "bounce.budget", default: "100/1h",
+            kind: SettingKind::Rate { count_max: 1_000_000, period_max_ms: 7 * DAY_MS },
+            about: "bounces that a node sends to one domain that is not a customer's",
+            caution: "too low: senders are not notified of failures; too high: forged senders turn \
+                      this relay into a source of unwanted mail",
+        }
+        NON_CUSTOMER: NonCustomers {
+            name: "bounce.non_customer", default: "verified",
+            kind: SettingKind::Choice(NonCustomers::WORDS),
+            about: "who receives a bounce when a customer's server rejects mail from a domain that \
+                    is not a customer's: `suppress`: no one; `verified`: senders that pass SPF or \
+                    DKIM (headers only); `send`: everyone; senders at customers' domains must \
+                    always pass SPF or DKIM",
+            caution: "`suppress` deletes rejected mail without notifying its sender; `send` makes \
+                      this relay a source of backscatter, which gets it on blocklists",
+        }
+    }
+
+    /// Connections to customers' servers.
+    delivery {
+        ADDRESS_NOTICE: Duration {
+            name: "delivery.address_notice", default: "7d",
+            kind: SettingKind::Duration { min_ms: 0, max_ms: 60 * DAY_MS },
+            about: "how long the addresses of a new host are published on the page /help/delivery \
+                    before MX names can point to it",
+            caution: "too low: customers' servers that do not know the new addresses reject mail; \
+                      too high: a new host helps late; `0s` uses new hosts at once",
+        }
+        CONNECTIONS_MAX: u64 {
+            name: "delivery.connections_max", default: "20",
+            kind: SettingKind::Count { min: 1, max: 1000 },
+            about: "maximum number of connections from all hosts together to a customer's server, \
+                    unless a domain of the server has its own limit",
+            caution: "too low: a backlog takes longer to deliver; too high: small servers reject \
+                      our connections",
+        }
+        SMARTHOST: Option<Route> {
+            name: "delivery.smarthost", default: "", kind: SettingKind::Route,
+            about: "server that receives the mail that hosts write themselves, such as bounces, \
+                    unless it is for a customer's domain; port 465 uses implicit TLS",
+            caution: "when empty, hosts must reach port 25 of any server; a login belongs in the \
+                      section [smarthost] of each host's configuration",
+            since: 3,
+        }
+    }
+
+    /// How long and how often delivery is attempted.
+    queue {
+        LIFETIME: Duration {
+            name: "queue.lifetime", default: "5d", kind: UP_TO_60_DAYS,
+            about: "how long delivery of a message is attempted before it is bounced",
+            caution: "too low: an outage over a weekend loses mail; too high: senders are notified \
+                      late",
+        }
+        RETRY_MAX: Duration {
+            name: "queue.retry_max", default: "1h",
+            kind: SettingKind::Duration { min_ms: SECOND_MS, max_ms: DAY_MS },
+            about: "maximum time between two attempts for a message",
+            caution: "too low: useless attempts; too high: mail is late after a server recovers",
+        }
+        RETRY_MIN: Duration {
+            name: "queue.retry_min", default: "5m",
+            kind: SettingKind::Duration { min_ms: 100, max_ms: DAY_MS },
+            about: "time between the first and the second attempt; doubles up to queue.retry_max",
+            caution: "too low: greylisting servers reject every attempt; too high: greylisted mail \
+                      is late",
+        }
+        WARN_AFTER: Duration {
+            name: "queue.warn_after", default: "4h", kind: UP_TO_60_DAYS,
+            about: "how long a message is queued before its sender is notified of the delay",
+            caution: "too low: needless notifications; too high: senders learn of a delay only \
+                      when the message has failed",
+        }
+    }
+
+    /// VERP return paths.
+    return_path {
+        LIFETIME: Duration {
+            name: "return_path.lifetime", default: "10d", kind: UP_TO_60_DAYS,
+            about: "how long bounces to a VERP return path are accepted",
+            caution: "too low: bounces that a customer's server sends after days are lost; too \
+                      high: a leaked return path can be misused for longer",
+        }
+    }
+
+    /// The queues of the hosts.
+    spool {
+        COPIES: CopyRule {
+            name: "spool.copies", default: "prefer",
+            kind: SettingKind::Choice(CopyRule::WORDS),
+            about: "whether a message is copied to a second host before it is acknowledged, so \
+                    that it survives the loss of a host: `off`: no copy; `prefer`: accept the \
+                    message even if no other host can store a copy; `require`: defer the message \
+                    in that case",
+            caution: "`off`: the mail in the queue of a lost host is lost; `require`: no mail is \
+                      accepted while all other hosts are down; copies need twice the disk space; \
+                      domains can have their own rule",
+        }
+        ISOLATION_WAIT: Duration {
+            name: "spool.isolation_wait", default: "1h",
+            kind: SettingKind::Duration { min_ms: SECOND_MS, max_ms: 5 * DAY_MS },
+            about: "how long a host that is cut off from the fleet waits before it delivers \
+                    messages that have a copy on another host",
+            caution: "too low: recipients receive messages twice if other hosts deliver them, too; \
+                      too high: these messages wait when most hosts are down",
+        }
+    }
+}

@@ -1,0 +1,118 @@
+//! Settings of hosts, their MX names and their records.
+
+super::settings! {
+    /// The fleet itself.
+    cluster {
+        VOTERS_MAX: u64 {
+            name: "cluster.voters_max", default: "5",
+            kind: SettingKind::Count { min: 1, max: 7 },
+            about: "maximum number of voters; the other nodes are learners and replace lost voters",
+            caution: "too low: the loss of one node blocks changes; too high: changes are slower",
+        }
+    }
+
+    /// The hosts of the fleet.
+    host {
+        LOST_AFTER: Duration {
+            name: "host.lost_after", default: "30s",
+            // A host that is cut off needs some seconds to notice it.
+            kind: SettingKind::Duration { min_ms: 10 * SECOND_MS, max_ms: DAY_MS },
+            about: "how long a host must be unreachable from all other hosts before they deliver \
+                    their copies of its queued mail",
+            caution: "too low: mail moves whenever a host restarts; too high: mail waits longer \
+                      after the loss of a host",
+        }
+    }
+
+    /// MX names, their DNS records and certificates.
+    mx {
+        ACME_DIRECTORY: Option<&'static str> {
+            name: "mx.acme_directory", default: "", kind: SettingKind::Url,
+            about: "ACME directory (RFC 8555) that issues certificates for MX names with DNS-01 \
+                    challenges; setting it accepts the issuer's terms of service",
+            caution: "when set, a new MX name is published only after it has a certificate, even \
+                      if the issuer is down; when empty, add certificates with `mxfleet name cert \
+                      add`",
+        }
+        DNS_PRIMARY: Option<SocketAddr> {
+            name: "mx.dns_primary", default: "",
+            kind: SettingKind::Servers { max: 1 },
+            about: "name server that accepts dynamic updates (RFC 2136) of mx.zone, as \
+                    address:port",
+            caution: "when empty, publish the output of `mxfleet name zone` yourself",
+        }
+        DNS_SERVERS: Vec<SocketAddr> {
+            name: "mx.dns_servers", default: "",
+            kind: SettingKind::Servers { max: 16 },
+            about: "all authoritative name servers of mx.zone, as address:port,...; a change \
+                    counts as published when all of them return it",
+            caution: "if one is missing here, a name can count as moved while that server still \
+                      returns the old address",
+        }
+        NAMES_PER_CUSTOMER: u64 {
+            name: "mx.names_per_customer", default: "2",
+            kind: SettingKind::Count { min: 1, max: 8 },
+            about: "MX names that a new customer is assigned",
+            caution: "too low: the failure of one host stops a customer's mail; too high: long MX \
+                      record sets",
+        }
+        SURVEY_INTERVAL: Duration {
+            name: "mx.survey_interval", default: "1h",
+            kind: SettingKind::Duration { min_ms: SECOND_MS, max_ms: 7 * DAY_MS },
+            about: "how often customers' MX records are checked during a migration",
+            caution: "too low: load on name servers; too high: customers who have changed their \
+                      records still count as pending",
+        }
+        TLSA: Tlsa {
+            name: "mx.tlsa", default: "ignore",
+            kind: SettingKind::Choice(Tlsa::WORDS),
+            about: "TLSA records (RFC 7672) for MX names: `ignore` leaves them alone, `publish` \
+                    creates them from the fleet's certificates, `remove` deletes them",
+            caution: "`publish` requires a signed zone (DNSSEC); hosts must not use certificate \
+                      files with other keys, or senders will not deliver to them",
+        }
+        TRAFFIC_INTERVAL: Duration {
+            name: "mx.traffic_interval", default: "5m",
+            kind: SettingKind::Duration { min_ms: SECOND_MS, max_ms: DAY_MS },
+            about: "how often a node reports the traffic of each customer",
+            caution: "too low: needless log entries; too high: rebalancing uses old figures",
+        }
+        TTL: Duration {
+            name: "mx.ttl", default: "1h",
+            kind: SettingKind::Duration { min_ms: SECOND_MS, max_ms: 7 * DAY_MS },
+            about: "TTL of the address records of MX names",
+            caution: "too low: more load on name servers; too high: after the loss of a host, \
+                      senders try its address for longer",
+        }
+        TTL_DURING_MOVE: Duration {
+            name: "mx.ttl_during_move", default: "1m",
+            kind: SettingKind::Duration { min_ms: SECOND_MS, max_ms: DAY_MS },
+            about: "TTL of the address records shortly before and after an MX name moves to \
+                    another host",
+            caution: "too low: load on name servers during a move; too high: moves take longer",
+        }
+        UNUSED_AFTER: Duration {
+            name: "mx.unused_after", default: "3d", kind: UP_TO_60_DAYS,
+            about: "a customer counts as using a retiring MX name until no mail has arrived \
+                    through it for this long",
+            caution: "too low: a name is retired while it is in use; too high: names are retired \
+                      late",
+        }
+        ZONE: Option<&'static str> {
+            name: "mx.zone", default: "", kind: SettingKind::DomainName,
+            about: "DNS zone of the MX names",
+            caution: "required before you can add MX names; cannot be changed while there are any",
+        }
+    }
+
+    /// What happened to each message.
+    trace {
+        RETENTION: Duration {
+            name: "trace.retention", default: "30d",
+            kind: SettingKind::Duration { min_ms: DAY_MS, max_ms: 400 * DAY_MS },
+            about: "how long each host keeps the records that `mxfleet trace` searches",
+            caution: "too low: questions about older mail cannot be answered; too high: data about \
+                      people is kept longer than necessary",
+        }
+    }
+}

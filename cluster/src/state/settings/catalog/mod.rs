@@ -1,0 +1,38 @@
+//! Every fleet-wide setting, declared once: type, default, range, purpose and risks.
+//!
+//! To add one, declare it in the file of its subject, and read it with
+//! [`Settings::get`](super::Settings::get). A new one needs `since`, the cluster version of the
+//! next release.
+
+mod accepting;
+mod delivering;
+mod hosts;
+mod people;
+
+use std::net::SocketAddr;
+use std::sync::LazyLock;
+use std::time::Duration;
+
+pub use accepting::{blacklist, callout, filter, outage, recipient, sender};
+pub use delivering::{bounce, delivery, queue, return_path, spool};
+pub use hosts::{cluster, host, mx, trace};
+pub use people::{console, customer, incident, service, site};
+
+use super::declare::settings;
+use super::dns_lists::DnsList;
+use super::unknown_domain::UnknownDomain;
+use super::value::{
+    AuthenticatedMail, CopyRule, FilterFailure, FilterMode, NonCustomers, Rate, SettingKind, Tlsa,
+};
+use super::{Key, Setting};
+use crate::duration::{DAY_MS, SECOND_MS};
+use crate::state::Route;
+
+const UP_TO_60_DAYS: SettingKind = SettingKind::Duration { min_ms: SECOND_MS, max_ms: 60 * DAY_MS };
+
+/// Every setting, in order of name.
+pub static SETTINGS: LazyLock<Vec<&Setting>> = LazyLock::new(|| {
+    let mut all = [accepting::ALL, delivering::ALL, hosts::ALL, people::ALL].concat();
+    all.sort_by_key(|setting| setting.name);
+    all
+});

@@ -1,0 +1,92 @@
+//! Settings of the pages and letters for operators and customers.
+
+super::settings! {
+    /// The web console.
+    console {
+        URL: Option<&'static str> {
+            name: "console.url", default: "", kind: SettingKind::WebSite,
+            about: "address of the web console, such as https://support.relay.example",
+            caution: "when empty, login links of operators have no host name",
+        }
+    }
+
+    /// The customer page.
+    customer {
+        LINK_LIFETIME: Duration {
+            name: "customer.link_lifetime", default: "1d",
+            kind: SettingKind::Duration { min_ms: SECOND_MS, max_ms: 30 * DAY_MS },
+            about: "how long a login link to the customer page is valid",
+            caution: "too low: the link expires before the customer reads the mail; too high: a \
+                      leaked link is valid for longer",
+        }
+    }
+
+    /// Faults of customers' servers.
+    incident {
+        AFTER: Duration {
+            name: "incident.after", default: "1m",
+            kind: SettingKind::Duration { min_ms: SECOND_MS, max_ms: DAY_MS },
+            about: "how long a customer's server must fail before it counts as an incident; the \
+                    customer's contacts are notified after twice this time",
+            caution: "too low: every restart of a server is an incident; too high: customers learn \
+                      late that their mail is waiting",
+        }
+    }
+
+    /// The service and the people who run it.
+    service {
+        ADDRESS: Option<&'static str> {
+            name: "service.address", default: "",
+            kind: SettingKind::MailAddresses { max: 1 },
+            about: "sender of mail to customers, and the address that receives their replies",
+            caution: "when empty, this mail comes from postmaster@ at the hostname of the sending \
+                      host; set an address whose mail people read",
+        }
+        DOMAIN: Option<&'static str> {
+            name: "service.domain", default: "", kind: SettingKind::DomainName,
+            about: "domain whose mailboxes support@, trouble@, postmaster@, abuse@, noc@ and \
+                    security@ are forwarded to service.operators",
+            caution: "its MX records must point to this fleet, and it cannot be a customer's \
+                      domain; when empty, only mail to these mailboxes at the hosts' hostnames is \
+                      forwarded",
+        }
+        LETTERS: str {
+            name: "service.letters", default: "on", kind: SettingKind::Choice(&["on", "off"]),
+            about: "whether the fleet writes to customers' contacts; `off` is for a pilot",
+            caution: "`off`: customers get no login links and no letters about incidents, and \
+                      migrations wait; `on`: letters about incidents that still last are sent",
+            since: 3,
+        }
+        OPERATORS: str {
+            name: "service.operators", default: "",
+            kind: SettingKind::MailAddresses { max: 8 },
+            about: "addresses of the operators, separated by commas; they must not depend on this \
+                    fleet",
+            caution: "when empty, mail to postmaster@, support@ and similar addresses is answered \
+                      with 450; addresses that depend on this fleet receive nothing when it fails",
+        }
+        TEST_DOMAIN: Option<&'static str> {
+            name: "service.test_domain", default: "", kind: SettingKind::DomainName,
+            about: "domain of the sender of test messages to customers' servers; it needs the TXT \
+                    record `v=spf1 -all` and an MX record",
+            caution: "when empty, nobody can send test messages; use a domain that sends no other \
+                      mail, because its SPF record forbids it",
+        }
+    }
+
+    /// The status page.
+    site {
+        TITLE: str {
+            name: "site.title", default: "Mail relay",
+            kind: SettingKind::Line { bytes_max: 60 },
+            about: "name of the service on the status page and in mail to customers",
+            caution: "use the name that customers know",
+        }
+        URL: Option<&'static str> {
+            name: "site.url", default: "", kind: SettingKind::WebSite,
+            about: "public address of the status page, such as https://status.relay.example",
+            caution: "when empty, mail to customers contains no links, and login links cannot be \
+                      sent",
+        }
+    }
+}

@@ -15,8 +15,9 @@ use crate::state::{CommandError, Outcome};
 /// commands, or changes anything else that is stored or sent.
 ///
 /// 1: the first commands. 2: the incident `incompatible`. 3: what sites that come from Postfix
-/// need, such as alias domains, and batches of commands.
-pub const CLUSTER_VERSION: u16 = 3;
+/// need, such as alias domains, and batches of commands. 4: MX names that leave lost hosts,
+/// hosted MTA-STS, templates of letters, and history that outlives its host.
+pub const CLUSTER_VERSION: u16 = 4;
 
 impl Hosts {
     /// The cluster version; `None` before the first host, when any command is allowed.

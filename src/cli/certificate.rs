@@ -1,7 +1,7 @@
 //! `mxfleet name cert`.
 
 use super::Output;
-use super::output::{clean, or_dash};
+use super::output::{clean, or_dash, write_out};
 use crate::inbound::connection::{CertificatePair, Pem};
 use crate::interface::admin::call::Call;
 use crate::interface::admin::client::AdminClient;
@@ -56,9 +56,25 @@ pub(super) fn run(
                     ]
                 };
                 rows.iter().map(row).collect()
-            })
+            })?;
+            match output {
+                Output::Table => write_faults(
+                    &client.call::<Vec<NameRow>>(&Call::Name(NameCall::List { all: false }))?,
+                ),
+                Output::Json => Ok(()),
+            }
         }
     }
+}
+
+/// Below a table: why the ACME server has issued no certificates.
+pub(super) fn write_faults(names: &[NameRow]) -> anyhow::Result<()> {
+    for row in names {
+        if let Some(fault) = &row.certificate_fault {
+            write_out(&clean(&format!("\nno certificate for {}: {fault}", row.name)))?;
+        }
+    }
+    Ok(())
 }
 
 /// A certificate is used only for the fleet's MX names.

@@ -79,10 +79,8 @@ fn list(names: &Vec<NameRow>, output: Output) -> anyhow::Result<()> {
     for fault in faults.into_iter().take(FAULTS_SHOWN_MAX) {
         write_out(&clean(&format!("\nDNS is out of sync: {fault}")))?;
     }
+    certificate::write_faults(names)?;
     for row in names {
-        if let Some(fault) = &row.certificate_fault {
-            write_out(&clean(&format!("\nno certificate for {}: {fault}", row.name)))?;
-        }
         if let Some(waits_for) = &row.certificate_waits_for {
             let note = format!("\na new certificate for {} waits for {waits_for}", row.name);
             write_out(&clean(&note))?;

@@ -57,6 +57,7 @@ pub(super) struct Node {
     pub(super) tls: Arc<TlsIdentity>,
     pub(super) console_uses_https: bool,
     pub(super) dns: Dns,
+    pub(super) dns_command: mx::DnsCommand,
     pub(super) log: DeliveryLog,
     pub(super) trace: Trace,
     pub(super) limits: Arc<Limits>,
@@ -182,6 +183,7 @@ impl Node {
             router: router.clone(),
             client: client.clone(),
         });
+        let dns_command = mx::DnsCommand::new(config);
         let controllers = MxControllers::new(mx::Parts {
             cluster: cluster.clone(),
             mailer,
@@ -189,6 +191,7 @@ impl Node {
             serving: serving.clone(),
             node: node_id,
             tsig_key_file: config.tsig_key_file.clone(),
+            dns_command: dns_command.clone(),
             acme: Acme {
                 ca_file: config.acme_ca_file.clone(),
                 account_file: acme_account_file(config),
@@ -266,6 +269,7 @@ impl Node {
             tls,
             console_uses_https: config.console.as_ref().is_some_and(|console| console.https),
             dns,
+            dns_command,
             log,
             trace,
             limits,

@@ -12,14 +12,15 @@ use super::build::acme_account_file;
 use super::reload::certificate_files;
 use crate::delivery::client::read_password;
 
-/// The problems of all certificates and of the key for DNS updates. Files with secrets must not be
-/// readable by others.
+/// The problems of all certificates, and of the key and the program that change DNS. Files with
+/// secrets must not be readable by others.
 pub fn problems(config: &Config) -> Vec<String> {
     let certificates = certificate_files(config).into_iter();
     let faults = certificates.filter_map(|pair| TlsIdentity::read(&[pair]).err());
     let mut problems: Vec<String> =
         faults.map(|fault| format!("smtp.certificates: {fault}")).collect();
     problems.extend(key_problem(config));
+    problems.extend(mx::DnsCommand::problem(config));
     problems.extend(config.smarthost.as_ref().and_then(|login| {
         let fault = read_password(&login.password_file).err()?;
         Some(format!("smarthost.password_file: {}: {fault}", login.password_file.display()))

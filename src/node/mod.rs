@@ -122,6 +122,7 @@ fn warn_of_gaps(config: &Config, cluster: &Cluster) {
              at the next change"
         );
     }
+
     if cluster.view().settings().operators().next().is_none() {
         tracing::warn!(
             "service.operators is not set: mail to support@, trouble@, abuse@ and other role \
@@ -258,7 +259,7 @@ async fn wait_for_signal(
             _ = signals.interrupt.recv() => return Ok(()),
             _ = signals.hang_up.recv() => {
                 supervisor.reloading();
-                file.reload(renewal, &node.dns, &node.log);
+                file.reload(renewal, &node.dns, &node.dns_command, &node.log);
                 supervisor.ready("accepting mail");
             }
             _ = keep_alive.tick(), if supervisor.pulse().is_some() => supervisor.alive(),

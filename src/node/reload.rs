@@ -11,6 +11,7 @@ use crate::base::system::text_file;
 use crate::base::telemetry::delivery_log::{DeliveryLog, Target};
 use crate::base::telemetry::metrics::METRICS;
 use crate::inbound::connection::{CertificateFiles, TlsIdentity};
+use crate::service::mx::DnsCommand;
 
 /// The configuration file and its contents when it was last applied.
 pub(super) struct ConfigFile {
@@ -27,8 +28,14 @@ impl ConfigFile {
 
     /// Read and check the file, and apply what needs no restart. If anything is invalid, nothing
     /// changes.
-    pub(super) fn reload(&mut self, tls: &Renewal, dns: &Dns, log: &DeliveryLog) {
-        let applied = self.apply(tls, dns, log);
+    pub(super) fn reload(
+        &mut self,
+        tls: &Renewal,
+        dns: &Dns,
+        command: &DnsCommand,
+        log: &DeliveryLog,
+    ) {
+        let applied = self.apply(tls, dns, command, log);
         record(applied.is_ok());
         if let Err(problems) = applied {
             for problem in problems {
@@ -46,13 +53,20 @@ impl ConfigFile {
         old.into_iter().for_each(|path| log.replace(Target::File(path)));
     }
 
-    fn apply(&mut self, tls: &Renewal, dns: &Dns, log: &DeliveryLog) -> Result<(), Vec<String>> {
+    fn apply(
+        &mut self,
+        tls: &Renewal,
+        dns: &Dns,
+        command: &DnsCommand,
+        log: &DeliveryLog,
+    ) -> Result<(), Vec<String>> {
         let text = text_file::read(&self.path).map_err(|error| vec![error.to_string()])?;
         let config = config::check(&text)
             .map_err(|problems| problems.iter().map(ToString::to_string).collect::<Vec<_>>())?;
         tls.replace(certificate_files(&config)).map_err(|error| vec![error.to_string()])?;
         tracing::info!("certificates reloaded");
         dns.configure(&config.dns_servers);
+        command.configure(&config);
         // A problem with the log must not keep an expired certificate in use.
         if let Some(path) = &config.log.deliveries {
             log.replace(Target::File(path.clone()));

@@ -50,7 +50,7 @@ fn read(source: &Source<'_>) -> Option<Config> {
     metrics.only(&["listen"]);
     let cluster = cluster(&root.section("cluster"));
     let dns = root.section("dns");
-    dns.only(&["servers", "tsig_key_file", "acme_ca_file"]);
+    dns.only(&["servers", "tsig_key_file", "command", "acme_ca_file"]);
     let dns_servers = dns.texts("servers", name_server).unwrap_or_default();
     let delivery = delivery(&root.section("delivery"));
     let smarthost = smarthost(&root.section("smarthost"));
@@ -85,6 +85,7 @@ fn read(source: &Source<'_>) -> Option<Config> {
         metrics: metrics_listen,
         dns_servers,
         tsig_key_file: dns.text("tsig_key_file", path),
+        dns_command: dns_command(&dns),
         acme_ca_file: dns.text("acme_ca_file", path),
         delivery,
         smarthost,
@@ -174,6 +175,18 @@ fn console(section: &Section<'_>) -> Option<Console> {
     let https = section.flag("https");
     // Tokens must not cross a network in plain text.
     listen.map(|listen| Console { listen, https: https.unwrap_or(!listen.ip().is_loopback()) })
+}
+
+fn dns_command(section: &Section<'_>) -> Vec<String> {
+    let Some(words) = section.texts("command", |word| Ok(word.to_owned())) else {
+        return Vec::new();
+    };
+    let is_program =
+        |name: &String| name.starts_with('/') || !name.is_empty() && !name.contains('/');
+    if !words.first().is_some_and(is_program) {
+        section.problem("command", "must begin with the absolute path or the name of a program");
+    }
+    words
 }
 
 fn network(text: &str) -> Result<IpNet, String> {

@@ -218,6 +218,9 @@ limits! {
     dns_cache_bytes_max: usize = 32 * KIB * KIB, 64 * KIB..;
     /// Slow DNS lookups that go on for the cache when nothing waits for them. Each needs sockets.
     dns_background_lookups_max: usize = 256, 0..=1_000_000;
+    /// Time for one run of `dns.command`. Then all its processes are killed, and it is retried. No
+    /// other change of DNS is made meanwhile.
+    dns_command_timeout: Duration = 30 * SECOND, MILLISECOND..;
 
     // Authentication of senders.
     /// Time for SPF and DKIM of one message, and again for DMARC. Then the result is `temperror`.

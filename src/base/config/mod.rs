@@ -40,6 +40,8 @@ pub struct Config {
     pub dns_servers: Vec<SocketAddr>,
     /// The TSIG key that signs DNS updates, in the format of `tsig-keygen`.
     pub tsig_key_file: Option<PathBuf>,
+    /// The program that publishes DNS records, and its arguments; empty if there is none.
+    pub dns_command: Vec<String>,
     /// Root certificates for the ACME server; `None` means the system's.
     pub acme_ca_file: Option<PathBuf>,
     /// Delivering mail.

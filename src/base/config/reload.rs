@@ -6,7 +6,8 @@ use std::fmt;
 use toml_edit::{Document, Item, Value};
 
 /// Options that a reload applies; all others require a restart.
-const RELOADED: &[&str] = &["smtp.certificates", "dns.servers"];
+const RELOADED: &[&str] =
+    &["smtp.certificates", "dns.servers", "dns.command", "limits.dns_command_timeout"];
 
 /// An option whose value differs.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -28,6 +29,9 @@ impl Change {
 
 impl fmt::Display for Change {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.key == "dns.command" {
+            return f.write_str(&self.key); // its arguments may hold a secret
+        }
         let shown = |value: &Option<String>| value.clone().unwrap_or_else(|| "the default".into());
         write!(f, "{}: {} -> {}", self.key, shown(&self.old), shown(&self.new))
     }

@@ -246,7 +246,7 @@ declare! {
         "Entries in the record of ended messages that are damaged";
     dns_out_of_sync: gauge(),
         "1 if this node is the leader and DNS differs from the desired records";
-    dns_updates_total: counter(), "DNS updates sent";
+    dns_updates_total: counter(), "DNS updates sent, and runs of the DNS command";
     dns_drift_total: counter(), "DNS updates that reverted a change made by somebody else";
     drains_overdue: gauge(), "Hosts that are still draining after their deadline";
     mx_names_without_certificate: gauge(),

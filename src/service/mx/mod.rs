@@ -21,7 +21,8 @@ use tokio_util::sync::CancellationToken;
 pub use self::acme::Acme;
 use self::acme::CertificateIssuer;
 use self::certificates::CertificateLoader;
-use self::dns::DnsController;
+pub use self::dns::DnsCommand;
+use self::dns::{DnsAccess, DnsController};
 pub use self::migration::Surveyor;
 use self::migration::{MigrationNotifier, PolicyReader};
 use self::service::Service;
@@ -64,6 +65,8 @@ pub struct Parts {
     pub node: HostId,
     /// The key that signs DNS updates.
     pub tsig_key_file: Option<PathBuf>,
+    /// The program that publishes records instead.
+    pub dns_command: DnsCommand,
     /// How to get certificates from an ACME server.
     pub acme: Acme,
     /// Looks up customers' MX records.
@@ -87,11 +90,12 @@ impl MxControllers {
         service.update_service();
         let notifier = MigrationNotifier { cluster: cluster.clone(), mailer };
         let policies = PolicyReader { dns: dns.clone(), tls: parts.https, allowed: parts.allowed };
-        let controller = DnsController::new(cluster.clone(), parts.tsig_key_file);
+        let (key_file, command) = (parts.tsig_key_file, parts.dns_command);
+        let access = DnsAccess { cluster: cluster.clone(), key_file, command };
         Self {
             traffic: TrafficMeter::new(cluster.clone()),
-            issuer: CertificateIssuer::new(cluster.clone(), controller.clone(), parts.acme),
-            dns: controller,
+            issuer: CertificateIssuer::new(cluster.clone(), access.clone(), parts.acme),
+            dns: DnsController::new(access),
             service,
             notifier,
             certificates: CertificateLoader { cluster: cluster.clone(), tls: parts.tls, node },

@@ -38,6 +38,7 @@ fn every_commented_option_of_the_reference_configuration_exists() {
     // The files that it names are checked, too.
     let place = |name: &str| dir.path().join(name).display().to_string();
     let text = uncommented.replace("/etc/mxfleet/", &place(""));
+    let text = text.replace("/usr/share/mxfleet", concat!(env!("CARGO_MANIFEST_DIR"), "/ops"));
     assert!(text.contains(&place("tsig.key")) && text.contains(&place("mx1.pem")));
     std::fs::write(&file, text).unwrap();
     let check = || mxfleet(&["check-config", file.to_str().unwrap()]);

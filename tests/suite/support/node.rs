@@ -37,6 +37,8 @@ pub struct Setup {
     pub dns: Option<SocketAddr>,
     /// The TSIG key for DNS updates, as written by `tsig-keygen`.
     pub tsig_key: Option<String>,
+    /// The program that publishes DNS records, and its arguments.
+    pub dns_command: Vec<String>,
     /// The root certificate of the ACME server.
     pub acme_ca: Option<PathBuf>,
     /// The port of servers found through MX records.
@@ -178,6 +180,9 @@ impl Node {
         if let Some(key) = &setup.tsig_key {
             std::fs::write(self.tsig_key(), key).unwrap();
             writeln!(text, "tsig_key_file = \"{}\"", self.tsig_key().display()).unwrap();
+        }
+        if !setup.dns_command.is_empty() {
+            writeln!(text, "command = {:?}", setup.dns_command).unwrap();
         }
         if let Some(file) = &setup.acme_ca {
             writeln!(text, "acme_ca_file = \"{}\"", file.display()).unwrap();

@@ -5,6 +5,7 @@
 //! stay valid.
 
 mod account;
+mod challenge;
 mod order;
 
 use std::collections::HashMap;
@@ -21,9 +22,10 @@ use mxfleet_cluster::{
 use rcgen::{CertificateParams, DistinguishedName, KeyPair};
 use tokio::time::{Instant, sleep};
 
+use self::challenge::{Challenge, Progress};
 use self::order::{NewCertificate, due};
 use super::certificates::{CertificateError, seal};
-use super::dns::{self, DnsController};
+use super::dns::{DnsAccess, SyncError};
 use crate::base::system::clock::wall_ms;
 
 const CHECK_EVERY: Duration = Duration::from_secs(5);
@@ -31,6 +33,8 @@ const CHECK_EVERY: Duration = Duration::from_secs(5);
 const PAUSE: Duration = Duration::from_mins(15);
 /// The pause after the server's rate limit is exceeded.
 const LONG_PAUSE: Duration = Duration::from_hours(1);
+/// The longest pause for a wrong challenge that resolvers may have cached. Few cache for longer.
+const CACHED_MAX: Duration = Duration::from_hours(24);
 /// How long the server may take to validate a challenge, and to sign.
 const TIMEOUT: RetryPolicy = RetryPolicy::new().timeout(Duration::from_mins(5));
 /// For the audit log.
@@ -49,7 +53,7 @@ pub struct Acme {
 #[derive(Clone)]
 pub(super) struct CertificateIssuer {
     cluster: Cluster,
-    dns: DnsController,
+    dns: DnsAccess,
     acme: Acme,
 }
 
@@ -60,10 +64,11 @@ enum IssueError {
     Acme(#[from] instant_acme::Error),
     #[error("the ACME server does not offer DNS-01 for the name")]
     NoChallenge,
-    #[error("the ACME server rejected the challenge: {0}")]
-    Denied(String),
+    /// With the TTL of the challenge.
+    #[error("the ACME server rejected the challenge: the order is {0:?}")]
+    Denied(OrderStatus, Duration),
     #[error("cannot publish the challenge in DNS: {0}")]
-    Dns(#[from] dns::SyncError),
+    Dns(#[from] SyncError),
     #[error("invalid key: {0}")]
     Key(#[from] rcgen::Error),
     #[error("the account file {}: {source}", path.display())]
@@ -82,6 +87,16 @@ enum IssueError {
 }
 
 impl IssueError {
+    /// The time until the next order for the same names.
+    fn pause(&self) -> Duration {
+        match self {
+            // Until then, the server's resolver may answer with this challenge.
+            Self::Denied(_, ttl) => (*ttl).clamp(PAUSE, CACHED_MAX),
+            _ if self.is_any_of(&["rateLimited"]) => LONG_PAUSE,
+            _ => PAUSE,
+        }
+    }
+
     /// Whether it is one of these errors of RFC 8555 section 6.7.
     fn is_any_of(&self, kinds: &[&str]) -> bool {
         let Self::Acme(instant_acme::Error::Api(problem)) = self else { return false };
@@ -91,21 +106,20 @@ impl IssueError {
 }
 
 impl CertificateIssuer {
-    pub(super) fn new(cluster: Cluster, dns: DnsController, acme: Acme) -> Self {
+    pub(super) fn new(cluster: Cluster, dns: DnsAccess, acme: Acme) -> Self {
         Self { cluster, dns, acme }
     }
 
     /// Never ends.
     pub(super) async fn run(self) {
         let mut paused: HashMap<String, Instant> = HashMap::new();
-        let mut used = String::new();
+        let mut used = None;
         loop {
             sleep(CHECK_EVERY).await;
             let state = self.cluster.view();
             let directory = state.settings().get(settings::mx::ACME_DIRECTORY);
             let Some(directory) = directory.filter(|_| self.cluster.is_leader()) else { continue };
-            let primary = state.settings().get(settings::mx::DNS_PRIMARY);
-            let uses = format!("{directory} {primary:?}");
+            let uses = Some((directory.to_owned(), self.dns.target(&state)));
             if uses != used {
                 (paused, used) = (HashMap::new(), uses); // the new settings may work
             }
@@ -117,14 +131,28 @@ impl CertificateIssuer {
             match self.issue(&state, directory, &order).await {
                 Ok(()) => tracing::info!(name, "issued a certificate"),
                 Err(error) => {
-                    tracing::warn!(name, "cannot issue a certificate: {error}");
-                    let is_limited = error.is_any_of(&["rateLimited"]);
-                    let pause = if is_limited { LONG_PAUSE } else { PAUSE };
-                    for name in order.names {
-                        self.record_error(&name, &error).await;
-                        paused.insert(name, Instant::now() + pause);
-                    }
+                    self.report(directory, &order, &error).await;
+                    let until = Instant::now() + error.pause();
+                    paused.extend(order.names.into_iter().map(|name| (name, until)));
                 }
+            }
+        }
+    }
+
+    /// Whether this node should still get this certificate from this server.
+    fn is_wanted(&self, directory: &str, new: &NewCertificate) -> bool {
+        let state = self.cluster.view();
+        self.cluster.is_leader()
+            && state.settings().get(settings::mx::ACME_DIRECTORY) == Some(directory)
+            && due(&state, wall_ms()).any(|name| new.names.iter().any(|own| own == name))
+    }
+
+    /// Log an error, and record it for all names, unless the certificate is no longer wanted.
+    async fn report(&self, directory: &str, new: &NewCertificate, error: &IssueError) {
+        tracing::warn!(name = new.names.first(), "cannot issue a certificate: {error}");
+        if self.is_wanted(directory, new) {
+            for name in &new.names {
+                self.record_error(name, error).await;
             }
         }
     }
@@ -159,12 +187,10 @@ impl CertificateIssuer {
             }
             ordered => ordered?,
         };
-        let mut owners = Vec::new();
-        let proven = self.prove(&mut order, &mut owners).await;
-        for owner in owners {
-            if let Err(error) = self.dns.publish_text(owner.clone(), None).await {
-                tracing::warn!(owner, "cannot remove the challenge from DNS: {error}");
-            }
+        let mut challenges = Vec::new();
+        let proven = self.prove(directory, new, &mut order, &mut challenges).await;
+        for challenge in challenges {
+            challenge.delete().await;
         }
         proven?;
         let mut key = self.key(state, new)?;
@@ -198,26 +224,58 @@ impl CertificateIssuer {
         Ok(account.new_order(&NewOrder::new(&identifiers)).await?)
     }
 
-    /// Complete the challenges. `owners` gets the records that were published for that.
-    async fn prove(&self, order: &mut Order, owners: &mut Vec<String>) -> Result<(), IssueError> {
+    /// Complete the challenges. `challenges` gets the records that were published for that.
+    async fn prove(
+        &self,
+        directory: &str,
+        new: &NewCertificate,
+        order: &mut Order,
+        challenges: &mut Vec<Challenge>,
+    ) -> Result<(), IssueError> {
         let mut authorizations = order.authorizations();
         while let Some(authorization) = authorizations.next().await {
             let mut authorization = authorization?;
             if authorization.status == AuthorizationStatus::Valid {
                 continue;
             }
-            let owner = format!("_acme-challenge.{}", authorization.identifier());
-            owners.push(owner.clone());
+            let name = authorization.identifier().to_string();
             let challenge = authorization.challenge(ChallengeType::Dns01);
             let mut challenge = challenge.ok_or(IssueError::NoChallenge)?;
             let text = challenge.key_authorization().dns_value();
-            self.dns.publish_text(owner, Some(text)).await?;
+            let mut record = Challenge::new(self.dns.clone(), &name, text);
+            let published = self.publish(directory, new, &mut record).await;
+            challenges.push(record);
+            published?;
             challenge.set_ready().await?;
         }
         match order.poll_ready(&TIMEOUT).await? {
             OrderStatus::Ready | OrderStatus::Valid => Ok(()),
-            other => Err(IssueError::Denied(format!("the order is {other:?}"))),
+            other => {
+                let ttl = challenges.iter().map(|record| record.ttl).max();
+                Err(IssueError::Denied(other, ttl.unwrap_or_default()))
+            }
         }
+    }
+
+    /// Wait until all servers have a challenge, and report meanwhile why they do not.
+    async fn publish(
+        &self,
+        directory: &str,
+        new: &NewCertificate,
+        record: &mut Challenge,
+    ) -> Result<(), IssueError> {
+        let mut reported = String::new();
+        while let Progress::Waiting(error) = record.publish().await? {
+            let Some(error) = error.map(IssueError::Dns) else { continue };
+            if !self.is_wanted(directory, new) {
+                return Err(error);
+            }
+            if error.to_string() != reported {
+                reported = error.to_string();
+                self.report(directory, new, &error).await;
+            }
+        }
+        Ok(())
     }
 
     /// The current key of the names, or a new one.

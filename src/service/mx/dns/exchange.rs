@@ -50,6 +50,11 @@ pub(in crate::service::mx) enum ExchangeError {
 }
 
 impl ExchangeError {
+    /// Whether it may end without an operator.
+    pub(super) fn is_temporary(&self) -> bool {
+        matches!(self, Self::Unreachable(..) | Self::Late(_) | Self::Changed(_))
+    }
+
     /// Whether updates of other names may succeed.
     pub(super) fn may_concern_one_name(&self) -> bool {
         matches!(self, Self::Refused { .. } | Self::Changed(_) | Self::Unusable(..))

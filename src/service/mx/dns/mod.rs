@@ -1,96 +1,72 @@
 //! Reconciles DNS with the replicated state: the leader publishes the MX names, and records in the
 //! state what it then observes at every authoritative server.
 //!
-//! One reconciliation reads the records at the primary, sends an update (RFC 2136) if they differ
-//! from the desired ones, and reads them from every server. A name has moved when all servers
-//! agree. Errors are recorded in the state, so that an operator sees them on any node.
+//! A name has moved when all servers have its new records. Their TTL may differ from the desired
+//! one, because providers have limits; the state gets the longest. Errors are recorded in the state
+//! too, so that an operator sees them on any node.
 
+mod command;
+mod error;
 mod exchange;
 mod key;
 mod keys;
+mod observed;
 mod ownership;
 mod primary;
+mod publisher;
+mod schedule;
 mod sets;
 mod update;
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::path::Path;
 use std::time::Duration;
 
-use hickory_proto::rr::RecordType;
-use mxfleet_cluster::{Cluster, Command, HostId, MxName, NameCommand, State, settings};
+use mxfleet_cluster::{Command, MxName, NameCommand, State};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-use self::exchange::{ExchangeError, read_sets};
+pub use self::command::DnsCommand;
+pub(super) use self::error::SyncError;
+use self::error::SyncErrors;
 use self::key::KeyError;
+use self::observed::Observed;
 use self::ownership::Ownership;
-use self::primary::{Primary, Updated};
-use self::sets::{Data, Set, SetName, Sets, desired, differences};
+pub(super) use self::publisher::{DnsAccess, Publisher};
+use self::publisher::{Synced, Target, Way};
+use self::sets::{Sets, desired};
 use crate::base::system::clock::wall_ms;
 use crate::base::telemetry::metrics::METRICS;
 
 /// How often the controller checks whether there is something to do.
 const CHECK_EVERY: Duration = Duration::from_millis(500);
-/// How often it retries while DNS is out of sync.
-const RETRY_EVERY: Duration = Duration::from_secs(2);
+/// How often the servers are read while DNS is out of sync.
+pub(super) const RETRY_EVERY: Duration = Duration::from_secs(2);
 /// How often it checks for changes by others while DNS is in sync.
 const DRIFT_EVERY: Duration = Duration::from_mins(1);
-/// Time to live of a temporary text record, in seconds.
-const TEXT_TTL_S: u32 = 1;
-/// How long all servers have to publish a temporary text record.
-const TEXT_TIMEOUT: Duration = Duration::from_mins(5);
 /// For the audit log.
 const ACTOR: &str = "dns";
 
 /// Keeps DNS in sync while this node leads.
 #[derive(Clone)]
 pub(super) struct DnsController {
-    cluster: Cluster,
-    key_file: Option<PathBuf>,
+    access: DnsAccess,
+}
+
+/// What the controller knows since this node became the leader.
+struct Memory {
+    publisher: Publisher,
+    last: Option<Last>,
 }
 
 /// The last reconciliation.
 struct Last {
     desired: Sets,
+    target: Target,
+    /// When these two changed.
+    since: Instant,
     in_sync: bool,
     next: Instant,
-}
-
-/// Why DNS is out of sync.
-#[derive(Debug, thiserror::Error)]
-pub(super) enum SyncError {
-    #[error(transparent)]
-    Key(#[from] KeyError),
-    #[error(transparent)]
-    Exchange(#[from] ExchangeError),
-    #[error("mx.dns_primary is not set")]
-    NoPrimary,
-    #[error("{server} is out of sync: {difference}")]
-    OutOfSync { server: SocketAddr, difference: String },
-}
-
-/// The errors of a reconciliation.
-#[derive(Debug, Default)]
-struct SyncErrors {
-    /// An error that affects all names. The names' own errors are left out then.
-    all: Option<SyncError>,
-    /// The first error of each name.
-    names: BTreeMap<String, SyncError>,
-}
-
-impl SyncErrors {
-    fn is_empty(&self) -> bool {
-        self.all.is_none() && self.names.is_empty()
-    }
-
-    fn add(&mut self, name: &str, error: impl Into<SyncError>) {
-        if self.all.is_none() {
-            self.names.entry(name.to_owned()).or_insert_with(|| error.into());
-        }
-    }
 }
 
 /// Whether this file contains a usable key.
@@ -99,179 +75,108 @@ pub(super) fn check_key(file: &Path) -> Result<(), KeyError> {
 }
 
 impl DnsController {
-    /// Updates are signed with the key in `key_file`.
-    pub(super) fn new(cluster: Cluster, key_file: Option<PathBuf>) -> Self {
-        Self { cluster, key_file }
+    pub(super) fn new(access: DnsAccess) -> Self {
+        Self { access }
     }
 
     /// Run until `stop`.
     pub(super) async fn run(self, stop: CancellationToken) {
-        let mut last = None;
-        loop {
-            tokio::select! {
-                () = self.check(&mut last) => {}
-                () = stop.cancelled() => return,
+        let work = async {
+            let mut memory = None;
+            loop {
+                self.check(&mut memory).await;
+                sleep(CHECK_EVERY).await;
             }
-            tokio::select! {
-                () = sleep(CHECK_EVERY) => {}
-                () = stop.cancelled() => return,
-            }
-        }
+        };
+        stop.run_until_cancelled(work).await;
     }
 
     /// Reconcile if this node leads and the desired records are new or a retry is due.
-    async fn check(&self, last: &mut Option<Last>) {
-        if !self.cluster.is_leader() {
-            *last = None;
+    async fn check(&self, memory: &mut Option<Memory>) {
+        if !self.access.cluster.is_leader() {
+            *memory = None;
             METRICS.dns_out_of_sync.set(0);
             return;
         }
-        let (state, now_ms) = (self.cluster.view(), wall_ms());
-        let servers = servers(&state);
-        if !servers.is_empty() && self.announce_ttls(&state, now_ms).await {
+        let (state, now_ms) = (self.access.cluster.view(), wall_ms());
+        let target = self.access.target(&state);
+        let is_manual = target.servers.is_empty() && target.way == Way::ByHand;
+        let desired_ttl = |row: &MxName| Some(row.desired_record(now_ms, state.names().ttl())?.1);
+        if let Some(longer) =
+            longer_ttls(&state, desired_ttl).filter(|_| !target.servers.is_empty())
+        {
+            self.propose(longer).await;
             return; // the next check uses a state that includes them
         }
         let desired = desired(&state, now_ms);
-        if servers.is_empty() || desired.is_empty() {
-            *last = None;
-            METRICS.dns_out_of_sync.set(0);
+        if is_manual || desired.is_empty() {
+            *memory = None;
             self.record_errors(&state, &SyncErrors::default()).await;
             return;
         }
-        let is_new = last.as_ref().is_none_or(|last| last.desired != desired);
-        if !is_new && last.as_ref().is_some_and(|last| Instant::now() < last.next) {
+        let Memory { publisher, last } = memory.get_or_insert_with(|| Memory {
+            publisher: Publisher::new(self.access.clone()),
+            last: None,
+        });
+        let same = last.as_ref().filter(|last| last.desired == desired && last.target == target);
+        if same.is_some_and(|last| Instant::now() < last.next) {
             return;
         }
-        let was_in_sync = !is_new && last.as_ref().is_some_and(|last| last.in_sync);
-        let errors = self.reconcile(&state, &servers, &desired, now_ms, was_in_sync).await;
-        let in_sync = errors.is_empty();
-        let pause = if in_sync { DRIFT_EVERY } else { RETRY_EVERY };
-        METRICS.dns_out_of_sync.set(i64::from(!in_sync));
-        self.record_errors(&state, &errors).await;
-        *last = Some(Last { desired, in_sync, next: Instant::now() + pause });
+        let since = same.map_or_else(Instant::now, |last| last.since);
+        let (watched, ownership) = (keys::watched(&state, now_ms), Ownership::of(&state));
+        let synced = publisher.sync(&state, &desired, &watched, &ownership).await;
+        let in_sync = synced.errors.is_empty();
+        if synced.is_changed && same.is_some_and(|last| last.in_sync) {
+            METRICS.dns_drift_total.inc();
+            tracing::warn!("DNS was changed by others; restoring it");
+        }
+        let is_recorded = self.record(&state, &desired, &synced, now_ms).await;
+        self.record_errors(&state, &synced.errors).await;
+        // Another TTL may be the old one still, or the provider's choice.
+        let may_change = since.elapsed() < DRIFT_EVERY
+            && desired.iter().any(|(name, set)| synced.observed.differs(name, set));
+        let pause = if in_sync && is_recorded && !may_change { DRIFT_EVERY } else { RETRY_EVERY };
+        *last = Some(Last { desired, target, since, in_sync, next: Instant::now() + pause });
     }
 
-    async fn reconcile(
-        &self,
-        state: &Arc<State>,
-        servers: &[SocketAddr],
-        desired: &Sets,
-        now_ms: u64,
-        was_in_sync: bool,
-    ) -> SyncErrors {
-        let zone = state.settings().get(settings::mx::ZONE).unwrap_or_default();
-        let primary = state.settings().get(settings::mx::DNS_PRIMARY);
-        let (ownership, mut errors) = (Ownership::of(state), SyncErrors::default());
-        if let Some(primary) = primary {
-            match self.update(zone, primary, desired, &ownership).await {
-                Ok(updated) => {
-                    if updated.is_changed && updated.errors.is_empty() && was_in_sync {
-                        METRICS.dns_drift_total.inc();
-                        tracing::warn!(%primary, "DNS was changed by others; restored it");
-                    }
-                    updated.errors.into_iter().for_each(|(name, error)| errors.add(&name, error));
-                }
-                Err(error) => errors.all = Some(error),
-            }
+    /// Record what the servers have. Returns whether that succeeded.
+    async fn record(&self, state: &State, desired: &Sets, synced: &Synced, now_ms: u64) -> bool {
+        let observed = &synced.observed;
+        let (before, after) = (longest_ttls(&synced.before), longest_ttls(observed));
+        // First, because the waits that begin below depend on them.
+        let seen = |row: &MxName| before.get(&*row.name).max(after.get(&*row.name)).copied();
+        if let Some(longer) = longer_ttls(state, seen)
+            && !self.propose(longer).await
+        {
+            return false;
         }
-        let mut confirmed = desired.clone();
-        let watched = keys::watched(state, now_ms);
-        let mut observed = Vec::new();
-        for server in servers {
-            match read_sets(*server, desired.keys().chain(&watched)).await {
-                Ok(mut found) => {
-                    ownership.ignore_foreign(desired, &mut found.sets);
-                    confirmed.retain(|set, _| found.sets.contains_key(set));
-                    for (set, difference) in differences(desired, &found.sets) {
-                        confirmed.remove(&set);
-                        let server = *server;
-                        errors.add(set.mx_name(), SyncError::OutOfSync { server, difference });
-                    }
-                    for (set, error) in found.errors {
-                        errors.add(set.mx_name(), error);
-                    }
-                    observed.push(found.sets);
-                }
-                Err(error) => {
-                    confirmed.clear();
-                    errors.all.get_or_insert(error.into());
-                }
-            }
-        }
-        self.record_observed(state, &confirmed, desired, now_ms).await;
-        if observed.len() == servers.len() {
-            for change in keys::changes(state, &observed, now_ms) {
-                self.propose(Command::Certificate(change)).await;
-            }
-        }
-        errors
-    }
-
-    /// Publish this text at `owner`, below the service's zone, or remove it, and wait until every
-    /// server has done so.
-    pub(super) async fn publish_text(
-        &self,
-        owner: String,
-        text: Option<String>,
-    ) -> Result<(), SyncError> {
-        let state = self.cluster.view();
-        let zone = state.settings().get(settings::mx::ZONE).unwrap_or_default();
-        let primary = state.settings().get(settings::mx::DNS_PRIMARY);
-        let data = text.into_iter().map(Data::Text).collect();
-        let name = SetName { name: owner, kind: RecordType::TXT };
-        let desired = Sets::from([(name, Set { ttl_s: TEXT_TTL_S, data })]);
-        let primary = primary.ok_or(SyncError::NoPrimary)?;
-        let updated = self.update(zone, primary, &desired, &Ownership::default()).await?;
-        if let Some(error) = updated.errors.into_values().next() {
-            return Err(error.into());
-        }
-        let until = Instant::now() + TEXT_TIMEOUT;
-        loop {
-            match first_difference(&servers(&state), &desired).await {
-                Some(_) if Instant::now() < until => sleep(RETRY_EVERY).await,
-                Some(error) => return Err(error),
-                None => return Ok(()),
-            }
-        }
-    }
-
-    async fn update(
-        &self,
-        zone: &str,
-        server: SocketAddr,
-        desired: &Sets,
-        ownership: &Ownership,
-    ) -> Result<Updated, SyncError> {
-        let key = self.key_file.as_deref().map(key::read).transpose()?;
-        Ok(Primary { server, zone, key: key.as_ref(), ownership }.update(desired).await?)
-    }
-
-    /// Record the names that all servers have as desired, if the state does not have that yet.
-    async fn record_observed(&self, state: &State, confirmed: &Sets, desired: &Sets, now_ms: u64) {
-        let is_confirmed = |name: &str| {
-            let sets = desired.keys().filter(|set| set.name == name);
-            sets.clone().count() > 0 && sets.clone().all(|set| confirmed.contains_key(set))
-        };
+        let mut commands = Vec::new();
         for row in state.names().iter() {
-            let desired = row.desired_record(now_ms, state.names().ttl());
-            let is_new = is_new(row, desired, now_ms) || state.hosts().readdressed(row).is_some();
-            if is_new && is_confirmed(&row.name) {
-                let (host, ttl_s) = desired.unzip();
-                let name = row.name.clone();
-                let addresses = host.and_then(|host| state.hosts().get(host));
-                let addresses = addresses.map(|row| row.addresses.clone()).unwrap_or_default();
-                let ttl_s = ttl_s.unwrap_or_default();
-                let observed = NameCommand::Observed { name, host, ttl_s, addresses };
-                self.propose(Command::Name(observed)).await;
+            let mut sets = desired.iter().filter(|(set, _)| set.name == row.name).peekable();
+            if sets.peek().is_some() && sets.all(|(name, set)| observed.confirms(name, set)) {
+                let ttl_s = after.get(&*row.name).copied().unwrap_or_default();
+                commands.extend(observation(state, row, ttl_s, now_ms).map(Command::Name));
             }
         }
+        if observed.is_complete {
+            let sets: Vec<Sets> = observed.answers.iter().map(|(_, sets)| sets.clone()).collect();
+            commands
+                .extend(keys::changes(state, &sets, now_ms).into_iter().map(Command::Certificate));
+        }
+        let mut is_recorded = true;
+        for command in commands {
+            is_recorded &= self.propose(command).await;
+        }
+        is_recorded
     }
 
     /// Log and record why DNS is out of sync, if that has changed.
     async fn record_errors(&self, state: &State, errors: &SyncErrors) {
-        let all = errors.all.as_ref().map(ToString::to_string);
+        METRICS.dns_out_of_sync.set(i64::from(!errors.is_empty()));
         let names = errors.names.iter().map(|(name, error)| (name.clone(), error.to_string()));
-        let names: BTreeMap<String, String> = names.collect();
+        let (names, of_zone): (BTreeMap<String, String>, _) =
+            names.partition(|(name, _)| state.names().get(name).is_some());
+        let all = errors.all.as_ref().map(ToString::to_string).or(of_zone.into_values().next());
         if !state.names().has_dns_faults(all.as_deref(), &names) {
             for error in all.iter().chain(names.values()) {
                 tracing::warn!("DNS is out of sync: {error}");
@@ -284,60 +189,49 @@ impl DnsController {
         }
     }
 
-    /// Record longer times to live before they are published: resolvers may cache them even if not
-    /// all servers are ever observed to have them. Whether there were any.
-    async fn announce_ttls(&self, state: &State, now_ms: u64) -> bool {
-        let longer = |row: &MxName| {
-            let (_, ttl_s) = row.desired_record(now_ms, state.names().ttl())?;
-            (ttl_s > row.ttl_max_s()).then(|| (row.name.clone(), ttl_s))
-        };
-        let ttls: Vec<_> = state.names().iter().filter_map(longer).collect();
-        let has_longer = !ttls.is_empty();
-        if has_longer {
-            self.propose(Command::Name(NameCommand::AnnounceTtls { ttls })).await;
-        }
-        has_longer
-    }
-
-    /// A command that fails is proposed again by the next reconciliation.
-    async fn propose(&self, command: Command) {
-        match self.cluster.change(ACTOR, wall_ms(), command).await {
-            Ok(Ok(_)) => {}
+    /// Returns whether it was applied. Otherwise the next reconciliation proposes it again.
+    async fn propose(&self, command: Command) -> bool {
+        match self.access.cluster.change(ACTOR, wall_ms(), command).await {
+            Ok(Ok(_)) => return true,
             Ok(Err(refusal)) => tracing::debug!(%refusal, "the observed records are outdated"),
             Err(error) => tracing::debug!(%error, "cannot record the state of DNS"),
         }
+        false
     }
 }
 
-/// The first difference at any server.
-async fn first_difference(servers: &[SocketAddr], desired: &Sets) -> Option<SyncError> {
-    for server in servers {
-        match read_sets(*server, desired.keys()).await {
-            Ok(found) => {
-                if let Some((_, difference)) = differences(desired, &found.sets).pop() {
-                    return Some(SyncError::OutOfSync { server: *server, difference });
-                }
-                if let Some(error) = found.errors.into_values().next() {
-                    return Some(error.into());
-                }
-            }
-            Err(error) => return Some(error.into()),
-        }
-    }
-    None
+/// The command that records TTLs that are longer than the known ones. Resolvers may cache them even
+/// if not all servers are ever observed to have them.
+fn longer_ttls(state: &State, ttl_of: impl Fn(&MxName) -> Option<u32>) -> Option<Command> {
+    let longer = |row: &MxName| {
+        ttl_of(row).filter(|ttl_s| *ttl_s > row.ttl_max_s()).map(|ttl_s| (row.name.clone(), ttl_s))
+    };
+    let ttls: Vec<_> = state.names().iter().filter_map(longer).collect();
+    (!ttls.is_empty()).then_some(Command::Name(NameCommand::AnnounceTtls { ttls }))
 }
 
-/// The servers that are checked.
-fn servers(state: &State) -> Vec<SocketAddr> {
-    let settings = state.settings();
-    let listed = settings.get(settings::mx::DNS_SERVERS);
-    if !listed.is_empty() {
-        return listed;
+/// The longest TTL of each MX name in any set of any server, in seconds.
+fn longest_ttls(observed: &Observed) -> BTreeMap<&str, u32> {
+    let mut longest = BTreeMap::new();
+    for (name, set) in observed.sets() {
+        let ttl_s = longest.entry(name.mx_name()).or_default();
+        *ttl_s = set.ttl_s.max(*ttl_s);
     }
-    settings.get(settings::mx::DNS_PRIMARY).into_iter().collect()
+    longest
 }
 
-/// Whether the state does not have yet that the desired host and time to live are in DNS.
-fn is_new(row: &MxName, desired: Option<(HostId, u32)>, now_ms: u64) -> bool {
-    row.is_moving(now_ms) || desired.is_some_and(|(_, ttl_s)| !row.has_ttl(ttl_s))
+/// The command for a name that all servers have as desired, unless the state has that already.
+fn observation(state: &State, row: &MxName, seen_ttl_s: u32, now_ms: u64) -> Option<NameCommand> {
+    let (host, ttl_s) = row.desired_record(now_ms, state.names().ttl()).unzip();
+    // A longer one that was sent may not have arrived yet.
+    let ttl_s = ttl_s.map(|ttl_s| ttl_s.max(seen_ttl_s));
+    let is_new = row.is_moving(now_ms)
+        || ttl_s.is_some_and(|ttl_s| !row.has_ttl(ttl_s))
+        || state.hosts().readdressed(row).is_some();
+    is_new.then(|| {
+        let addresses = host.and_then(|host| state.hosts().get(host));
+        let addresses = addresses.map(|row| row.addresses.clone()).unwrap_or_default();
+        let (name, ttl_s) = (row.name.clone(), ttl_s.unwrap_or_default());
+        NameCommand::Observed { name, host, ttl_s, addresses }
+    })
 }

@@ -1,5 +1,5 @@
 //! Which records in DNS the fleet may change. A new name can have records of others, for example of
-//! a web site or a name server. Pure.
+//! a web site or a name server, and so can any name with TXT records. Pure.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -7,7 +7,11 @@ use std::net::IpAddr;
 use hickory_proto::rr::RecordType;
 use mxfleet_cluster::{NameStage, State};
 
+use super::observed::Observed;
 use super::sets::{Data, Set, SetName, Sets};
+
+/// The beginning of the fleet's only lasting TXT record (RFC 8461 section 3.1).
+const POLICY_TEXT: &str = "v=STSv1";
 
 /// What distinguishes the fleet's records from foreign ones.
 #[derive(Debug, Default)]
@@ -16,6 +20,8 @@ pub(super) struct Ownership {
     new: BTreeSet<String>,
     /// Addresses of the fleet's hosts.
     addresses: BTreeSet<IpAddr>,
+    /// The beginning of the texts that are ours.
+    text: String,
 }
 
 impl Ownership {
@@ -31,7 +37,28 @@ impl Ownership {
                 .iter()
                 .flat_map(|host| host.addresses.iter().copied())
                 .collect(),
+            text: POLICY_TEXT.to_owned(),
         }
+    }
+
+    /// Only this text is ours: other ACME clients may use the same name.
+    pub(super) fn of_text(text: &str) -> Self {
+        Self { text: text.to_owned(), ..Self::default() }
+    }
+
+    /// The desired sets with the texts of others that any server has. Those keep their TTL.
+    pub(super) fn with_foreign_texts(&self, desired: &Sets, observed: &Observed) -> Sets {
+        let mut sets = desired.clone();
+        for (name, found) in observed.sets() {
+            let Some(set) = sets.get_mut(name) else { continue };
+            for data in &found.data {
+                if matches!(data, Data::Text(text) if !text.starts_with(&self.text)) {
+                    set.data.insert(data.clone());
+                    set.ttl_s = found.ttl_s;
+                }
+            }
+        }
+        sets
     }
 
     /// The foreign records in these sets of a name.
@@ -57,6 +84,9 @@ impl Ownership {
     }
 
     fn is_foreign(&self, name: &SetName, is: &Set) -> bool {
+        if name.kind == RecordType::TXT {
+            return is.data.iter().any(|data| !matches!(data, Data::Text(_))); // such as an alias
+        }
         let is_ours =
             |data: &Data| matches!(data, Data::Address(ip) if self.addresses.contains(ip));
         let is_address = [RecordType::A, RecordType::AAAA].contains(&name.kind);
@@ -78,6 +108,7 @@ mod tests {
         let ownership = Ownership {
             new: BTreeSet::from(["mx-a.relay.test".to_owned()]),
             addresses: BTreeSet::from(["192.0.2.1".parse().unwrap()]),
+            ..Ownership::default()
         };
         for (name, addresses, expected) in [
             ("mx-a.relay.test", &["192.0.2.9"][..], Some("192.0.2.9")),

@@ -16,15 +16,6 @@ use crate::base::telemetry::metrics::METRICS;
 /// Names in one update: a message has at most 64 KiB.
 const NAMES_MAX: usize = 60;
 
-/// The result of an update.
-#[derive(Debug, Default)]
-pub(super) struct Updated {
-    /// Whether its records differed from the desired ones.
-    pub(super) is_changed: bool,
-    /// By MX name.
-    pub(super) errors: BTreeMap<String, ExchangeError>,
-}
-
 /// The server that takes updates.
 pub(super) struct Primary<'a> {
     pub(super) server: SocketAddr,
@@ -34,8 +25,11 @@ pub(super) struct Primary<'a> {
 }
 
 impl Primary<'_> {
-    /// Make its records the desired ones.
-    pub(super) async fn update(&self, desired: &Sets) -> Result<Updated, ExchangeError> {
+    /// Make its records the desired ones. Returns the errors of single MX names.
+    pub(super) async fn update(
+        &self,
+        desired: &Sets,
+    ) -> Result<BTreeMap<String, ExchangeError>, ExchangeError> {
         let mut found = read_sets(self.server, desired.keys()).await?;
         self.ownership.ignore_foreign(desired, &mut found.sets);
         let unread: BTreeSet<&str> = found.errors.keys().map(SetName::mx_name).collect();
@@ -83,7 +77,7 @@ impl Primary<'_> {
         for (set, error) in found.errors {
             errors.entry(set.mx_name().to_owned()).or_insert(error);
         }
-        Ok(Updated { is_changed: !sets.is_empty(), errors })
+        Ok(errors)
     }
 
     /// Add a new name that seems to have foreign records. The server accepts that if they only come

@@ -33,13 +33,20 @@ pub(super) struct Set {
     pub(super) data: BTreeSet<Data>,
 }
 
+impl Set {
+    /// Whether both have the same records, with the same TTL.
+    pub(super) fn is_same_as(&self, other: &Self) -> bool {
+        self.data == other.data && (self.data.is_empty() || self.ttl_s == other.ttl_s)
+    }
+}
+
 /// The data of a record.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Data {
     Address(IpAddr),
     /// TLSA: usage, selector, matching type and data. The fleet publishes [`Data::key`].
     Tlsa(u8, u8, u8, Vec<u8>),
-    /// TXT with this one string.
+    /// TXT: its strings, joined.
     Text(String),
     /// CNAME.
     Alias(String),
@@ -49,6 +56,8 @@ pub(super) enum Data {
 
 pub(super) type Sets = BTreeMap<SetName, Set>;
 
+/// One string of a TXT record (RFC 1035 section 3.3).
+const STRING_BYTES_MAX: usize = 255;
 /// Types of the records of an MX name.
 const KINDS: [RecordType; 2] = [RecordType::A, RecordType::AAAA];
 
@@ -69,10 +78,8 @@ impl Data {
                 (*matching).into(),
                 cert_data.clone(),
             ),
-            RData::TXT(text) => {
-                let text = text.txt_data.concat();
-                Self::Text(String::from_utf8_lossy(&text).into_owned())
-            }
+            RData::TXT(text) => String::from_utf8(text.txt_data.concat())
+                .map_or_else(|_| Self::Other(text.to_string()), Self::Text),
             RData::CNAME(CNAME(name)) => Self::Alias(name.to_ascii()),
             other => Self::Other(other.to_string()),
         }
@@ -89,7 +96,10 @@ impl Data {
                 (*matching).into(),
                 data.clone(),
             ))),
-            Self::Text(text) => Some(RData::TXT(TXT::new(vec![text.clone()]))),
+            Self::Text(text) => {
+                let strings = text.as_bytes().chunks(STRING_BYTES_MAX);
+                Some(RData::TXT(TXT::from_bytes(strings.collect())))
+            }
             Self::Alias(name) => Name::from_ascii(name).ok().map(|name| RData::CNAME(CNAME(name))),
             Self::Other(_) => None,
         }
@@ -145,18 +155,20 @@ pub(super) fn differences(desired: &Sets, observed: &Sets) -> Vec<(SetName, Stri
     let mut differences = Vec::new();
     for (name, expected) in desired {
         let Some(found) = observed.get(name) else { continue };
-        let same_ttl = expected.data.is_empty() || expected.ttl_s == found.ttl_s;
-        if expected.data == found.data && same_ttl {
-            continue;
+        if !expected.is_same_as(found) {
+            differences.push((name.clone(), describe(name, expected, found)));
         }
-        let (expected, found) = (listed(expected), listed(found));
-        let words = format!("{} {} is {found}, expected {expected}", name.name, name.kind);
-        differences.push((name.clone(), words));
     }
     differences
 }
 
-fn listed(set: &Set) -> String {
+/// A difference in words.
+pub(super) fn describe(name: &SetName, expected: &Set, found: &Set) -> String {
+    format!("{} {} is {}, expected {}", name.name, name.kind, listed(found), listed(expected))
+}
+
+/// A set in words.
+pub(super) fn listed(set: &Set) -> String {
     if set.data.is_empty() {
         return "nothing".to_owned();
     }
@@ -181,6 +193,7 @@ mod tests {
             Data::key([7; 32]),
             Data::Tlsa(2, 0, 1, vec![9; 32]), // published by others
             Data::Text("token".to_owned()),
+            Data::Text("long".repeat(100)),
             Data::Alias("other.relay.test.".to_owned()),
         ] {
             assert_eq!(Data::of(&data.to_rdata().unwrap()), data);

@@ -1,0 +1,111 @@
+//! Reads record sets from the authoritative servers.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+
+use futures_util::future::join_all;
+
+use super::error::{Difference, SyncErrors};
+use super::exchange::{ExchangeError, Found, read_sets};
+use super::ownership::Ownership;
+use super::sets::{Set, SetName, Sets, describe};
+
+/// A label that no zone has.
+const PROBE: &str = "mxfleet-probe";
+/// The longest name that has room for that label (RFC 1035 section 2.3.4).
+const PROBED_BYTES_MAX: usize = 252 - PROBE.len();
+
+/// What the servers have.
+#[derive(Debug, Default)]
+pub(super) struct Observed {
+    /// The servers that answered, with the sets that could be read.
+    pub(super) answers: Vec<(SocketAddr, Sets)>,
+    /// Whether all servers answered.
+    pub(super) is_complete: bool,
+}
+
+impl Observed {
+    /// Read the `desired` and `watched` sets from all servers at once.
+    pub(super) async fn read(
+        servers: &[SocketAddr],
+        desired: &Sets,
+        watched: &BTreeSet<SetName>,
+        ownership: &Ownership,
+    ) -> (Self, SyncErrors) {
+        let results = join_all(servers.iter().map(|server| read(*server, desired, watched))).await;
+        let (mut answers, mut errors) = (Vec::new(), SyncErrors::default());
+        for (server, result) in servers.iter().zip(results) {
+            match result {
+                Ok(mut found) => {
+                    ownership.ignore_foreign(desired, &mut found.sets);
+                    for (set, error) in found.errors {
+                        errors.add(set.mx_name(), error);
+                    }
+                    answers.push((*server, found.sets));
+                }
+                Err(error) => errors.add_for_all(error),
+            }
+        }
+        (Self { is_complete: answers.len() == servers.len(), answers }, errors)
+    }
+
+    /// A set at each server that has answered for it.
+    pub(super) fn of<'a>(&'a self, name: &'a SetName) -> impl Iterator<Item = &'a Set> {
+        self.answers.iter().filter_map(|(_, sets)| sets.get(name))
+    }
+
+    /// Whether all servers have the data of this set. Providers may change its TTL.
+    pub(super) fn confirms(&self, name: &SetName, desired: &Set) -> bool {
+        let same = self.of(name).filter(|found| found.data == desired.data);
+        self.is_complete && same.count() == self.answers.len()
+    }
+
+    /// The first server with other data.
+    pub(super) fn difference(&self, name: &SetName, desired: &Set) -> Option<Difference> {
+        self.answers.iter().find_map(|(server, sets)| {
+            let found = sets.get(name).filter(|found| found.data != desired.data)?;
+            Some(Difference { server: *server, words: describe(name, desired, found) })
+        })
+    }
+
+    /// Whether a server has other data or another TTL.
+    pub(super) fn differs(&self, name: &SetName, desired: &Set) -> bool {
+        self.of(name).any(|found| !desired.is_same_as(found))
+    }
+
+    /// Every set of every server.
+    pub(super) fn sets(&self) -> impl Iterator<Item = (&SetName, &Set)> {
+        self.answers.iter().flat_map(|(_, sets)| sets)
+    }
+}
+
+/// The sets at one server. Unwanted answers that come from a wildcard are no records of the name.
+async fn read(
+    server: SocketAddr,
+    desired: &Sets,
+    watched: &BTreeSet<SetName>,
+) -> Result<Found, ExchangeError> {
+    let mut found = read_sets(server, desired.keys().chain(watched)).await?;
+    let mut unwanted = Vec::new();
+    for (name, set) in &mut found.sets {
+        let is_unwanted = desired.get(name).is_some_and(|desired| desired.data != set.data);
+        if is_unwanted && !set.data.is_empty() && name.name.len() <= PROBED_BYTES_MAX {
+            unwanted.push((probes(name), set));
+        }
+    }
+    let asked: Vec<SetName> = unwanted.iter().flat_map(|(probes, _)| probes.clone()).collect();
+    let probed = read_sets(server, asked.iter()).await?.sets;
+    for (probes, set) in unwanted {
+        if probes.iter().all(|probe| probed.get(probe).is_some_and(|is| is.data == set.data)) {
+            *set = Set::default();
+        }
+    }
+    Ok(found)
+}
+
+/// A name beside this one, and one below it. A wildcard answers for both only if the name itself
+/// does not exist (RFC 4592 section 3.3.1).
+fn probes(set: &SetName) -> [SetName; 2] {
+    let parent = set.name.split_once('.').map_or("", |(_, parent)| parent);
+    [parent, &set.name].map(|above| SetName { name: format!("{PROBE}.{above}"), kind: set.kind })
+}

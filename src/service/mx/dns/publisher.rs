@@ -1,0 +1,249 @@
+//! Makes DNS have the desired record sets, with the DNS command or with dynamic updates, and reads
+//! them back from every authoritative server.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::time::Instant;
+
+use hickory_proto::rr::RecordType;
+use mxfleet_cluster::{Cluster, State, settings};
+
+use super::command::{DnsCommand, Program, Run};
+use super::error::{SyncError, SyncErrors};
+use super::exchange::ExchangeError;
+use super::key;
+use super::observed::Observed;
+use super::ownership::Ownership;
+use super::primary::Primary;
+use super::schedule::Schedule;
+use super::sets::{Data, Set, SetName, Sets, listed};
+use crate::base::telemetry::metrics::METRICS;
+
+/// What this host needs to change DNS.
+#[derive(Clone)]
+pub(in crate::service::mx) struct DnsAccess {
+    pub(in crate::service::mx) cluster: Cluster,
+    /// The key that signs dynamic updates.
+    pub(in crate::service::mx) key_file: Option<PathBuf>,
+    pub(in crate::service::mx) command: DnsCommand,
+}
+
+/// How and where this host publishes records now.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(in crate::service::mx) struct Target {
+    pub(super) way: Way,
+    /// The servers that confirm a change.
+    pub(super) servers: Vec<SocketAddr>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Way {
+    Command(Program),
+    Update(SocketAddr),
+    ByHand,
+}
+
+/// Publishes one group of sets, and remembers what it has tried.
+pub(in crate::service::mx) struct Publisher {
+    access: DnsAccess,
+    /// The schedule is valid for this target.
+    target: Target,
+    schedule: Schedule,
+}
+
+/// The result of a reconciliation.
+#[derive(Debug, Default)]
+pub(super) struct Synced {
+    /// What the servers had before a change; empty if they were read only once.
+    pub(super) before: Observed,
+    pub(super) observed: Observed,
+    /// Whether other data was found, and replaced.
+    pub(super) is_changed: bool,
+    pub(super) errors: SyncErrors,
+}
+
+impl DnsAccess {
+    /// A host with a command uses it; `mx.dns_primary` is for the others.
+    pub(in crate::service::mx) fn target(&self, state: &State) -> Target {
+        let primary = state.settings().get(settings::mx::DNS_PRIMARY);
+        let mut servers = state.settings().get(settings::mx::DNS_SERVERS);
+        if servers.is_empty() {
+            servers.extend(primary);
+        }
+        let way = self.command.program().map(Way::Command).or(primary.map(Way::Update));
+        Target { way: way.unwrap_or(Way::ByHand), servers }
+    }
+
+    fn host(&self, state: &State) -> String {
+        let host = self.cluster.node_id().and_then(|id| state.hosts().get(id));
+        host.map_or("this host", |host| host.name.as_str()).to_owned()
+    }
+}
+
+impl Publisher {
+    pub(in crate::service::mx) fn new(access: DnsAccess) -> Self {
+        let target = access.target(&access.cluster.view());
+        Self { access, target, schedule: Schedule::default() }
+    }
+
+    /// Try once to add this text at `owner`, or to remove it. Other texts there stay. If all
+    /// servers confirm that, the result is the longest TTL that they answer, in seconds.
+    pub(in crate::service::mx) async fn sync_text(
+        &mut self,
+        owner: &str,
+        text: &str,
+        is_wanted: bool,
+    ) -> Result<u32, SyncError> {
+        let state = self.access.cluster.view();
+        if self.access.target(&state).way == Way::ByHand {
+            return Err(SyncError::NoPublisher { host: self.access.host(&state) });
+        }
+        let name = SetName { name: owner.to_owned(), kind: RecordType::TXT };
+        let data = is_wanted.then(|| Data::Text(text.to_owned())).into_iter().collect();
+        let desired = Sets::from([(name, Set { ttl_s: state.names().ttl().low_s, data })]);
+        let synced = self.sync(&state, &desired, &BTreeSet::new(), &Ownership::of_text(text)).await;
+        let ttl_s = synced.observed.sets().map(|(_, set)| set.ttl_s).max();
+        synced.errors.into_first().map_or(Ok(ttl_s.unwrap_or_default()), Err)
+    }
+
+    /// Reconcile once. The `watched` sets are only read.
+    pub(super) async fn sync(
+        &mut self,
+        state: &State,
+        desired: &Sets,
+        watched: &BTreeSet<SetName>,
+        ownership: &Ownership,
+    ) -> Synced {
+        let (target, mut synced) = (self.access.target(state), Synced::default());
+        if target != self.target {
+            (self.target, self.schedule) = (target.clone(), Schedule::default());
+        }
+        if target.servers.is_empty() {
+            synced.errors.add_for_all(SyncError::NoServers);
+            return synced;
+        }
+        let sources = match target.way {
+            Way::Update(primary) => vec![primary],
+            Way::Command(_) | Way::ByHand => target.servers.clone(),
+        };
+        let (found, mut unread) = Observed::read(&sources, desired, watched, ownership).await;
+        let desired = ownership.with_foreign_texts(desired, &found);
+        let mut changeable = desired.clone();
+        changeable.retain(|set, _| found.of(set).next().is_some());
+        changeable.retain(|set, _| !unread.names.contains_key(set.mx_name()));
+        let zone = state.settings().get(settings::mx::ZONE).unwrap_or_default();
+        let sent = match &target.way {
+            Way::Command(program) => {
+                refuse_foreign(&mut changeable, &found, ownership, &mut synced.errors);
+                self.schedule.observe(&desired, &found);
+                self.run(program, zone, &changeable, &found).await
+            }
+            Way::Update(server) => {
+                synced.errors.append(std::mem::take(&mut unread));
+                changeable.retain(|name, set| found.differs(name, set));
+                self.update(*server, zone, &changeable, ownership, &mut synced.errors).await;
+                changeable
+            }
+            Way::ByHand => Sets::new(),
+        };
+        synced.is_changed = sent.iter().any(|(name, set)| found.difference(name, set).is_some());
+        if sent.is_empty() && sources == target.servers {
+            synced.observed = found;
+        } else {
+            synced.before = found;
+            (synced.observed, unread) =
+                Observed::read(&target.servers, &desired, watched, ownership).await;
+            self.schedule.observe(&desired, &synced.observed);
+        }
+        for (name, set) in &desired {
+            if let Some(error) = self.explain(state, name, set, &synced.observed) {
+                synced.errors.add(name.mx_name(), error);
+            }
+        }
+        synced.errors.append(unread);
+        synced
+    }
+
+    /// Run the command if any sets are due, and return those.
+    async fn run(&mut self, program: &Program, zone: &str, sets: &Sets, found: &Observed) -> Sets {
+        let due = self.schedule.due(sets, found, Instant::now());
+        if due.is_empty() {
+            return due;
+        }
+        let _turn = self.access.command.turn().await;
+        if !self.access.cluster.is_leader() {
+            return Sets::new();
+        }
+        let run = program.run(zone, &due).await;
+        METRICS.dns_updates_total.inc();
+        if let Some(failure) = &run.failure {
+            tracing::warn!(output = run.output, "dns.command {failure}");
+        } else {
+            for (name, set) in &due {
+                tracing::info!("dns.command accepted {} {}: {}", name.name, name.kind, listed(set));
+            }
+        }
+        self.schedule.record(due.clone(), &run, Instant::now());
+        due
+    }
+
+    async fn update(
+        &self,
+        server: SocketAddr,
+        zone: &str,
+        sets: &Sets,
+        ownership: &Ownership,
+        errors: &mut SyncErrors,
+    ) {
+        let key = match self.access.key_file.as_deref().map(key::read).transpose() {
+            Ok(key) => key,
+            Err(error) => return errors.add_for_all(error),
+        };
+        match (Primary { server, zone, key: key.as_ref(), ownership }).update(sets).await {
+            Ok(failed) => failed.into_iter().for_each(|(name, error)| errors.add(&name, error)),
+            Err(error) => errors.add_for_all(error),
+        }
+    }
+
+    /// Why a set is not as desired.
+    fn explain(
+        &self,
+        state: &State,
+        name: &SetName,
+        set: &Set,
+        observed: &Observed,
+    ) -> Option<SyncError> {
+        let (host, difference) = (self.access.host(state), observed.difference(name, set));
+        Some(match self.schedule.unfinished(name, set, observed).cloned() {
+            Some(Run { failure: Some(failure), output }) => {
+                SyncError::Command { host, failure, output }
+            }
+            Some(Run { failure: None, output }) => {
+                SyncError::NoEffect { host, difference: difference?, output }
+            }
+            None if self.target.way == Way::ByHand => {
+                SyncError::ByHand { host, difference: difference? }
+            }
+            None => SyncError::OutOfSync(difference?),
+        })
+    }
+}
+
+/// Take out the names that have records of others, which the command would replace.
+fn refuse_foreign(
+    sets: &mut Sets,
+    found: &Observed,
+    ownership: &Ownership,
+    errors: &mut SyncErrors,
+) {
+    for (server, found) in &found.answers {
+        for set in sets.keys() {
+            if let Some(what) = ownership.foreign(std::slice::from_ref(set), found) {
+                let (server, name) = (*server, set.mx_name().to_owned());
+                errors.add(set.mx_name(), ExchangeError::Taken { server, name, what });
+            }
+        }
+    }
+    sets.retain(|set, _| !errors.names.contains_key(set.mx_name()));
+}

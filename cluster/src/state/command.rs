@@ -15,6 +15,7 @@ use super::{
     NameCommand, NoticeCommand, OperatorCommand, RecipientObservation, RecipientsCommand,
     ReturnPathCommand, RowKey, SenderCommand, SettingCommand, TrafficCount,
 };
+use crate::state::history::HistoryCommand;
 use crate::state::senders::pattern;
 use crate::state::{Domain, HostId, settings};
 
@@ -121,6 +122,8 @@ pub enum Command {
     Batch(Vec<Edit>),
     /// Rules about senders and clients for the whole fleet.
     Sender(SenderCommand),
+    /// The places of the trace.
+    History(HistoryCommand),
 }
 
 impl Command {
@@ -149,6 +152,7 @@ impl Command {
             Self::Traffic { .. }
             | Self::Observations { .. }
             | Self::Connections { .. }
+            | Self::History(_)
             | Self::Tick => None,
         }
     }
@@ -177,6 +181,7 @@ impl Command {
             | Self::Traffic { .. }
             | Self::Observations { .. }
             | Self::Connections { .. }
+            | Self::History(_)
             | Self::Tick => None,
         }
     }
@@ -231,6 +236,7 @@ impl Command {
             Self::Operator(command) => since!(command: OperatorCommand { 1: Add Remove Record; }),
             Self::Loss(command) => since!(command: LossCommand { 1: Declare Return Succeed; }),
             Self::Sender(command) => since!(command: SenderCommand { 3: Change; }),
+            Self::History(command) => since!(command: HistoryCommand { 4: Handover Erase; }),
             Self::Incident(IncidentCommand::Report { reports, .. }) => {
                 reports.iter().map(|report| report.since()).max().unwrap_or(1)
             }
@@ -291,6 +297,7 @@ from_commands_of_tables! {
     Link(LinkCommand),
     Operator(OperatorCommand),
     Loss(LossCommand),
+    History(HistoryCommand),
     Sender(SenderCommand),
     Incident(IncidentCommand),
     ReturnPath(ReturnPathCommand),

@@ -19,6 +19,7 @@ mod domains;
 mod effect;
 mod error;
 mod fault;
+mod history;
 mod hosts;
 mod incidents;
 mod links;
@@ -63,6 +64,7 @@ pub use domains::{
 };
 pub use error::{CommandError, Outcome};
 pub use fault::Fault;
+pub use history::{HistoryCommand, HistoryView, Tenure};
 pub use hosts::{
     CLUSTER_VERSION, ClusterCommand, Drain, Host, HostCommand, HostState, Hosts, MovedName,
     NewHost, NodeAddress, NodeAddressError, Outbound, Presence, Resealed,
@@ -133,6 +135,7 @@ pub struct State {
     links: links::Links,
     operators: Operators,
     losses: Losses,
+    history: history::History,
     incidents: incidents::Incidents,
     audit: audit::AuditLog,
     requests: requests::Requests,
@@ -210,6 +213,7 @@ impl State {
             Command::Link(command) => command.apply(self),
             Command::Operator(command) => command.apply(self),
             Command::Loss(command) => command.apply(self),
+            Command::History(command) => command.apply(self),
             Command::Sender(command) => command.apply(self),
             Command::Incident(command) => command.apply(self),
             Command::ReturnPath(command) => command.apply(self),
@@ -250,6 +254,7 @@ impl State {
         let life_ms = self.links().lifetime_ms();
         self.links.sweep(life_ms, now_ms);
         self.incidents.sweep(now_ms);
+        self.sweep_history();
         self.staged_domains.tick();
         self.recipient_lists.tick();
     }

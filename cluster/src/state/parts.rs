@@ -11,6 +11,7 @@ use super::authserv::AuthservIds;
 use super::blacklist::{NotesChunk, RulesPart};
 use super::certificates::FormerKey;
 use super::collections::{Staged, in_pieces};
+use super::history::HistoryPart;
 use super::hosts::Hosts;
 use super::incidents::IncidentsPart;
 use super::links::LinksPart;
@@ -72,6 +73,7 @@ pub(crate) enum Part {
     KnownRecipients(Vec<KnownPiece>),
     OutageRules(Vec<(String, OutageRecipients)>),
     Senders(Vec<(String, SenderRule)>),
+    History(HistoryPart),
 }
 
 impl State {
@@ -109,6 +111,7 @@ impl State {
             .chain(in_pieces(self.known.pieces(), KNOWN_PIECES).map(Part::KnownRecipients))
             .chain(in_pieces(self.outage_rules.rows(), ROWS).map(Part::OutageRules))
             .chain(in_pieces(self.senders.rows(), ROWS).map(Part::Senders))
+            .chain(self.history.parts(ROWS).map(Part::History))
     }
 
     /// Add a part to a state that is being restored.
@@ -161,6 +164,7 @@ impl State {
             Part::KnownRecipients(pieces) => self.known.absorb(pieces),
             Part::OutageRules(rows) => self.outage_rules.absorb(rows),
             Part::Senders(rows) => self.senders.absorb(rows),
+            Part::History(part) => self.history.absorb(part),
         }
     }
 }

@@ -43,6 +43,8 @@ impl Topic {
     pub const LOAD: Self = Self(7);
     /// Copies of queued mail on other nodes.
     pub const COPIES: Self = Self(8);
+    /// The records of the trace that other nodes keep.
+    pub const HISTORY: Self = Self(9);
 }
 
 /// The greeting that both nodes send in the first stream of a connection.

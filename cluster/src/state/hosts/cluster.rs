@@ -131,6 +131,7 @@ impl ClusterCommand {
             Self::Remove { name, force } => {
                 release(state, name, *force)?;
                 let id = state.hosts.require(name)?.id;
+                state.remember_hosts(|host| host == id);
                 let removed = state.hosts.remove(name)?;
                 if state.hosts.presence(id) == Presence::RemovedLost {
                     state.declare_lost(id);

@@ -195,6 +195,12 @@ fn retire(state: &mut State, name: &str) -> Outcome {
             )));
         }
     }
+    if let Some(what) = state.history().handover(id) {
+        return Err(CommandError::conflict(format!(
+            "host {name} has not handed over its trace, and waits for {what}; wait, or use \
+             --force: then records may be lost"
+        )));
+    }
     let moved = drain.moved.clone();
     set_retired(state, id, moved, true)
 }

@@ -272,12 +272,13 @@ impl State {
 
     /// Recover a fleet of which only host `id` is left; outside of the log.
     pub(crate) fn keep_only(&mut self, id: HostId) {
+        self.remember_hosts(|host| host != id);
         self.hosts.keep_only(id);
     }
 
     /// Restore a fleet of which no host is left, with a new one; outside of the log.
     pub(crate) fn restore_with(&mut self, host: &NewHost) -> Result<HostId, CommandError> {
-        self.hosts.keep_only(0);
+        self.keep_only(0);
         self.hosts.add_first(host, self.clock_ms)
     }
 }

@@ -70,6 +70,7 @@ mod mx {
     mod certificates;
     mod commands;
     mod dns;
+    mod dns_command;
     mod drain;
     mod keys;
     mod migration;

@@ -1,85 +1,23 @@
 //! MX names get certificates from a real ACME server through a real name server, and senders find
 //! the keys in DNS.
 
-use std::net::SocketAddr;
-use std::path::Path;
-use std::time::Duration;
-
 use crate::support::ca::Ca;
 use crate::support::dane::{served_certificate, tlsa};
 use crate::support::dns::{DnsOptions, NameServer, Software, tsig_key};
 use crate::support::fleet::{Fleet, assert_fails, on_loopback};
 use crate::support::node::Setup;
-use crate::support::process::{Process, output};
+use crate::support::pebble::{LIFE, Pebble};
 use crate::support::{SOON, eventually, free_address, scratch};
 
 const ZONE: &str = "relay.test";
 const NAMES: [&str; 2] = ["mx-a.relay.test", "mx-b.relay.test"];
-/// How long the server's certificates last; a third before that they are renewed.
-const LIFE: Duration = Duration::from_secs(90);
-
-/// Pebble, the ACME server for tests. It asks `dns`, and trusts nothing but what it sees there.
-struct Pebble {
-    address: SocketAddr,
-    management: SocketAddr,
-    _process: Process,
-}
-
-impl Pebble {
-    fn start(ca: &Ca, dns: &NameServer, folder: &Path) -> Self {
-        Self::start_at(free_address(), ca, dns, folder)
-    }
-
-    fn start_at(address: SocketAddr, ca: &Ca, dns: &NameServer, folder: &Path) -> Self {
-        let (cert, key) = ca.issue(&["127.0.0.1"]);
-        let management = free_address();
-        let config = serde_json::json!({ "pebble": {
-            "listenAddress": address.to_string(),
-            "managementListenAddress": management.to_string(),
-            "certificate": cert,
-            "privateKey": key,
-            "httpPort": 1,
-            "tlsPort": 1,
-            "certificateValidityPeriod": LIFE.as_secs(),
-        }});
-        let file = folder.join("pebble.json");
-        std::fs::write(&file, config.to_string()).unwrap();
-        let (file, server) = (file.display().to_string(), dns.address().to_string());
-        let words = ["env", "PEBBLE_VA_NOSLEEP=1", "pebble", "-config", &file];
-        let mut words = words.map(str::to_owned).to_vec();
-        words.extend(["-dnsserver".to_owned(), server]);
-        let log = folder.join("pebble.log");
-        let mut process = Process::start(&words, &log);
-        eventually("an ACME server", SOON, || {
-            assert!(process.is_running(), "it ended:\n{}", process.output());
-            std::net::TcpStream::connect(address).is_ok()
-        });
-        Self { address, management, _process: process }
-    }
-
-    fn directory(&self) -> String {
-        format!("https://{}/dir", self.address)
-    }
-
-    /// The root of the certificates it gives, in a file.
-    fn root(&self, folder: &Path) -> String {
-        let script = format!(
-            "import ssl, urllib.request as u; \
-             print(u.urlopen('https://{}/roots/0', \
-             context=ssl._create_unverified_context()).read().decode())",
-            self.management
-        );
-        let file = folder.join("pebble-root.pem");
-        std::fs::write(&file, output("python3", &["-c", &script])).unwrap();
-        file.display().to_string()
-    }
-}
 
 #[test]
 fn mx_names_get_acme_certificates_and_tlsa_records() {
     let key = tsig_key("mxfleet");
     let options = DnsOptions { key: Some(key.clone()), copies: None };
-    let authority = NameServer::with(Software::Bind, &[(ZONE, "")], &options);
+    let foreign = "_acme-challenge.mx-a TXT \"another client\"";
+    let authority = NameServer::with(Software::Bind, &[(ZONE, foreign)], &options);
     let folder = scratch();
     let ca = Ca::new(folder.path());
     let pebble = Pebble::start(&ca, &authority, folder.path());
@@ -107,12 +45,12 @@ fn mx_names_get_acme_certificates_and_tlsa_records() {
         node.admin(&["host", "set", host, "--address", address]);
         node.admin(&["name", "add", name, "--host", host]);
     }
-    for name in NAMES {
+    for (name, left) in NAMES.into_iter().zip(["\"another client\"", ""]) {
         for node in &fleet.nodes {
             let what = format!("{name} at {}", node.name());
             eventually(&what, SOON * 2, || served_certificate(node, &root, name).is_some());
         }
-        assert_eq!(authority.ask(&format!("_acme-challenge.{name}"), "TXT"), "");
+        assert_eq!(authority.ask(&format!("_acme-challenge.{name}"), "TXT"), left);
     }
     let (serial, hash) = served_certificate(node, &root, NAMES[0]).unwrap();
     eventually("its key in DNS", SOON, || tlsa(&authority, NAMES[0]) == [hash.as_str()]);

@@ -1,4 +1,4 @@
-//! MX names in BIND and Knot: signed updates, and moves that every server must confirm.
+//! MX names in BIND, Knot and PowerDNS: signed updates, and moves that every server must confirm.
 
 use std::time::Duration;
 
@@ -111,6 +111,11 @@ fn a_name_published_by_hand_is_cached_for_its_own_ttl_only() {
 #[test]
 fn a_name_is_published_and_moved_in_knot() {
     life_of_a_name(Software::Knot);
+}
+
+#[test]
+fn a_name_is_published_and_moved_in_powerdns() {
+    life_of_a_name(Software::PowerDns);
 }
 
 /// What the operator sees is in the way, on any node.

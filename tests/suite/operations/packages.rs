@@ -35,6 +35,8 @@ fn the_debian_package_is_complete_and_works() {
     let contents = output("dpkg-deb", &["--contents", package]);
     for path in [
         "./usr/bin/mxfleet",
+        "./usr/share/mxfleet/dns/octodns",
+        "./usr/share/mxfleet/dns/powerdns",
         "./etc/mxfleet/mxfleet.toml",
         "./lib/systemd/system/mxfleet.service",
         "./lib/systemd/system/mxfleet.socket",

@@ -1,4 +1,4 @@
-//! Real name servers, BIND and Knot, that answer for a test's zones on a loopback port.
+//! Real name servers, BIND, Knot and PowerDNS, that answer for a test's zones on a loopback port.
 
 use std::fmt::Write as _;
 use std::net::{SocketAddr, UdpSocket};
@@ -14,6 +14,8 @@ pub enum Software {
     Bind,
     /// Knot DNS.
     Knot,
+    /// PowerDNS, see [`super::powerdns`].
+    PowerDns,
 }
 
 /// A running name server, stopped on drop.
@@ -61,6 +63,10 @@ impl NameServer {
         let words = match software {
             Software::Bind => bind(folder.path(), address, origins, options),
             Software::Knot => knot(folder.path(), address, origins, options),
+            Software::PowerDns => {
+                let key = options.key.as_deref().map(|key| (key_name(key), key_secret(key)));
+                super::powerdns::command(folder.path(), address, origins, key)
+            }
         };
         let process = Process::start(&words, &folder.path().join("log"));
         let origin = zones[0].0.to_owned();
@@ -126,6 +132,17 @@ impl NameServer {
         let words = [&server, "-p", &port, "+noall", "+answer", "+norec", name, "A"];
         let answer = super::process::output("dig", &words);
         answer.split_whitespace().nth(1).map(|ttl| ttl.parse().unwrap())
+    }
+
+    /// All records of its first zone but the SOA, sorted.
+    pub fn records(&self) -> Vec<String> {
+        let (server, port) = (format!("@{}", self.address.ip()), self.address.port().to_string());
+        let words = [&server, "-p", &port, "+noall", "+answer", &self.origin, "AXFR"];
+        let zone = super::process::output("dig", &words);
+        let records = zone.lines().filter(|line| line.split_whitespace().nth(3) != Some("SOA"));
+        let mut records: Vec<String> = records.map(str::to_owned).collect();
+        records.sort_unstable();
+        records
     }
 
     /// Its address.
@@ -223,7 +240,7 @@ fn knot<'a>(
     assert!(options.copies.is_none(), "BIND is the one that copies");
     let mut role = "";
     if let Some(key) = &options.key {
-        let secret = key.split('"').nth(3).unwrap();
+        let secret = key_secret(key);
         write!(
             text,
             "key:\n  - id: {name}\n    algorithm: hmac-sha256\n    secret: {secret}\n\
@@ -246,6 +263,10 @@ fn knot<'a>(
 /// `key "NAME" { ... };`
 fn key_name(key: &str) -> &str {
     key.split('"').nth(1).unwrap()
+}
+
+fn key_secret(key: &str) -> &str {
+    key.split('"').nth(3).unwrap()
 }
 
 fn words(program: &[&str], config: &Path) -> Vec<String> {

@@ -123,6 +123,7 @@ fn setting(name: &str) -> Permission {
         | SettingKind::Sockets { .. }
         | SettingKind::DnsLists { .. } => Permission::Socket,
         SettingKind::Duration { .. }
+        | SettingKind::DurationOrOff { .. }
         | SettingKind::Count { .. }
         | SettingKind::Choice(_)
         | SettingKind::Rate { .. }

@@ -15,11 +15,20 @@ use crate::state::text::is_host_name;
 /// The punctuation marks of a local part without quotes (RFC 5322 section 3.2.3).
 const DELIMITERS: &str = "!#$%&'*+-./=?^_`{|}~";
 
+const OFF: &str = "off";
+
 /// Which texts a setting accepts.
 #[derive(Debug, Clone, Copy)]
 pub enum SettingKind {
     /// A duration such as `90s`, `4h` or `5d`.
     Duration {
+        /// Minimum in milliseconds.
+        min_ms: u64,
+        /// Maximum in milliseconds.
+        max_ms: u64,
+    },
+    /// A duration, or `off`.
+    DurationOrOff {
         /// Minimum in milliseconds.
         min_ms: u64,
         /// Maximum in milliseconds.
@@ -87,6 +96,9 @@ impl SettingKind {
             Self::Duration { min_ms, max_ms } => {
                 parse_duration_ms(text).is_some_and(|ms| (min_ms..=max_ms).contains(&ms))
             }
+            Self::DurationOrOff { min_ms, max_ms } => {
+                text == OFF || Self::Duration { min_ms, max_ms }.accepts(text)
+            }
             Self::Count { min, max } => text.parse().is_ok_and(|n: u64| (min..=max).contains(&n)),
             Self::Choice(words) => words.contains(&text),
             Self::Rate { count_max, period_max_ms } => parse_rate(text)
@@ -125,6 +137,9 @@ impl fmt::Display for SettingKind {
             Self::Duration { min_ms, max_ms } => {
                 let (min, max) = (render_duration(*min_ms), render_duration(*max_ms));
                 write!(f, "a duration from {min} to {max}, such as 90s, 4h or 5d")
+            }
+            &Self::DurationOrOff { min_ms, max_ms } => {
+                write!(f, "{OFF}, or {}", Self::Duration { min_ms, max_ms })
             }
             Self::Count { min, max } => write!(f, "a whole number from {min} to {max}"),
             Self::Choice(words) => write!(f, "one of {}", words.join(", ")),
@@ -181,6 +196,14 @@ impl Value for Duration {
     type Out<'a> = Self;
     fn read(text: &str) -> Option<Self> {
         parse_duration_ms(text).map(Self::from_millis)
+    }
+}
+
+/// `None` when the setting is `off`.
+impl Value for Option<Duration> {
+    type Out<'a> = Self;
+    fn read(text: &str) -> Option<Self> {
+        if text == OFF { Some(None) } else { Duration::read(text).map(Some) }
     }
 }
 

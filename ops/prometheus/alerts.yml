@@ -348,6 +348,17 @@ groups:
             The host has left or has no address, for example after a restore. DNS is left unchanged,
             so mail for these names goes to a host that does not accept it.
           runbook_url: https://docs.example/mxfleet/runbooks/MxNamesOrphaned.md
+      - alert: MxNamesOnOneHost
+        expr: |
+          max by (cluster) (mxfleet_customers_on_one_host) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value | humanize }} customers of fleet {{ $labels.cluster }} have all their MX names on one host"
+          description: >-
+            Names have left a lost or drained host, and there was no better place for them. If the
+            host that has them now fails, mail to these customers waits at the senders.
+          runbook_url: https://docs.example/mxfleet/runbooks/MxNamesOnOneHost.md
       - alert: MxNamesOverdue
         expr: |
           max by (cluster) (mxfleet_mx_names_overdue) > 0 or max by (cluster) (mxfleet_migration_overdue_customers) > 0

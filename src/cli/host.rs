@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::bail;
 use mxfleet_cluster::MemberState;
 
+use super::name::warn_of_shared_hosts;
 use super::output::{clean, counted, or_dash, print_one, write_out};
 use super::{Output, drain};
 use crate::interface::admin::call::Call;
@@ -102,11 +103,13 @@ fn drain(
         let changed: Changed = client.call(&drain)?;
         let message =
             format!("{name} is being drained; `mxfleet host show {name}` shows the progress");
-        return output.message(&changed, &message);
+        output.message(&changed, &message)?;
+        return warn_of_shared_hosts(client);
     }
     // Without a new deadline, a repeated command only shows the progress.
     if row.drain.is_none() || deadline_ms.is_some() {
         client.call::<Changed>(&drain)?;
+        warn_of_shared_hosts(client)?;
     }
     drain::watch(name, client, output)
 }
@@ -151,7 +154,8 @@ fn retire(name: &str, force: bool, client: &AdminClient, output: Output) -> anyh
         _ if row.answers == MemberState::Down => format!("{name} is retired"),
         _ => format!("{name} is retired and can be switched off"),
     };
-    output.message(&changed, &message)
+    output.message(&changed, &message)?;
+    warn_of_shared_hosts(client)
 }
 
 /// What happens to the mail and the names of a host that is retired by force.

@@ -1,6 +1,6 @@
 //! `mxfleet name`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::output::{clean, counted, or_dash, print_one, write_json, write_out};
 use super::{Output, certificate};
@@ -58,14 +58,38 @@ fn pointed(
     };
     output.message(changed, &message)?;
     if row.customers_on_one_host > 0 {
-        let customers = counted(row.customers_on_one_host, "customer");
-        let warning = format!(
-            "warning: {customers} will have two MX names on {host}, and receive no mail when it \
-             fails"
-        );
+        warn_of_shared_hosts(client)?;
+    }
+    Ok(())
+}
+
+/// Warn if customers have two of their names on one host once all moves are done.
+pub(super) fn warn_of_shared_hosts(client: &AdminClient) -> anyhow::Result<()> {
+    let names: Vec<NameRow> = client.call(&Call::Name(NameCall::List { all: false }))?;
+    for warning in shared_hosts(&names) {
         eprintln!("{}", clean(&warning));
     }
     Ok(())
+}
+
+/// A warning for each host that has two names of some customers.
+fn shared_hosts(names: &[NameRow]) -> Vec<String> {
+    let mut by_host: BTreeMap<&String, Vec<u64>> = BTreeMap::new();
+    for row in names.iter().filter(|row| row.customers_on_one_host > 0) {
+        if let Some(host) = row.moves_to.as_ref().or(row.points_at.as_ref()) {
+            by_host.entry(host).or_default().push(row.customers_on_one_host);
+        }
+    }
+    let warning = |(host, counts): (&String, Vec<u64>)| {
+        // With more than two names, the customers of each pair are different ones.
+        let at_least = if counts.len() > 2 { "at least " } else { "" };
+        let customers = counted(counts.into_iter().max().unwrap_or_default(), "customer");
+        format!(
+            "warning: {at_least}{customers} will have two MX names on {host}, and mail to them \
+             waits when it fails"
+        )
+    };
+    by_host.into_iter().map(warning).collect()
 }
 
 fn list(names: &Vec<NameRow>, output: Output) -> anyhow::Result<()> {
@@ -80,6 +104,9 @@ fn list(names: &Vec<NameRow>, output: Output) -> anyhow::Result<()> {
         write_out(&clean(&format!("\nDNS is out of sync: {fault}")))?;
     }
     certificate::write_faults(names)?;
+    for warning in shared_hosts(names) {
+        write_out(&clean(&format!("\n{warning}")))?;
+    }
     for row in names {
         if let Some(waits_for) = &row.certificate_waits_for {
             let note = format!("\na new certificate for {} waits for {waits_for}", row.name);
@@ -130,8 +157,12 @@ fn rebalance(row: &RebalanceRow, output: Output) -> anyhow::Result<()> {
         let get = if row.done { "have received" } else { "would receive" };
         write_out(&format!("\n{customers} with too few MX names {get} more"))?;
     }
+    for why in &row.left_out {
+        write_out(&clean(&format!("\n{why}")))?;
+    }
     if row.moves.is_empty() {
-        return write_out("\nthe load is balanced: no MX name needs to move");
+        let among = if row.left_out.is_empty() { "" } else { " among the other hosts" };
+        return write_out(&format!("\nthe load is balanced{among}: no MX name needs to move"));
     }
     write_out(if row.done { "\nmoves that have begun:" } else { "\nmoves that would be made:" })?;
     output.print(&row.moves, &["NAME", "FROM", "TO"], |moves| {

@@ -23,6 +23,27 @@ tests:
       - {series: 'mxfleet_mx_names_orphaned{cluster="main", instance="mx1:9090", job="mxfleet"}', values: '0x5 3x3 0x30'}
     alert_rule_test:
       - {eval_time: 20m, alertname: MxNamesOrphaned, exp_alerts: []}
+  - name: MxNamesOnOneHost fires
+    interval: 1m
+    input_series:
+      - {series: 'mxfleet_customers_on_one_host{cluster="main", instance="mx1:9090", job="mxfleet"}', values: '0x5 233x30'}
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: MxNamesOnOneHost
+        exp_alerts:
+          - exp_labels: {cluster: "main", severity: "warning"}
+            exp_annotations:
+              description: >-
+                Names have left a lost or drained host, and there was no better place for them. If
+                the host that has them now fails, mail to these customers waits at the senders.
+              runbook_url: "https://docs.example/mxfleet/runbooks/MxNamesOnOneHost.md"
+              summary: "233 customers of fleet main have all their MX names on one host"
+  - name: MxNamesOnOneHost is silent
+    interval: 1m
+    input_series:
+      - {series: 'mxfleet_customers_on_one_host{cluster="main", instance="mx1:9090", job="mxfleet"}', values: '0x5 233x5 0x30'}
+    alert_rule_test:
+      - {eval_time: 20m, alertname: MxNamesOnOneHost, exp_alerts: []}
   - name: MxNamesOverdue fires
     interval: 1m
     input_series:

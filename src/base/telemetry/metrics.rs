@@ -252,6 +252,8 @@ declare! {
     mx_names_without_certificate: gauge(),
         "MX names for which the ACME server has not issued or renewed a certificate";
     mx_names_orphaned: gauge(), "MX names that point to a host that is not in the fleet";
+    customers_on_one_host: gauge(),
+        "Customers whose MX names all point to one host, although they have several";
     certificates_stuck: gauge(),
         "Certificates with a new key that wait for DNS or for an operator before they are used";
     mx_names_overdue: gauge(), "MX names that customers still use after their retirement date";

@@ -144,6 +144,7 @@ fn look_at_rotation(state: &mxfleet_cluster::State, now_ms: u64) {
         .set(whole(state.certificates().missing(now_ms).count() as u64));
     METRICS.certificates_stuck.set(whole(state.certificates().stuck(now_ms).count() as u64));
     METRICS.mx_names_orphaned.set(whole(state.names().orphaned(now_ms).count() as u64));
+    METRICS.customers_on_one_host.set(whole(state.names().customers_on_one_host() as u64));
     METRICS.mx_names_overdue.set(whole(state.names().overdue(now_ms).count() as u64));
     METRICS
         .migration_overdue_customers

@@ -82,6 +82,18 @@ impl<'a> NamesView<'a> {
         self.iter().filter(move |row| self.lacks_host(row, now_ms))
     }
 
+    /// The number of customers with several names that all point to one host, in a fleet of several.
+    pub fn customers_on_one_host(self) -> usize {
+        let host = |name: &String| self.get(name).and_then(MxName::desired_host);
+        let is_exposed = |names: &[String]| {
+            names.len() > 1 && names.windows(2).all(|pair| host(&pair[0]) == host(&pair[1]))
+        };
+        match self.state.hosts.iter().count() {
+            0 | 1 => 0,
+            _ => self.assignments().filter(|(_, names)| is_exposed(names)).count(),
+        }
+    }
+
     /// Whether DNS is not updated for a name: it waits for its first certificate, or has no host.
     /// The old answer for an orphaned name may still be right.
     pub fn is_unmanaged(self, row: &MxName, now_ms: u64) -> bool {

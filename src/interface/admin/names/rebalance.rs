@@ -1,11 +1,12 @@
 //! Spreading the load over the hosts.
 
-use mxfleet_cluster::{Fleet, HostState, Move, NameCommand, Plan};
+use mxfleet_cluster::{Fleet, Host, HostState, Move, NameCommand, Plan, State};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::super::availability::current_availability;
+use super::super::availability::{Availability, current_availability};
 use super::super::protocol::{ApiError, CallOptions};
+use super::super::time::render;
 use super::super::{Admin, Answer};
 use crate::base::system::clock::wall_ms;
 
@@ -20,6 +21,8 @@ pub struct RebalanceRow {
     pub loads: Vec<LoadRow>,
     /// The number of customers that get more names.
     pub customers: u64,
+    /// Hosts in service that can get no names now, each with the reason.
+    pub left_out: Vec<String>,
 }
 
 /// A move of an MX name.
@@ -73,7 +76,27 @@ pub(super) async fn rebalance(
             admin.propose(point, &options.next()).await?;
         }
     }
-    Ok(RebalanceRow { done: !dry_run, moves: move_rows(&plan), loads: load_rows(&plan), customers })
+    let unusable = state.hosts().iter().zip(&fleet.hosts).filter(|(_, host)| !host.usable);
+    let left_out = unusable.filter_map(|(host, _)| why_left_out(&state, host, &availability));
+    let (moves, loads, left_out) = (move_rows(&plan), load_rows(&plan), left_out.collect());
+    Ok(RebalanceRow { done: !dry_run, moves, loads, customers, left_out })
+}
+
+/// Why a host gets no names; `None` if it is out of service.
+fn why_left_out(state: &State, host: &Host, availability: &Availability) -> Option<String> {
+    let name = &host.name;
+    let why = if availability.is_down(name) {
+        "it does not answer".to_owned()
+    } else if host.addresses.is_empty() {
+        format!("it has no address; run `mxfleet host set {name} --address ADDRESS`")
+    } else {
+        format!(
+            "customers have until {} to allow its addresses (delivery.address_notice); run this \
+             command again then",
+            render(state.allowed_from_ms(host))
+        )
+    };
+    (host.state == HostState::InService).then(|| format!("{name} gets no MX name now: {why}"))
 }
 
 pub(in crate::interface::admin) fn move_rows(plan: &Plan) -> Vec<MoveRow> {

@@ -72,6 +72,7 @@ mod mx {
     mod dns;
     mod dns_command;
     mod drain;
+    mod failover;
     mod keys;
     mod migration;
     mod reorganization;

@@ -11,9 +11,9 @@ pub use batch::Edit;
 
 use super::{
     BlacklistCommand, CertificateCommand, ClusterCommand, ConnectionReport, CustomerCommand,
-    DomainCommand, HostCommand, IncidentCommand, LinkCommand, LossCommand, MigrationCommand,
-    NameCommand, NoticeCommand, OperatorCommand, RecipientObservation, RecipientsCommand,
-    ReturnPathCommand, RowKey, SenderCommand, SettingCommand, TrafficCount,
+    DomainCommand, FailoverCommand, HostCommand, IncidentCommand, LinkCommand, LossCommand,
+    MigrationCommand, NameCommand, NoticeCommand, OperatorCommand, RecipientObservation,
+    RecipientsCommand, ReturnPathCommand, RowKey, SenderCommand, SettingCommand, TrafficCount,
 };
 use crate::state::history::HistoryCommand;
 use crate::state::senders::pattern;
@@ -124,6 +124,8 @@ pub enum Command {
     Sender(SenderCommand),
     /// The places of the trace.
     History(HistoryCommand),
+    /// MX names that leave a lost host, and return.
+    Failover(FailoverCommand),
 }
 
 impl Command {
@@ -146,6 +148,7 @@ impl Command {
             Self::Operator(command) => Some(command.summary()),
             Self::Loss(command) => Some(command.summary()),
             Self::Sender(command) => Some(command.summary()),
+            Self::Failover(command) => command.summary(),
             Self::Incident(command) => command.summary(),
             Self::ReturnPath(command) => command.summary(),
             Self::Batch(edits) => Some(batch::summary(edits)),
@@ -174,6 +177,7 @@ impl Command {
             | Self::Link(_)
             | Self::Operator(_)
             | Self::Loss(_)
+            | Self::Failover(_)
             | Self::Sender(_)
             | Self::Incident(_)
             | Self::ReturnPath(_)
@@ -235,6 +239,9 @@ impl Command {
             }),
             Self::Operator(command) => since!(command: OperatorCommand { 1: Add Remove Record; }),
             Self::Loss(command) => since!(command: LossCommand { 1: Declare Return Succeed; }),
+            Self::Failover(command) => since!(command: FailoverCommand {
+                4: Observe Leave Return;
+            }),
             Self::Sender(command) => since!(command: SenderCommand { 3: Change; }),
             Self::History(command) => since!(command: HistoryCommand { 4: Handover Erase; }),
             Self::Incident(IncidentCommand::Report { reports, .. }) => {
@@ -298,6 +305,7 @@ from_commands_of_tables! {
     Operator(OperatorCommand),
     Loss(LossCommand),
     History(HistoryCommand),
+    Failover(FailoverCommand),
     Sender(SenderCommand),
     Incident(IncidentCommand),
     ReturnPath(ReturnPathCommand),

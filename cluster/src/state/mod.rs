@@ -18,6 +18,7 @@ mod customers;
 mod domains;
 mod effect;
 mod error;
+mod failover;
 mod fault;
 mod history;
 mod hosts;
@@ -63,6 +64,7 @@ pub use domains::{
     address_of_key, recipient_key, wildcard_parent,
 };
 pub use error::{CommandError, Outcome};
+pub use failover::{FailoverCommand, FailoverWait, FailoversView, Health};
 pub use fault::Fault;
 pub use history::{HistoryCommand, HistoryView, Tenure};
 pub use hosts::{
@@ -136,6 +138,7 @@ pub struct State {
     operators: Operators,
     losses: Losses,
     history: history::History,
+    failovers: failover::Failovers,
     incidents: incidents::Incidents,
     audit: audit::AuditLog,
     requests: requests::Requests,
@@ -214,6 +217,7 @@ impl State {
             Command::Operator(command) => command.apply(self),
             Command::Loss(command) => command.apply(self),
             Command::History(command) => command.apply(self),
+            Command::Failover(command) => self.all_or_nothing(|state| command.apply(state)),
             Command::Sender(command) => command.apply(self),
             Command::Incident(command) => command.apply(self),
             Command::ReturnPath(command) => command.apply(self),
@@ -255,6 +259,7 @@ impl State {
         self.links.sweep(life_ms, now_ms);
         self.incidents.sweep(now_ms);
         self.sweep_history();
+        self.failovers.sweep(&self.hosts, now_ms);
         self.staged_domains.tick();
         self.recipient_lists.tick();
     }
@@ -359,6 +364,11 @@ impl State {
     /// Hosts whose queues others have taken over.
     pub fn losses(&self) -> &Losses {
         &self.losses
+    }
+
+    /// MX names that leave lost hosts.
+    pub fn failovers(&self) -> FailoversView<'_> {
+        FailoversView { state: self }
     }
 
     /// The operators of the web console and the HTTP API.

@@ -11,6 +11,7 @@ use super::authserv::AuthservIds;
 use super::blacklist::{NotesChunk, RulesPart};
 use super::certificates::FormerKey;
 use super::collections::{Staged, in_pieces};
+use super::failover::Failover;
 use super::history::HistoryPart;
 use super::hosts::Hosts;
 use super::incidents::IncidentsPart;
@@ -74,6 +75,7 @@ pub(crate) enum Part {
     OutageRules(Vec<(String, OutageRecipients)>),
     Senders(Vec<(String, SenderRule)>),
     History(HistoryPart),
+    Failovers(Vec<(HostId, Failover)>),
 }
 
 impl State {
@@ -112,6 +114,7 @@ impl State {
             .chain(in_pieces(self.outage_rules.rows(), ROWS).map(Part::OutageRules))
             .chain(in_pieces(self.senders.rows(), ROWS).map(Part::Senders))
             .chain(self.history.parts(ROWS).map(Part::History))
+            .chain(in_pieces(self.failovers.rows(), 1).map(Part::Failovers))
     }
 
     /// Add a part to a state that is being restored.
@@ -165,6 +168,7 @@ impl State {
             Part::OutageRules(rows) => self.outage_rules.absorb(rows),
             Part::Senders(rows) => self.senders.absorb(rows),
             Part::History(part) => self.history.absorb(part),
+            Part::Failovers(rows) => self.failovers.absorb(rows),
         }
     }
 }

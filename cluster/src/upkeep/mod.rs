@@ -1,12 +1,14 @@
-//! The periodic work of a node: Raft's membership, due commands, comparisons of the states,
-//! snapshots and certificates.
+//! The periodic work of a node: Raft's membership, due commands, failover, comparisons of the
+//! states, snapshots and certificates.
 
 mod ca_rotation;
 mod commands;
 mod comparison;
+mod failover;
 mod renewal;
 mod snapshots;
 
+use std::sync::atomic::AtomicU32;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -27,6 +29,11 @@ pub(crate) fn start(cluster: &Cluster) {
     every(&shared, seconds(1), async |cluster| contact::keep(&cluster).await);
     every(&shared, seconds(1), async |cluster| commands::apply_due(&cluster).await);
     every(&shared, seconds(1), async |cluster| commands::announce(&cluster).await);
+    let led = Arc::new(AtomicU32::new(0));
+    every(&shared, seconds(1), move |cluster| {
+        let led = Arc::clone(&led);
+        async move { failover::step(&cluster, &led).await }
+    });
     every(&shared, seconds(1), async |cluster| comparison::step(&cluster).await);
     every(&shared, seconds(1), async |cluster| snapshots::save(&cluster).await);
     every(&shared, seconds(1), async |cluster| ca_rotation::follow(&cluster).await);

@@ -110,6 +110,7 @@ impl NameCommand {
                 let mut changed = 0;
                 for (name, host) in moves {
                     changed += point(state, name, host, from_ms, *rehome)?;
+                    state.failovers.release(name);
                 }
                 Ok(changed)
             }

@@ -82,7 +82,7 @@ impl<'a> NamesView<'a> {
         self.iter().filter(move |row| self.lacks_host(row, now_ms))
     }
 
-    /// The number of customers with several names that all point to one host, in a fleet of several.
+    /// The number of customers with several names, all on one host. 0 in a fleet of one host.
     pub fn customers_on_one_host(self) -> usize {
         let host = |name: &String| self.get(name).and_then(MxName::desired_host);
         let is_exposed = |names: &[String]| {

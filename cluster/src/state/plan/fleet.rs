@@ -23,6 +23,21 @@ impl Fleet {
         Self::of(state, now_ms, is_used, state.names().assignments())
     }
 
+    /// The fleet without the moves that are scheduled for later. Only healthy hosts are usable.
+    pub(in crate::state) fn to_fail_over(
+        state: &State,
+        is_healthy: impl Fn(&Host) -> bool,
+        now_ms: u64,
+    ) -> Self {
+        let mut fleet = Self::planned(state, now_ms);
+        fleet.hosts = hosts(state, is_healthy, now_ms);
+        for name in &mut fleet.names {
+            let id = state.names.get(&name.name).and_then(|row| row.desired_host_at(now_ms));
+            name.host = state.hosts.iter().position(|host| Some(host.id) == id);
+        }
+        fleet
+    }
+
     /// The fleet after the newest migration.
     pub fn after_migration(state: &State, now_ms: u64) -> Self {
         let newest = state.migrations().newest();
@@ -77,17 +92,18 @@ impl Fleet {
             }
         }
         let serves = |host: &Host| host.is_in_service() && !host.addresses.is_empty();
-        let is_allowed = |host: &Host| serves(host) && state.allowed_from_ms(host) <= now_ms;
-        // A host that customers' servers may not know yet is better than none.
-        let has_allowed = state.hosts.iter().any(is_allowed);
-        let is_usable = |host: &Host| if has_allowed { is_allowed(host) } else { serves(host) };
-        let host = |host: &Host| FleetHost { name: host.name.clone(), usable: is_usable(host) };
-        Self {
-            hosts: state.hosts.iter().map(host).collect(),
-            names,
-            shared: shared.into_iter().collect(),
-        }
+        Self { hosts: hosts(state, serves, now_ms), names, shared: shared.into_iter().collect() }
     }
+}
+
+/// All hosts. Those that serve are usable once customers had time to allow their addresses.
+fn hosts(state: &State, serves: impl Fn(&Host) -> bool, now_ms: u64) -> Vec<FleetHost> {
+    let is_allowed = |host: &Host| serves(host) && state.allowed_from_ms(host) <= now_ms;
+    // A host that customers' servers may not know yet is better than none.
+    let has_allowed = state.hosts.iter().any(is_allowed);
+    let is_usable = |host: &Host| if has_allowed { is_allowed(host) } else { serves(host) };
+    let host = |host: &Host| FleetHost { name: host.name.clone(), usable: is_usable(host) };
+    state.hosts.iter().map(host).collect()
 }
 
 fn is_in_use(row: &MxName) -> bool {

@@ -86,6 +86,23 @@ impl Fleet {
         placement.replace(|name| name.host.is_some_and(|at| self.hosts[at].name == host))?;
         Some(placement.plan())
     }
+
+    /// Like [`Self::drain`], for a lost host. Nobody checks this plan, so it never puts all names
+    /// on one host, whose failure would then stop all mail: the last one stays if no other host is
+    /// usable.
+    pub(in crate::state) fn fail_over(&self, host: &str) -> Option<Plan> {
+        let lost = self.hosts.iter().position(|row| row.name == host)?;
+        let mut placement = Placement::new(self, |row| row.usable && row.name != host);
+        placement.replace(|name| name.host == Some(lost))?;
+        let moved = (0..self.names.len()).filter(|name| self.names[*name].host == Some(lost));
+        let smallest = moved.min_by_key(|name| self.names[*name].load)?;
+        let only = placement.hosts[smallest];
+        if self.names.len() > 1 && placement.hosts.iter().all(|host| *host == only) {
+            let other = placement.usable.iter().copied().find(|host| Some(*host) != only);
+            placement.put(smallest, other.unwrap_or(lost));
+        }
+        Some(placement.plan())
+    }
 }
 
 /// Where each name points while a plan is made. Names and hosts are indexes in the fleet.

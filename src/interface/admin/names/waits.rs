@@ -1,9 +1,14 @@
 //! Why a change of an MX name is not complete, and what an operator can do about it.
 
-use mxfleet_cluster::{Host, MxName, NameStage, PendingMove, State, settings, some_of};
+use mxfleet_cluster::{
+    FailoverWait, Host, MxName, NameStage, PendingMove, State, settings, some_of,
+};
 
 use super::super::availability::host_name;
 use super::super::time::render;
+
+/// A failover that is overdue by this time cannot be done: even a new leader is faster.
+const FAILOVER_STEP_MS: u64 = 10_000;
 
 /// What a change waits for, with the fault of DNS, or with what the operator must do if DNS is
 /// managed by hand.
@@ -39,6 +44,10 @@ pub(in crate::interface::admin) fn waits_for(
             row.name
         ));
     }
+    let failover = state.failovers().wait(row, now_ms);
+    if let Some(wait @ FailoverWait::Leaves { .. }) = failover.filter(|_| !row.is_moving(now_ms)) {
+        return Some(failover_waits_for(state, wait, now_ms));
+    }
     if let Some(pending) = &row.pending {
         return Some(pending_waits_for(state, row, pending, now_ms));
     }
@@ -59,7 +68,25 @@ pub(in crate::interface::admin) fn waits_for(
                 if users.is_empty() { String::new() } else { format!(": {}", some_of(&users)) };
             Some(format!("customers to stop using it{who}"))
         }
-        _ => None,
+        _ => failover.map(|wait| failover_waits_for(state, wait, now_ms)),
+    }
+}
+
+fn failover_waits_for(state: &State, wait: FailoverWait, now_ms: u64) -> String {
+    let name = |host| host_name(state, host);
+    match wait {
+        FailoverWait::Leaves { host, at_ms } if now_ms < at_ms + FAILOVER_STEP_MS => {
+            format!("its failover from lost host {} at {}", name(host), render(at_ms))
+        }
+        FailoverWait::Leaves { host, .. } => format!(
+            "a quorum, and a healthy host that can take it from lost host {} without getting all \
+             MX names; `mxfleet name point` moves it anyway",
+            name(host)
+        ),
+        FailoverWait::Recovery { host } => format!("{} to recover", name(host)),
+        FailoverWait::Returns { host, at_ms } => {
+            format!("its return to {} at {}", name(host), render(at_ms))
+        }
     }
 }
 

@@ -49,6 +49,15 @@ super::settings! {
             caution: "if one is missing here, a name can count as moved while that server still \
                       returns the old address",
         }
+        FAILOVER_AFTER: Option<Duration> {
+            name: "mx.failover_after", default: "15m",
+            kind: SettingKind::DurationOrOff { min_ms: SECOND_MS, max_ms: 7 * DAY_MS },
+            about: "how long a host must be lost before its MX names move to other hosts; they \
+                    return when it has been healthy for twice this time",
+            caution: "too low: names move whenever a machine reboots; too high or `off`: senders \
+                      try the lost host first, and mail is delayed",
+            since: 4,
+        }
         NAMES_PER_CUSTOMER: u64 {
             name: "mx.names_per_customer", default: "2",
             kind: SettingKind::Count { min: 1, max: 8 },

@@ -4,6 +4,7 @@ mod assignments;
 mod blockers;
 mod certificates;
 mod draining;
+mod failover;
 mod letters;
 mod loads;
 mod losses;

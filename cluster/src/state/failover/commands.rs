@@ -1,0 +1,128 @@
+//! The steps of a failover, which the leader proposes.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::{Failover, Health};
+use crate::state::names::edit;
+use crate::state::{CommandError, HostId, MxName, Outcome, State};
+
+/// A step of a failover.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum FailoverCommand {
+    /// A host has this health from now on.
+    Observe { host: String, health: Health },
+    /// Point names of a lost host to other hosts, until it is healthy again.
+    Leave {
+        host: String,
+        /// Names and their new hosts.
+        moves: Vec<(String, String)>,
+    },
+    /// Point the names that have left a host to it again.
+    Return { host: String },
+}
+
+impl FailoverCommand {
+    /// The step in words, for the audit log and the log; `None` if it moves no name.
+    pub fn summary(&self) -> Option<String> {
+        match self {
+            Self::Observe { .. } => None,
+            Self::Leave { host, moves } => {
+                let moves: Vec<_> =
+                    moves.iter().map(|(name, to)| format!("{name} to {to}")).collect();
+                Some(format!("move the MX names of lost host {host}: {}", moves.join(", ")))
+            }
+            Self::Return { host } => Some(format!("return the MX names of {host} to it")),
+        }
+    }
+
+    pub(in crate::state) fn apply(&self, state: &mut State) -> Outcome {
+        match self {
+            Self::Observe { host, health } => observe(state, host, *health),
+            Self::Leave { host, moves } => leave(state, host, moves),
+            Self::Return { host } => give_back(state, host),
+        }
+    }
+}
+
+fn observe(state: &mut State, host: &str, health: Health) -> Outcome {
+    let (id, since_ms) = (state.hosts.require(host)?.id, state.clock_ms);
+    let new = Failover { health, since_ms, names: BTreeSet::new(), returns: 0, returned_ms: 0 };
+    let row = Arc::make_mut(&mut state.failovers.rows).entry(id).or_insert(new);
+    if row.health != health {
+        (row.health, row.since_ms) = (health, since_ms);
+    }
+    Ok(1)
+}
+
+fn leave(state: &mut State, host: &str, moves: &[(String, String)]) -> Outcome {
+    let (id, now_ms) = (state.hosts.require(host)?.id, state.clock_ms);
+    if state.losses.epoch(id).is_none() {
+        return Err(CommandError::conflict(format!("host {host} is not lost")));
+    }
+    for (name, to) in moves {
+        let target = require_available(state, to)?;
+        if state.names.require(name)?.desired_host_at(now_ms) != Some(id) {
+            return Err(CommandError::conflict(format!("{name} does not point to {host}")));
+        }
+        edit(state, name, |row, now_ms| redirect(row, target, now_ms))?;
+    }
+    let row = row_of(state, id, host)?;
+    if row.names.is_empty() && !row.is_unstable(now_ms) {
+        row.returns = 0;
+    }
+    row.names.extend(moves.iter().map(|(name, _)| name.clone()));
+    Ok(moves.len() as u64)
+}
+
+fn give_back(state: &mut State, host: &str) -> Outcome {
+    let (id, now_ms) = (require_available(state, host)?, state.clock_ms);
+    let row = row_of(state, id, host)?;
+    let names = std::mem::take(&mut row.names);
+    if !names.is_empty() {
+        (row.returns, row.returned_ms) = (row.returns.saturating_add(1), now_ms);
+    }
+    let mut changed = 0;
+    for name in names {
+        let Some(row) = state.names.get(&name) else { continue };
+        let (home, here) = (row.home, row.desired_host_at(now_ms));
+        // A move that was scheduled before the loss may have given it another home.
+        let has_moved_on = home != id && here == Some(home);
+        if home == id {
+            state.failovers.release(&name); // it may have left a second lost host meanwhile
+        }
+        if here.is_some_and(|here| here != id) && !has_moved_on {
+            changed += edit(state, &name, |row, now_ms| redirect(row, id, now_ms))?;
+        }
+    }
+    Ok(changed)
+}
+
+/// Point a name to a host now. Its home and a move that is scheduled for later stay.
+fn redirect(row: &mut MxName, host: HostId, now_ms: u64) {
+    match row.pending.clone().filter(|pending| pending.from_ms > now_ms) {
+        Some(later) => row.point_until(Some(host), &later, now_ms),
+        None => row.point(Some(host), now_ms, false, now_ms),
+    }
+}
+
+/// The ID of a host that can receive names.
+fn require_available(state: &State, host: &str) -> Result<HostId, CommandError> {
+    let id = state.hosts.require_target(host)?.id;
+    match state.losses.epoch(id) {
+        None => Ok(id),
+        Some(_) => Err(CommandError::conflict(format!("host {host} is lost"))),
+    }
+}
+
+fn row_of<'a>(
+    state: &'a mut State,
+    id: HostId,
+    host: &str,
+) -> Result<&'a mut Failover, CommandError> {
+    let row = Arc::make_mut(&mut state.failovers.rows).get_mut(&id);
+    row.ok_or_else(|| CommandError::conflict(format!("no loss of host {host} is recorded")))
+}

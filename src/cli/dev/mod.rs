@@ -4,7 +4,9 @@
 //! real host.
 
 mod customer_server;
+mod demo;
 mod fleet_file;
+mod tour;
 
 use std::io::Write as _;
 use std::path::Path;
@@ -22,10 +24,7 @@ use crate::fleet;
 use crate::interface::admin::call::Call;
 use crate::interface::admin::client::{AdminClient, ClientError};
 use crate::interface::admin::cluster::{ClusterCall, TokenRow};
-use crate::interface::admin::customers::{CustomerArgs, CustomerCall, CustomerValues};
-use crate::interface::admin::domains::{DomainArgs, DomainCall, DomainValues};
-use crate::interface::admin::own::Own;
-use crate::interface::admin::protocol::{ApiError, CallOptions, Changed, ErrorKind};
+use crate::interface::admin::protocol::{ApiError, CallOptions, ErrorKind};
 use crate::interface::admin::settings::{SettingRow, SettingsCall};
 use fleet_file::{CustomerServer, FleetFile, NodeEntry};
 
@@ -41,9 +40,6 @@ const TOKEN_LIFE_MS: u64 = 60_000;
 
 /// The default of `cluster.voters_max`. Additional nodes do not vote.
 const VOTERS_MAX: usize = 5;
-
-const DEMO_CUSTOMER: &str = "demo";
-const DEMO_DOMAIN: &str = "example.test";
 
 /// Run the fleet until Ctrl-C or SIGTERM.
 pub async fn run(dir: &Path, nodes: u16) -> anyhow::Result<()> {
@@ -101,14 +97,14 @@ async fn serve(dir: &Path, nodes: u16, children: &mut Vec<Child>) -> anyhow::Res
         through = through.or(Some(entry));
     }
     if let Some(entry) = through {
-        set_up_demo(entry, &smtp.to_string()).await?;
+        demo::set_up(entry, &smtp.to_string()).await?;
         wait_until_all_vote(entry, entries.len()).await?;
     }
     let customer_server = CustomerServer { smtp: smtp.to_string(), mailbox };
     let mut file = FleetFile::new(dir, entries, customer_server);
     file.refresh();
     file.write()?;
-    print(&cheat_sheet(&file));
+    print(&tour::cheat_sheet(&file));
     let mut ticks = clock::ticks(LOOK_PAUSE);
     loop {
         ticks.tick().await;
@@ -221,41 +217,6 @@ async fn wait_until_all_vote(entry: &NodeEntry, nodes: usize) -> anyhow::Result<
     }
 }
 
-/// Create customer `demo` with `example.test`, whose mail goes to the simulated server.
-async fn set_up_demo(entry: &NodeEntry, smtp: &str) -> anyhow::Result<()> {
-    let admin = AdminClient::new(Some(entry.admin.clone()), CallOptions::default())?;
-    let values = CustomerValues {
-        name: Some("Demo".to_owned()),
-        contacts: Some(vec![format!("ops@{DEMO_DOMAIN}")]),
-        ..CustomerValues::default()
-    };
-    let customer = CustomerArgs { id: DEMO_CUSTOMER.to_owned(), values, version: None };
-    let customer = Call::Customer(CustomerCall::Add(customer));
-    unless_there(retry(|| admin.call_async::<Changed>(&customer)).await)?;
-    let values = DomainValues { route: Own::given(smtp.to_owned()), ..DomainValues::default() };
-    let routed = DomainArgs { name: DEMO_DOMAIN.to_owned(), values, ..DomainArgs::default() };
-    let mut new = routed.clone();
-    new.values.customer = Own::given(DEMO_CUSTOMER.to_owned());
-    let add = Call::Domain(DomainCall::Add(new.into()));
-    unless_there(retry(|| admin.call_async::<Changed>(&add)).await)?;
-    for (name, address) in [("console.url", &entry.console), ("site.url", &entry.http)] {
-        let value = Some(format!("http://{address}"));
-        let set = Call::Settings(SettingsCall::Set { name: name.to_owned(), value });
-        retry(|| admin.call_async::<Changed>(&set)).await?;
-    }
-    // The simulated server may have a new port. Other changes by the user are kept.
-    let set = Call::Domain(DomainCall::Set(routed.into()));
-    retry(|| admin.call_async::<Changed>(&set)).await?;
-    Ok(())
-}
-
-fn unless_there(added: Result<Changed, ClientError>) -> Result<(), ClientError> {
-    match added {
-        Err(ClientError::Api(ApiError { kind: ErrorKind::Conflict, .. })) | Ok(_) => Ok(()),
-        Err(error) => Err(error),
-    }
-}
-
 /// Stop the nodes with SIGTERM, and with SIGKILL after a timeout.
 async fn stop(mut child: Child) {
     let pid = child.id().and_then(|id| i32::try_from(id).ok());
@@ -292,82 +253,9 @@ impl Stop {
     }
 }
 
-/// The command that makes `mxfleet` run this program in another terminal; empty if it does already.
-fn path_line() -> Option<String> {
-    let program = std::env::current_exe().ok()?;
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    let mut named = std::env::split_paths(&path).map(|folder| folder.join("mxfleet"));
-    let found = named.find(|file| file.is_file()).and_then(|file| file.canonicalize().ok());
-    let folder = program.parent()?.display();
-    (found.as_ref() != Some(&program)).then(|| format!("export PATH={folder}:$PATH"))
-}
-
 /// Print a text. The fleet keeps running if the reader is gone (`| head`).
 fn print(text: &str) {
     let _ = std::io::stdout().write_all(text.as_bytes());
-}
-
-fn cheat_sheet(file: &FleetFile) -> String {
-    let Some(node) = file.nodes.first() else { return String::new() };
-    let (host, port) = node.smtp.rsplit_once(':').unwrap_or((&node.smtp, "25"));
-    let swaks = format!("swaks --server {host}:{port} --from me@sender.test --to");
-    let mut lines =
-        vec!["\nThe fleet is running. Try these commands in another terminal:".to_owned()];
-    let mut add = |title: &str, commands: &[String]| {
-        lines.push(format!("\n  # {title}"));
-        lines.extend(commands.iter().map(|command| format!("  {command}")));
-    };
-    let admin = format!("export MXFLEET_ADMIN={}", node.admin.display());
-    let setup: Vec<String> = path_line().into_iter().chain([admin]).collect();
-    add("Choose the program and the node that the commands below use", &setup);
-    let mailbox = format!("ls {}", file.customer_server.mailbox.display());
-    add(
-        "Send a message, and find it in the customer's mailbox",
-        &[format!("{swaks} anybody@{DEMO_DOMAIN}"), mailbox],
-    );
-    add(
-        "Send messages that the customer's server rejects, and defers",
-        &[
-            format!("{swaks} unknown-1@{DEMO_DOMAIN}"),
-            format!("{swaks} busy-1@{DEMO_DOMAIN}"),
-            format!("mxfleet blacklist show unknown-1@{DEMO_DOMAIN}"),
-            "mxfleet queue summary".to_owned(),
-        ],
-    );
-    add(
-        "Look at the fleet",
-        &[
-            "mxfleet cluster status".to_owned(),
-            format!("curl http://{}/readyz http://{}/metrics", node.http, node.metrics),
-        ],
-    );
-    let route = &file.customer_server.smtp;
-    add(
-        "Add a customer, and see how the fleet replies to a recipient",
-        &[
-            "mxfleet customer add acme --contact ops@acme.test".to_owned(),
-            format!("mxfleet domain add acme.test --customer acme --route {route}"),
-            "mxfleet explain rcpt somebody@acme.test".to_owned(),
-            "mxfleet explain rcpt somebody@elsewhere.test".to_owned(),
-        ],
-    );
-    add(
-        "Get a login link to the web console, and a token for the HTTP API",
-        &["mxfleet operator add me --role admin".to_owned()],
-    );
-    lines.push("\nNodes:".to_owned());
-    for node in &file.nodes {
-        lines.push(format!("{}: SMTP {}, status page http://{}/", node.name, node.smtp, node.http));
-    }
-    if let Some(NodeEntry { name, pid: Some(pid), config, .. }) = file.nodes.last() {
-        let config = config.display();
-        lines.push(format!("\nTo stop {name}: kill {pid}"));
-        lines.push(format!("To start it again: mxfleet run --config {config}"));
-    }
-    lines.push(
-        "\nPress Ctrl-C to stop the fleet. The next start continues with its data.\n".to_owned(),
-    );
-    lines.join("\n")
 }
 
 #[cfg(test)]

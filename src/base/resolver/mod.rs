@@ -53,6 +53,11 @@ const ROOT_TIMEOUT: Duration = Duration::from_secs(1);
 /// host, or for the name of an address.
 const ASSUMED_FOR: Duration = Duration::from_secs(60);
 
+/// The name servers in `/etc/resolv.conf`, or the one on this host.
+pub(crate) fn system_name_servers() -> Vec<SocketAddr> {
+    system::name_servers(&std::fs::read_to_string("/etc/resolv.conf").unwrap_or_default())
+}
+
 /// No name server has an answer.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("lookup of {name} failed: {why}")]

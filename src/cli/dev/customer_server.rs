@@ -11,6 +11,7 @@ use serde::Serialize;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 
+use super::fleet_file::kept_address;
 use crate::base::system::clock;
 
 /// The preferred port.
@@ -33,17 +34,10 @@ struct Delivery {
 /// Start the server; messages are stored in `mailbox`.
 pub(super) async fn start(mailbox: &Path) -> anyhow::Result<SocketAddr> {
     std::fs::create_dir_all(mailbox)?;
-    let port_file = mailbox.with_file_name("customer-server.port");
-    // The routes in the fleet contain this port, so it must not change for one directory.
-    let port = match std::fs::read_to_string(&port_file) {
-        Ok(text) => text.trim().parse()?,
-        Err(_) => super::fleet_file::free_address(FIRST_PORT)?.port(),
-    };
-    let listener = TcpListener::bind(("127.0.0.1", port)).await.with_context(|| {
-        format!("port {port} of the simulated customer server is in use by another program")
+    let address = kept_address(&mailbox.with_file_name("customer-server.port"), FIRST_PORT)?;
+    let listener = TcpListener::bind(address).await.with_context(|| {
+        format!("{address} of the simulated customer server is in use by another program")
     })?;
-    std::fs::write(&port_file, port.to_string())?;
-    let address = listener.local_addr()?;
     let mailbox = Mailbox { dir: mailbox.to_owned(), next: AtomicU64::new(clock::wall_us()) };
     tokio::spawn(accept(listener, Arc::new(mailbox)));
     Ok(address)

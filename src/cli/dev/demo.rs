@@ -1,43 +1,131 @@
 //! What a trial fleet has from the start.
 
+use std::net::{Ipv4Addr, SocketAddr};
+
+use anyhow::bail;
+use mxfleet_cluster::NameStatus;
+use tokio::time::{Instant, sleep};
+
 use super::fleet_file::NodeEntry;
-use super::retry;
+use super::{LOOK_PAUSE, START_TIMEOUT, retry};
 use crate::interface::admin::call::Call;
 use crate::interface::admin::client::{AdminClient, ClientError};
 use crate::interface::admin::customers::{CustomerArgs, CustomerCall, CustomerValues};
 use crate::interface::admin::domains::{DomainArgs, DomainCall, DomainValues};
+use crate::interface::admin::hosts::{HostCall, HostRow};
+use crate::interface::admin::names::{NameCall, NameRow};
 use crate::interface::admin::own::Own;
 use crate::interface::admin::protocol::{ApiError, CallOptions, Changed, ErrorKind};
 use crate::interface::admin::settings::SettingsCall;
+use crate::service::mx::records::preferences;
 
 const DEMO_CUSTOMER: &str = "demo";
 pub(super) const DEMO_DOMAIN: &str = "example.test";
 
-/// Create customer `demo` with `example.test`, whose mail goes to the simulated server.
-pub(super) async fn set_up(entry: &NodeEntry, smtp: &str) -> anyhow::Result<()> {
+pub(super) const ZONE: &str = "relay.test";
+/// The MX names of the first hosts. The demo customer uses the first two.
+pub(super) const NAMES: [&str; 3] = ["mx-a.relay.test", "mx-b.relay.test", "mx-c.relay.test"];
+/// What takes hours or days in a real fleet takes seconds here.
+const SETTINGS: [(&str, &str); 8] = [
+    ("mx.zone", ZONE),
+    ("mx.ttl_during_move", "1s"),
+    ("mx.ttl", "2s"),
+    ("mx.survey_interval", "5s"),
+    ("mx.unused_after", "10s"),
+    ("mx.failover_after", "30s"),
+    ("delivery.address_notice", "0s"),
+    ("service.address", "support@example.net"),
+];
+
+/// The MX records of the demo domain in a fleet of this size, as lines of a zone file.
+pub(super) fn records(nodes: usize) -> String {
+    let names = preferences().zip(NAMES).take(nodes.min(2));
+    let lines: Vec<_> =
+        names.map(|(preference, name)| format!("{DEMO_DOMAIN}. MX {preference} {name}.")).collect();
+    lines.join("\n") + "\n"
+}
+
+/// Add MX names and a customer through the node `entry`. What the user has changed is kept.
+pub(super) async fn set_up(
+    entry: &NodeEntry,
+    nodes: &[NodeEntry],
+    smtp: SocketAddr,
+    dns: SocketAddr,
+) -> anyhow::Result<()> {
     let admin = AdminClient::new(Some(entry.admin.clone()), CallOptions::default())?;
+    for (name, address) in [("console.url", &entry.console), ("site.url", &entry.http)] {
+        set(&admin, name, format!("http://{address}")).await?;
+    }
+    add_addresses(&admin).await?;
+    if names(&admin).await?.is_empty() {
+        for (name, value) in SETTINGS {
+            set(&admin, name, value.to_owned()).await?;
+        }
+        set(&admin, "mx.dns_primary", dns.to_string()).await?;
+        add_names(&admin, nodes).await?;
+    }
+    add_customer(&admin, smtp, nodes.len()).await
+}
+
+async fn change(admin: &AdminClient, call: Call) -> Result<Changed, ClientError> {
+    retry(|| admin.call_async(&call)).await
+}
+
+async fn set(admin: &AdminClient, name: &str, value: String) -> Result<Changed, ClientError> {
+    let set = SettingsCall::Set { name: name.to_owned(), value: Some(value) };
+    change(admin, Call::Settings(set)).await
+}
+
+async fn names(admin: &AdminClient) -> Result<Vec<NameRow>, ClientError> {
+    admin.call_async(&Call::Name(NameCall::List { all: true })).await
+}
+
+/// Give each host an address for documentation (RFC 5737). With a loopback address, a mail server
+/// on this machine would greet in place of a killed host, which then would not count as lost.
+async fn add_addresses(admin: &AdminClient) -> anyhow::Result<()> {
+    let hosts: Vec<HostRow> = admin.call_async(&Call::Host(HostCall::List)).await?;
+    for host in hosts.into_iter().filter(|host| host.addresses.is_empty()) {
+        let addresses = vec![Ipv4Addr::new(192, 0, 2, u8::try_from(host.id)?).into()];
+        let set = HostCall::Set { name: host.name, addresses, outbound: Vec::new(), zone: None };
+        change(admin, Call::Host(set)).await?;
+    }
+    Ok(())
+}
+
+/// Add the names, and wait until they are in DNS.
+async fn add_names(admin: &AdminClient, nodes: &[NodeEntry]) -> anyhow::Result<()> {
+    for (name, node) in NAMES.iter().zip(nodes) {
+        let (name, host) = ((*name).to_owned(), node.name.clone());
+        change(admin, Call::Name(NameCall::Add { name, host, from_ms: None, published: false }))
+            .await?;
+    }
+    let deadline = Instant::now() + START_TIMEOUT;
+    while names(admin).await?.iter().any(|row| row.state == NameStatus::Planned) {
+        if Instant::now() > deadline {
+            bail!("the MX names do not appear in the simulated DNS; see the file node.log of mx1");
+        }
+        sleep(LOOK_PAUSE).await;
+    }
+    Ok(())
+}
+
+/// Create customer `demo` with `example.test`, whose mail goes to the simulated server.
+async fn add_customer(admin: &AdminClient, smtp: SocketAddr, nodes: usize) -> anyhow::Result<()> {
     let values = CustomerValues {
         name: Some("Demo".to_owned()),
         contacts: Some(vec![format!("ops@{DEMO_DOMAIN}")]),
+        names: Some(NAMES.iter().take(nodes.min(2)).map(ToString::to_string).collect()),
         ..CustomerValues::default()
     };
     let customer = CustomerArgs { id: DEMO_CUSTOMER.to_owned(), values, version: None };
-    let customer = Call::Customer(CustomerCall::Add(customer));
-    unless_there(retry(|| admin.call_async::<Changed>(&customer)).await)?;
-    let values = DomainValues { route: Own::given(smtp.to_owned()), ..DomainValues::default() };
+    unless_there(change(admin, Call::Customer(CustomerCall::Add(customer))).await)?;
+    let values = DomainValues { route: Own::given(smtp.to_string()), ..DomainValues::default() };
     let routed = DomainArgs { name: DEMO_DOMAIN.to_owned(), values, ..DomainArgs::default() };
     let mut new = routed.clone();
     new.values.customer = Own::given(DEMO_CUSTOMER.to_owned());
-    let add = Call::Domain(DomainCall::Add(new.into()));
-    unless_there(retry(|| admin.call_async::<Changed>(&add)).await)?;
-    for (name, address) in [("console.url", &entry.console), ("site.url", &entry.http)] {
-        let value = Some(format!("http://{address}"));
-        let set = Call::Settings(SettingsCall::Set { name: name.to_owned(), value });
-        retry(|| admin.call_async::<Changed>(&set)).await?;
-    }
-    // The simulated server may have a new port. Other changes by the user are kept.
-    let set = Call::Domain(DomainCall::Set(routed.into()));
-    retry(|| admin.call_async::<Changed>(&set)).await?;
+    unless_there(change(admin, Call::Domain(DomainCall::Add(new.into()))).await)?;
+    // The simulated server may have a new port.
+    change(admin, Call::Domain(DomainCall::Set(routed.into()))).await?;
     Ok(())
 }
 

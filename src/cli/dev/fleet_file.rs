@@ -26,6 +26,7 @@ pub(super) struct FleetFile {
     path: PathBuf,
     pub(super) nodes: Vec<NodeEntry>,
     pub(super) customer_server: CustomerServer,
+    pub(super) dns: NameServer,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize)]
@@ -53,9 +54,22 @@ pub(super) struct CustomerServer {
     pub(super) mailbox: PathBuf,
 }
 
+/// The simulated DNS.
+#[derive(Debug, Clone, PartialEq, Serialize)]
+pub(super) struct NameServer {
+    pub(super) address: SocketAddr,
+    /// A zone file with the records of customers' domains.
+    pub(super) customers_file: PathBuf,
+}
+
 impl FleetFile {
-    pub(super) fn new(dir: &Path, nodes: Vec<NodeEntry>, customer_server: CustomerServer) -> Self {
-        Self { path: dir.join("fleet.json"), nodes, customer_server }
+    pub(super) fn new(
+        dir: &Path,
+        nodes: Vec<NodeEntry>,
+        customer_server: CustomerServer,
+        dns: NameServer,
+    ) -> Self {
+        Self { path: dir.join("fleet.json"), nodes, customer_server, dns }
     }
 
     /// Replace the file atomically.
@@ -79,7 +93,7 @@ impl FleetFile {
 
 impl NodeEntry {
     /// Write the configuration of node `id` in `dir`, unless it exists.
-    pub(super) fn prepare(dir: &Path, id: u16) -> anyhow::Result<Self> {
+    pub(super) fn prepare(dir: &Path, id: u16, dns: SocketAddr) -> anyhow::Result<Self> {
         let name = format!("mx{id}");
         let home = dir.join(&name);
         let (config, data) = (home.join("mxfleet.toml"), home.join("data"));
@@ -89,7 +103,7 @@ impl NodeEntry {
             let (smtp, http) = (address(FIRST_SMTP_PORT)?, address(FIRST_HTTP_PORT)?);
             let (console, metrics) = (address(FIRST_CONSOLE_PORT)?, address(FIRST_METRICS_PORT)?);
             let cluster = free_udp_address(FIRST_CLUSTER_PORT + id - 1)?;
-            let text = render(&name, &data, [smtp, http, console, metrics, cluster]);
+            let text = render(&name, &data, [smtp, http, console, metrics, cluster, dns]);
             std::fs::write(&config, text)?;
         }
         let checked = read_config(&config)?;
@@ -131,7 +145,7 @@ fn read_config(path: &Path) -> anyhow::Result<Config> {
 fn render(
     name: &str,
     data: &Path,
-    [smtp, http, console, metrics, cluster]: [SocketAddr; 5],
+    [smtp, http, console, metrics, cluster, dns]: [SocketAddr; 6],
 ) -> String {
     format!(
         "# A node of `mxfleet dev`. Start it again with:  mxfleet run --config THIS_FILE\n\
@@ -143,15 +157,25 @@ fn render(
          [http]\nlisten = \"{http}\"\n\n\
          [console]\nlisten = \"{console}\"\n\n\
          [metrics]\nlisten = \"{metrics}\"\n\n\
+         [dns]\nservers = [\"{dns}\"]  # simulated by `mxfleet dev`\n\n\
          [delivery]\nallow_loopback_routes = true  # so is the customer's server\n\
-         verify_domains = false  # the domains are in no DNS\n\n\
+         verify_domains = false  # domains need no records\n\n\
          [log]\ndeliveries = {log:?}\n",
         log = data.join("deliveries.log"),
     )
 }
 
+/// The loopback address of a simulated server. Routes and configuration files contain it, so its
+/// port is kept in `file`.
+pub(super) fn kept_address(file: &Path, preferred_port: u16) -> anyhow::Result<SocketAddr> {
+    if !file.exists() {
+        std::fs::write(file, free_address(preferred_port)?.port().to_string())?;
+    }
+    Ok((Ipv4Addr::LOCALHOST, std::fs::read_to_string(file)?.trim().parse()?).into())
+}
+
 /// A free loopback address, preferably with `port`.
-pub(super) fn free_address(port: u16) -> anyhow::Result<SocketAddr> {
+fn free_address(port: u16) -> anyhow::Result<SocketAddr> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port))
         .or_else(|_| TcpListener::bind((Ipv4Addr::LOCALHOST, 0)))?;
     Ok(listener.local_addr()?)

@@ -1,10 +1,11 @@
-//! `mxfleet dev`: a fleet on loopback for experiments, with a simulated server of a customer.
+//! `mxfleet dev`: a fleet on loopback for experiments, with a simulated customer server and DNS.
 //!
 //! Each node is a separate process of this program, so that it can be killed and restarted like a
 //! real host.
 
 mod customer_server;
 mod demo;
+mod dns;
 mod fleet_file;
 mod tour;
 
@@ -63,7 +64,7 @@ pub async fn run(dir: &Path, nodes: u16) -> anyhow::Result<()> {
 async fn serve(dir: &Path, nodes: u16, children: &mut Vec<Child>) -> anyhow::Result<()> {
     let mut entries = Vec::new();
     for id in 1..=nodes {
-        let entry = NodeEntry::prepare(dir, id)?;
+        let entry = NodeEntry::prepare(dir, id, dns::address(dir)?)?;
         if let Some(pid) = entry.running_pid() {
             bail!(
                 "node {} is already running (process {pid}); stop it, or use another --dir",
@@ -74,6 +75,7 @@ async fn serve(dir: &Path, nodes: u16, children: &mut Vec<Child>) -> anyhow::Res
     }
     let mailbox = dir.join("mailbox");
     let smtp = customer_server::start(&mailbox).await?;
+    let dns = dns::start(dir, demo::ZONE, &demo::records(entries.len())).await?;
     // Existing members start first, because they need each other for a quorum.
     let mut settled = Vec::new();
     let mut new = Vec::new();
@@ -97,11 +99,11 @@ async fn serve(dir: &Path, nodes: u16, children: &mut Vec<Child>) -> anyhow::Res
         through = through.or(Some(entry));
     }
     if let Some(entry) = through {
-        demo::set_up(entry, &smtp.to_string()).await?;
         wait_until_all_vote(entry, entries.len()).await?;
+        demo::set_up(entry, &entries, smtp, dns.address).await?;
     }
     let customer_server = CustomerServer { smtp: smtp.to_string(), mailbox };
-    let mut file = FleetFile::new(dir, entries, customer_server);
+    let mut file = FleetFile::new(dir, entries, customer_server, dns);
     file.refresh();
     file.write()?;
     print(&tour::cheat_sheet(&file));

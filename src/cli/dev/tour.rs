@@ -1,6 +1,6 @@
 //! The commands that `mxfleet dev` suggests.
 
-use super::demo::DEMO_DOMAIN;
+use super::demo::{DEMO_DOMAIN, NAMES};
 use super::fleet_file::{FleetFile, NodeEntry};
 
 /// The command that makes `mxfleet` run this program in another terminal; empty if it does already.
@@ -13,57 +13,31 @@ fn path_line() -> Option<String> {
     (found.as_ref() != Some(&program)).then(|| format!("export PATH={folder}:$PATH"))
 }
 
+/// A title and its commands.
+type Step = (&'static str, Vec<String>);
+
+/// What `mxfleet dev` prints when the fleet is ready.
 pub(super) fn cheat_sheet(file: &FleetFile) -> String {
     let Some(node) = file.nodes.first() else { return String::new() };
-    let (host, port) = node.smtp.rsplit_once(':').unwrap_or((&node.smtp, "25"));
-    let swaks = format!("swaks --server {host}:{port} --from me@sender.test --to");
+    let admin = format!("export MXFLEET_ADMIN={}", node.admin.display());
+    let setup = path_line().into_iter().chain([admin]).collect();
+    let mut steps = vec![("Choose the program and the node that the commands below use", setup)];
+    steps.extend(mail(file, node));
+    steps.extend(customers(file));
+    if file.nodes.len() >= NAMES.len() {
+        steps.extend(moves(file));
+    }
     let mut lines =
         vec!["\nThe fleet is running. Try these commands in another terminal:".to_owned()];
-    let mut add = |title: &str, commands: &[String]| {
+    for (title, commands) in steps {
         lines.push(format!("\n  # {title}"));
         lines.extend(commands.iter().map(|command| format!("  {command}")));
-    };
-    let admin = format!("export MXFLEET_ADMIN={}", node.admin.display());
-    let setup: Vec<String> = path_line().into_iter().chain([admin]).collect();
-    add("Choose the program and the node that the commands below use", &setup);
-    let mailbox = format!("ls {}", file.customer_server.mailbox.display());
-    add(
-        "Send a message, and find it in the customer's mailbox",
-        &[format!("{swaks} anybody@{DEMO_DOMAIN}"), mailbox],
-    );
-    add(
-        "Send messages that the customer's server rejects, and defers",
-        &[
-            format!("{swaks} unknown-1@{DEMO_DOMAIN}"),
-            format!("{swaks} busy-1@{DEMO_DOMAIN}"),
-            format!("mxfleet blacklist show unknown-1@{DEMO_DOMAIN}"),
-            "mxfleet queue summary".to_owned(),
-        ],
-    );
-    add(
-        "Look at the fleet",
-        &[
-            "mxfleet cluster status".to_owned(),
-            format!("curl http://{}/readyz http://{}/metrics", node.http, node.metrics),
-        ],
-    );
-    let route = &file.customer_server.smtp;
-    add(
-        "Add a customer, and see how the fleet replies to a recipient",
-        &[
-            "mxfleet customer add acme --contact ops@acme.test".to_owned(),
-            format!("mxfleet domain add acme.test --customer acme --route {route}"),
-            "mxfleet explain rcpt somebody@acme.test".to_owned(),
-            "mxfleet explain rcpt somebody@elsewhere.test".to_owned(),
-        ],
-    );
-    add(
-        "Get a login link to the web console, and a token for the HTTP API",
-        &["mxfleet operator add me --role admin".to_owned()],
-    );
+    }
     lines.push("\nNodes:".to_owned());
-    for node in &file.nodes {
-        lines.push(format!("{}: SMTP {}, status page http://{}/", node.name, node.smtp, node.http));
+    for NodeEntry { name, smtp, http, metrics, .. } in &file.nodes {
+        lines.push(format!(
+            "{name}: SMTP {smtp}, status page http://{http}/, http://{metrics}/metrics"
+        ));
     }
     if let Some(NodeEntry { name, pid: Some(pid), config, .. }) = file.nodes.last() {
         let config = config.display();
@@ -74,4 +48,76 @@ pub(super) fn cheat_sheet(file: &FleetFile) -> String {
         "\nPress Ctrl-C to stop the fleet. The next start continues with its data.\n".to_owned(),
     );
     lines.join("\n")
+}
+
+fn mail(file: &FleetFile, node: &NodeEntry) -> [Step; 2] {
+    let swaks = |local| {
+        format!("swaks --server {} --from me@sender.test --to {local}@{DEMO_DOMAIN}", node.smtp)
+    };
+    let mailbox = format!("ls {}", file.customer_server.mailbox.display());
+    [
+        ("Send a message, and find it in the customer's mailbox", vec![swaks("anybody"), mailbox]),
+        (
+            "Send messages that the customer's server rejects and defers, and see what happened",
+            vec![
+                swaks("unknown-1"),
+                swaks("busy-1"),
+                "mxfleet trace --from me@sender.test".to_owned(),
+                "mxfleet queue summary".to_owned(),
+            ],
+        ),
+    ]
+}
+
+fn customers(file: &FleetFile) -> [Step; 2] {
+    let route = &file.customer_server.smtp;
+    [
+        (
+            "Add a customer, and see how the fleet replies to a recipient",
+            vec![
+                "mxfleet customer add acme --contact ops@example.net --contact jane@example.org"
+                    .to_owned(),
+                format!("mxfleet domain add acme.test --customer acme --route {route}"),
+                "mxfleet explain rcpt somebody@acme.test".to_owned(),
+                "mxfleet explain rcpt somebody@elsewhere.test".to_owned(),
+            ],
+        ),
+        (
+            "Get login links to the page of a customer, and to the web console",
+            vec![
+                "mxfleet customer link demo".to_owned(),
+                "mxfleet operator add me --role admin".to_owned(),
+            ],
+        ),
+    ]
+}
+
+/// These need three hosts.
+fn moves(file: &FleetFile) -> [Step; 3] {
+    let [old, _, new] = NAMES;
+    let zone = file.dns.customers_file.display();
+    let owned = |commands: &[&str]| commands.iter().map(ToString::to_string).collect();
+    [
+        (
+            "Drain a host: its MX name and its queue move to the others. Then bring it back",
+            owned(&[
+                "mxfleet host drain mx1 --watch",
+                "mxfleet name list",
+                "mxfleet trace --to busy-1@example.test",
+                "mxfleet host resume mx1",
+                "mxfleet cluster status",
+            ]),
+        ),
+        (
+            "Retire an MX name. The customer that uses it gets a letter",
+            vec![
+                format!("mxfleet migration plan --retire {old} --ends 30d"),
+                "mxfleet migration announce".to_owned(),
+            ],
+        ),
+        (
+            "As that customer, change the MX record. The fleet notices it within five seconds",
+            vec![format!("sed -i s/{old}/{new}/ {zone}"), "mxfleet migration status".to_owned()],
+        ),
+    ]
 }

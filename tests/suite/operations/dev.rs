@@ -194,8 +194,8 @@ fn every_command_of_the_cheat_sheet_works() {
     assert!(done.status.success(), "{printed}");
     for words in [
         "250 2.0.0 Ok: queued as",
-        "\"ready\":true",
-        "mxfleet_smtp_sessions",
+        "deferred",
+        "mx1 is empty and retired",
         "leader mx",
         "served_domain",
         "customer acme added",
@@ -203,10 +203,24 @@ fn every_command_of_the_cheat_sheet_works() {
     ] {
         assert!(printed.contains(words), "{words}: {printed}");
     }
-    eventually("both in their place", UP, || {
-        let mailbox = dev.file()["customer_server"]["mailbox"].as_str().unwrap().to_owned();
-        envelopes(Path::new(&mailbox)).len() == 1
+    let (file, admin) = (dev.file(), dev.node(0)["admin"].as_str().unwrap().to_owned());
+    let mailbox = Path::new(file["customer_server"]["mailbox"].as_str().unwrap());
+    eventually("the message and the letter", UP, || {
+        let has = |to: &str| envelopes(mailbox).iter().any(|(env, _)| env["rcpt_to"][0] == to);
+        has("anybody@example.test") && has("ops@example.test")
     });
+    eventually("the fleet sees the new MX record", UP, || {
+        let status =
+            output(PROGRAM, &["--admin", &admin, "--output", "json", "migration", "status"]);
+        let status: Value = serde_json::from_str(&status).unwrap();
+        let mut customers = status["customers"].as_array().unwrap().iter();
+        customers.any(|row| row["customer"] == "demo" && row["records"] == "moved")
+    });
+    let (address, port) = file["dns"]["address"].as_str().unwrap().split_once(':').unwrap();
+    let dig =
+        |name, kind| output("dig", &["+short", &format!("@{address}"), "-p", port, name, kind]);
+    eventually("the name is back at mx1", UP, || dig("mx-a.relay.test", "A").trim() == "192.0.2.1");
+    assert!(dig("example.test", "MX").contains("10 mx-c.relay.test."));
     dev.stop();
 }
 

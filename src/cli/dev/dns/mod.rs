@@ -1,0 +1,175 @@
+//! A simulated DNS. It is the name server of the MX names, has the customers' records from a file
+//! that the user edits, and passes all other queries to the system's resolver.
+
+mod zones;
+
+use std::io;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Context as _;
+use hickory_proto::op::{Message, ResponseCode};
+use hickory_proto::rr::{Name, Record};
+use parking_lot::Mutex;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::{TcpListener, TcpStream, UdpSocket};
+use tokio::time::{sleep, timeout};
+
+use self::zones::FleetZone;
+use super::fleet_file::{NameServer, kept_address};
+use crate::base::resolver::system_name_servers;
+
+/// The preferred port.
+const FIRST_PORT: u16 = 8053;
+/// Time for an answer of one of the system's name servers.
+const FORWARD_TIMEOUT: Duration = Duration::from_secs(3);
+/// Pause after an error of a socket, such as a lack of descriptors.
+const ERROR_PAUSE: Duration = Duration::from_millis(100);
+/// The largest DNS message (RFC 1035 section 4.2.2).
+const MESSAGE_BYTES_MAX: usize = 65_535;
+
+#[derive(Debug, Clone, Copy)]
+enum Transport {
+    Udp,
+    Tcp,
+}
+
+struct Server {
+    zone: Mutex<FleetZone>,
+    customers_file: PathBuf,
+    /// The last valid content of that file, and why the present one is not valid.
+    customers: Mutex<(Vec<Record>, Option<String>)>,
+}
+
+/// The address of the server for the fleet in `dir`.
+pub(super) fn address(dir: &Path) -> anyhow::Result<SocketAddr> {
+    kept_address(&dir.join("dns.port"), FIRST_PORT)
+}
+
+/// Start the server for `zone`. A new file of customers' records gets `first_records`.
+pub(super) async fn start(
+    dir: &Path,
+    zone: &str,
+    first_records: &str,
+) -> anyhow::Result<NameServer> {
+    let customers_file = dir.join("customers.zone");
+    if !customers_file.exists() {
+        let head =
+            "; Customers' records in the simulated DNS. Changes take effect at once.\n$TTL 1";
+        std::fs::write(&customers_file, format!("{head}\n{first_records}"))?;
+    }
+    let address = address(dir)?;
+    let in_use = || format!("{address} of the simulated DNS is in use by another program");
+    let listener = TcpListener::bind(address).await.with_context(in_use)?;
+    let socket = UdpSocket::bind(address).await.with_context(in_use)?;
+    let server = Arc::new(Server {
+        zone: Mutex::new(FleetZone::new(Name::from_ascii(format!("{zone}."))?)),
+        customers_file: customers_file.clone(),
+        customers: Mutex::default(),
+    });
+    tokio::spawn(Arc::clone(&server).serve_tcp(listener));
+    tokio::spawn(server.serve_udp(Arc::new(socket)));
+    Ok(NameServer { address, customers_file })
+}
+
+impl Server {
+    async fn serve_udp(self: Arc<Self>, socket: Arc<UdpSocket>) {
+        let mut buffer = vec![0; MESSAGE_BYTES_MAX];
+        loop {
+            let Ok((length, client)) = socket.recv_from(&mut buffer).await else {
+                sleep(ERROR_PAUSE).await;
+                continue;
+            };
+            let (server, socket) = (Arc::clone(&self), Arc::clone(&socket));
+            let request = buffer[..length].to_vec();
+            // After an error, the client repeats its query.
+            tokio::spawn(async move {
+                socket.send_to(&server.respond(&request, Transport::Udp).await?, client).await
+            });
+        }
+    }
+
+    async fn serve_tcp(self: Arc<Self>, listener: TcpListener) {
+        loop {
+            match listener.accept().await {
+                Ok((stream, _)) => drop(tokio::spawn(Arc::clone(&self).converse(stream))),
+                Err(_) => sleep(ERROR_PAUSE).await,
+            }
+        }
+    }
+
+    /// Ends with an error when the client closes the connection.
+    async fn converse(self: Arc<Self>, mut stream: TcpStream) -> io::Result<()> {
+        stream.set_nodelay(true)?;
+        loop {
+            let request = receive(&mut stream).await?;
+            send(&mut stream, &self.respond(&request, Transport::Tcp).await?).await?;
+        }
+    }
+
+    async fn respond(&self, bytes: &[u8], transport: Transport) -> io::Result<Vec<u8>> {
+        let request = Message::from_vec(bytes).map_err(io::Error::other)?;
+        let customers = self.customers();
+        if let Some(response) = self.zone.lock().respond(&request, &customers) {
+            return response.to_vec().map_err(io::Error::other);
+        }
+        for server in system_name_servers() {
+            if let Ok(Ok(response)) =
+                timeout(FORWARD_TIMEOUT, forward(bytes, server, transport)).await
+            {
+                return Ok(response);
+            }
+        }
+        let mut failure = Message::error_msg(request.id, request.op_code, ResponseCode::ServFail);
+        failure.add_queries(request.queries).to_vec().map_err(io::Error::other)
+    }
+
+    /// The customers' records. A mistake in the file is reported once, and the old ones stay.
+    fn customers(&self) -> Vec<Record> {
+        let text = std::fs::read_to_string(&self.customers_file).map_err(|error| error.to_string());
+        let mut known = self.customers.lock();
+        match text.and_then(|text| zones::parse(&text).map_err(|error| error.to_string())) {
+            Ok(records) => *known = (records, None),
+            Err(error) if known.1.as_ref() == Some(&error) => {}
+            Err(error) => {
+                super::print(&format!("{}: {error}\n", self.customers_file.display()));
+                known.1 = Some(error);
+            }
+        }
+        known.0.clone()
+    }
+}
+
+async fn forward(request: &[u8], server: SocketAddr, transport: Transport) -> io::Result<Vec<u8>> {
+    match transport {
+        Transport::Tcp => {
+            let mut stream = TcpStream::connect(server).await?;
+            send(&mut stream, request).await?;
+            receive(&mut stream).await
+        }
+        Transport::Udp => {
+            let socket = match server {
+                SocketAddr::V4(_) => UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).await?,
+                SocketAddr::V6(_) => UdpSocket::bind((Ipv6Addr::UNSPECIFIED, 0)).await?,
+            };
+            socket.connect(server).await?;
+            socket.send(request).await?;
+            let mut response = Vec::with_capacity(MESSAGE_BYTES_MAX);
+            socket.recv_buf(&mut response).await?;
+            Ok(response)
+        }
+    }
+}
+
+async fn send(stream: &mut TcpStream, message: &[u8]) -> io::Result<()> {
+    let length = u16::try_from(message.len()).map_err(io::Error::other)?;
+    stream.write_all(&[&length.to_be_bytes(), message].concat()).await
+}
+
+async fn receive(stream: &mut TcpStream) -> io::Result<Vec<u8>> {
+    let mut message = vec![0; stream.read_u16().await?.into()];
+    stream.read_exact(&mut message).await?;
+    Ok(message)
+}

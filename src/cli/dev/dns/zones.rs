@@ -1,0 +1,68 @@
+//! The records of the simulated DNS, and the answers to queries and updates. Pure.
+
+use hickory_proto::op::{Message, OpCode, ResponseCode};
+use hickory_proto::rr::{DNSClass, Name, Record, RecordType};
+use hickory_proto::serialize::txt::{ParseError, Parser};
+
+/// The zone of the MX names. The fleet publishes them again at each start.
+#[derive(Debug)]
+pub(super) struct FleetZone {
+    origin: Name,
+    records: Vec<Record>,
+}
+
+/// The records of a zone file (RFC 1035 section 5).
+pub(super) fn parse(text: &str) -> Result<Vec<Record>, ParseError> {
+    let (_, sets) = Parser::new(text, None, Some(Name::root())).parse()?;
+    Ok(sets.values().flat_map(|set| set.records_without_rrsigs().cloned()).collect())
+}
+
+impl FleetZone {
+    pub(super) fn new(origin: Name) -> Self {
+        Self { origin, records: Vec::new() }
+    }
+
+    /// The response to a query or an update; `None` if the name is neither in this zone nor among
+    /// the records of `customers`.
+    pub(super) fn respond(&mut self, request: &Message, customers: &[Record]) -> Option<Message> {
+        let query = request.queries.first()?;
+        let is_ours = self.origin.zone_of(query.name());
+        let mut response = Message::response(request.id, request.op_code);
+        response.add_query(query.clone());
+        response.metadata.authoritative = true;
+        response.metadata.recursion_available = true;
+        if request.op_code == OpCode::Update {
+            match is_ours {
+                true => request.authorities.iter().for_each(|change| self.update(change)),
+                false => response.metadata.response_code = ResponseCode::NotAuth,
+            }
+            return Some(response);
+        }
+        let all = self.records.iter().chain(customers);
+        let named: Vec<&Record> = all.filter(|record| record.name == *query.name()).collect();
+        if named.is_empty() && !is_ours {
+            return None;
+        }
+        if named.is_empty() && *query.name() != self.origin {
+            response.metadata.response_code = ResponseCode::NXDomain;
+        }
+        let is_asked = |record: &&Record| {
+            [query.query_type(), RecordType::CNAME].contains(&record.record_type())
+        };
+        response.add_answers(named.into_iter().filter(is_asked).cloned());
+        Some(response)
+    }
+
+    /// RFC 2136 section 2.5. Prerequisites are not checked, because only the leader writes.
+    fn update(&mut self, change: &Record) {
+        let is_replaced = |record: &Record| {
+            let is_in_set =
+                record.name == change.name && record.record_type() == change.record_type();
+            is_in_set && (change.dns_class == DNSClass::ANY || record.data == change.data)
+        };
+        self.records.retain(|record| !is_replaced(record));
+        if change.dns_class == DNSClass::IN {
+            self.records.push(change.clone());
+        }
+    }
+}

@@ -53,7 +53,7 @@ impl Inner {
                 let since = *silent_since.entry(host.id).or_insert_with(Instant::now);
                 if since.elapsed() >= lost_after && !self.is_reached_by_any(host).await {
                     silent_since.remove(&host.id);
-                    self.declare_lost(&host.name).await;
+                    self.declare_lost(host).await;
                 }
             }
         }
@@ -72,15 +72,20 @@ impl Inner {
             Some(host) if self.status_of(owner).await.is_none() => {
                 let since = *silent_since.entry(owner).or_insert_with(Instant::now);
                 if since.elapsed() >= state.settings().get(settings::host::LOST_AFTER) {
-                    self.declare_lost(&host.name).await;
+                    self.declare_lost(host).await;
                 }
             }
             Some(_) | None => drop(silent_since.remove(&owner)),
         }
     }
 
-    async fn declare_lost(&self, name: &str) {
-        let command = LossCommand::Declare { name: name.to_owned() };
+    async fn declare_lost(&self, host: &Host) {
+        // During the timeouts, a new host may have replaced this one under the same name.
+        if self.cluster.view().hosts().get(host.id).is_none() {
+            return;
+        }
+        let name = &host.name;
+        let command = LossCommand::Declare { name: name.clone() };
         match self.cluster.change(ACTOR, wall_ms(), command).await {
             Ok(Ok(_)) => tracing::warn!("host {name} is lost: other hosts deliver its mail"),
             Ok(Err(refusal)) => tracing::warn!(%refusal, "host {name} does not answer"),

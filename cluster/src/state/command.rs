@@ -12,8 +12,9 @@ pub use batch::Edit;
 use super::{
     BlacklistCommand, CertificateCommand, ClusterCommand, ConnectionReport, CustomerCommand,
     DomainCommand, FailoverCommand, HostCommand, IncidentCommand, LinkCommand, LossCommand,
-    MigrationCommand, NameCommand, NoticeCommand, OperatorCommand, RecipientObservation,
-    RecipientsCommand, ReturnPathCommand, RowKey, SenderCommand, SettingCommand, TrafficCount,
+    MigrationCommand, MtaStsCommand, NameCommand, NoticeCommand, OperatorCommand,
+    RecipientObservation, RecipientsCommand, ReturnPathCommand, RowKey, SenderCommand,
+    SettingCommand, TrafficCount,
 };
 use crate::state::history::HistoryCommand;
 use crate::state::senders::pattern;
@@ -126,6 +127,8 @@ pub enum Command {
     History(HistoryCommand),
     /// MX names that leave a lost host, and return.
     Failover(FailoverCommand),
+    /// MTA-STS policies that the fleet hosts.
+    MtaSts(MtaStsCommand),
 }
 
 impl Command {
@@ -149,6 +152,7 @@ impl Command {
             Self::Loss(command) => Some(command.summary()),
             Self::Sender(command) => Some(command.summary()),
             Self::Failover(command) => command.summary(),
+            Self::MtaSts(command) => command.summary(),
             Self::Incident(command) => command.summary(),
             Self::ReturnPath(command) => command.summary(),
             Self::Batch(edits) => Some(batch::summary(edits)),
@@ -179,6 +183,7 @@ impl Command {
             | Self::Loss(_)
             | Self::Failover(_)
             | Self::Sender(_)
+            | Self::MtaSts(_)
             | Self::Incident(_)
             | Self::ReturnPath(_)
             | Self::Batch(_)
@@ -244,6 +249,9 @@ impl Command {
             }),
             Self::Sender(command) => since!(command: SenderCommand { 3: Change; }),
             Self::History(command) => since!(command: HistoryCommand { 4: Handover Erase; }),
+            Self::MtaSts(command) => since!(command: MtaStsCommand {
+                4: Set Observed Published Expire;
+            }),
             Self::Incident(IncidentCommand::Report { reports, .. }) => {
                 reports.iter().map(|report| report.since()).max().unwrap_or(1)
             }
@@ -309,4 +317,5 @@ from_commands_of_tables! {
     Sender(SenderCommand),
     Incident(IncidentCommand),
     ReturnPath(ReturnPathCommand),
+    MtaSts(MtaStsCommand),
 }

@@ -26,6 +26,7 @@ mod incidents;
 mod links;
 mod losses;
 mod migrations;
+mod mta_sts;
 mod names;
 mod notices;
 mod operators;
@@ -82,6 +83,7 @@ pub use migrations::{
     Migration, MigrationCommand, MigrationStage, MigrationStep, MigrationsView, Notified, Survey,
     SurveyRow,
 };
+pub use mta_sts::{MtaStsCommand, MtaStsMode, MtaStsPolicy, MtaStsView, MtaStsWait};
 pub use names::{
     CachedHost, MxName, NameCommand, NameStage, NameStatus, NamesView, PendingMove,
     TRAFFIC_COUNTS_MAX, TrafficCount, Ttl,
@@ -101,7 +103,7 @@ pub use senders::{PatternError, RuleTable, SenderCommand, SenderRule, Senders, s
 use settings::ConfiguredFilters;
 use settings::callout;
 pub use settings::{SettingCommand, Settings};
-pub use text::{domain_of, some_of};
+pub use text::{domain_of, is_host_name, some_of};
 
 /// The number of a host: in the tables, in Raft, and in queue IDs, which have 16 bits for it. It is
 /// never used again.
@@ -133,6 +135,7 @@ pub struct State {
     traffic: names::Traffic,
     certificates: certificates::Certificates,
     migrations: migrations::Migrations,
+    mta_sts: mta_sts::MtaSts,
     notices: Notices,
     links: links::Links,
     operators: Operators,
@@ -190,6 +193,12 @@ impl State {
     }
 
     fn change(&mut self, at: u64, command: &Command) -> Outcome {
+        let changed = self.change_table(at, command)?;
+        mta_sts::follow(self, command);
+        Ok(changed)
+    }
+
+    fn change_table(&mut self, at: u64, command: &Command) -> Outcome {
         match command {
             Command::Customer(command) => command.apply(self, at),
             Command::Domain(command) => command.apply(self, at),
@@ -219,6 +228,7 @@ impl State {
             Command::History(command) => command.apply(self),
             Command::Failover(command) => self.all_or_nothing(|state| command.apply(state)),
             Command::Sender(command) => command.apply(self),
+            Command::MtaSts(command) => command.apply(self),
             Command::Incident(command) => command.apply(self),
             Command::ReturnPath(command) => command.apply(self),
             Command::Traffic { counts } => names::count(self, counts),
@@ -349,6 +359,11 @@ impl State {
 
     pub fn migrations(&self) -> MigrationsView<'_> {
         MigrationsView { state: self }
+    }
+
+    /// The MTA-STS policies that the fleet hosts.
+    pub fn mta_sts(&self) -> MtaStsView<'_> {
+        MtaStsView { state: self }
     }
 
     /// The notices on the status page.

@@ -16,6 +16,7 @@ use super::history::HistoryPart;
 use super::hosts::Hosts;
 use super::incidents::IncidentsPart;
 use super::links::LinksPart;
+use super::mta_sts::MtaStsPart;
 use super::names::{Assigned, CustomerTraffic, Names};
 use super::recipients::{AnswersChunk, KnownPiece, ListPiece, OutageRecipients};
 use super::requests::AppliedRequest;
@@ -76,6 +77,7 @@ pub(crate) enum Part {
     Senders(Vec<(String, SenderRule)>),
     History(HistoryPart),
     Failovers(Vec<(HostId, Failover)>),
+    MtaSts(MtaStsPart),
 }
 
 impl State {
@@ -115,6 +117,7 @@ impl State {
             .chain(in_pieces(self.senders.rows(), ROWS).map(Part::Senders))
             .chain(self.history.parts(ROWS).map(Part::History))
             .chain(in_pieces(self.failovers.rows(), 1).map(Part::Failovers))
+            .chain(self.mta_sts.parts().map(Part::MtaSts))
     }
 
     /// Add a part to a state that is being restored.
@@ -169,6 +172,7 @@ impl State {
             Part::Senders(rows) => self.senders.absorb(rows),
             Part::History(part) => self.history.absorb(part),
             Part::Failovers(rows) => self.failovers.absorb(rows),
+            Part::MtaSts(part) => self.mta_sts.absorb(part),
         }
     }
 }

@@ -6,7 +6,7 @@ const HOST_BYTES_MAX: usize = 253;
 
 /// Whether this is a host name: labels of letters, digits, hyphens and underscores, the last one
 /// with a letter, unlike in an IP address.
-pub(super) fn is_host_name(text: &str) -> bool {
+pub fn is_host_name(text: &str) -> bool {
     let is_label = |label: &str| {
         (1..=63).contains(&label.len())
             && !label.starts_with('-')

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::state::{
-    Command, CommandError, CustomerCommand, DomainCommand, IncidentCommand, Outcome,
+    Command, CommandError, CustomerCommand, DomainCommand, IncidentCommand, MtaStsCommand, Outcome,
     RecipientsCommand, ReturnPathCommand, SenderCommand, SettingCommand, State,
 };
 
@@ -43,6 +43,7 @@ edits! {
     Incident(IncidentCommand),
     ReturnPath(ReturnPathCommand),
     Sender(SenderCommand),
+    MtaSts(MtaStsCommand),
 }
 
 fn commands(edits: &[Edit]) -> impl Iterator<Item = Command> {

@@ -24,6 +24,26 @@ super::settings! {
         }
     }
 
+    /// MTA-STS policies (RFC 8461) that the fleet hosts for customers.
+    mta_sts {
+        MAX_AGE: Duration {
+            name: "mta_sts.max_age", default: "7d",
+            kind: SettingKind::Duration { min_ms: SECOND_MS, max_ms: 365 * DAY_MS },
+            about: "how long senders may cache a hosted MTA-STS policy",
+            caution: "too low: an attacker who blocks the policy for this long turns it off; too \
+                      high: customers with a policy wait this long for new MX names",
+            since: 4,
+        }
+        WILDCARD: str {
+            name: "mta_sts.wildcard", default: "off", kind: SettingKind::Choice(&["on", "off"]),
+            about: "whether hosted MTA-STS policies allow all hosts in the domains of the MX \
+                    names, such as *.mx.relay.example, so that new names there need no wait",
+            caution: "`on`: senders trust any host with a certificate for a name in these domains, \
+                      so keep other hosts out of them",
+            since: 4,
+        }
+    }
+
     /// MX names, their DNS records and certificates.
     mx {
         ACME_DIRECTORY: Option<&'static str> {

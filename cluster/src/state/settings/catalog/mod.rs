@@ -15,7 +15,7 @@ use std::time::Duration;
 
 pub use accepting::{blacklist, callout, filter, outage, recipient, sender};
 pub use delivering::{bounce, delivery, queue, return_path, spool};
-pub use hosts::{cluster, host, mx, trace};
+pub use hosts::{cluster, host, mta_sts, mx, trace};
 pub use people::{console, customer, incident, service, site};
 
 use super::declare::settings;

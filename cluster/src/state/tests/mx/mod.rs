@@ -8,6 +8,7 @@ mod failover;
 mod letters;
 mod loads;
 mod losses;
+mod mta_sts;
 mod random;
 
 use proptest::prelude::*;

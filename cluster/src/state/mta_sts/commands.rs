@@ -1,0 +1,167 @@
+//! Changes of hosted MTA-STS policies.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::{Change, Hosted, MtaStsMode};
+use crate::state::settings::mta_sts;
+use crate::state::{Command, CommandError, CustomerCommand, DomainCommand, Outcome, State};
+
+/// A change of hosted MTA-STS policies.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum MtaStsCommand {
+    /// Set the mode of a domain's policy.
+    Set { domain: String, mode: MtaStsMode },
+    /// Record which hosts the MX records of domains have.
+    Observed {
+        /// Domains and their hosts, at most [`MtaStsCommand::HOSTS_MAX`] each.
+        domains: Vec<(String, Vec<String>)>,
+    },
+    /// No name server has an ID before this one.
+    Published {
+        id: u64,
+        /// The TTL of the record, in seconds.
+        ttl_s: u32,
+    },
+    /// Delete the policies and names that no sender needs any more.
+    Expire,
+}
+
+impl MtaStsCommand {
+    /// MX hosts of a domain that are recorded. Senders try far fewer.
+    pub const HOSTS_MAX: usize = 32;
+
+    pub(in crate::state) fn summary(&self) -> Option<String> {
+        match self {
+            Self::Set { domain, mode } => Some(format!("domain set {domain} --mta-sts {mode}")),
+            Self::Observed { .. } | Self::Published { .. } | Self::Expire => None,
+        }
+    }
+
+    pub(in crate::state) fn apply(&self, state: &mut State) -> Outcome {
+        match self {
+            Self::Set { domain, mode } => set(state, domain, *mode),
+            Self::Observed { domains } => {
+                Ok(domains.iter().map(|(domain, hosts)| observe(state, domain, hosts)).sum())
+            }
+            Self::Published { id, ttl_s } => Ok(publish(state, *id, u64::from(*ttl_s))),
+            Self::Expire => Ok(expire(state)),
+        }
+    }
+}
+
+fn set(state: &mut State, domain: &str, mode: MtaStsMode) -> Outcome {
+    let is_wildcard = state.domains.require(domain)?.is_wildcard();
+    if mode == state.mta_sts().mode(domain) {
+        return Ok(0);
+    }
+    if is_wildcard {
+        return Err(CommandError::invalid(format!(
+            "{domain} cannot have an MTA-STS policy, because a policy is for exactly one domain; \
+             add the subdomains that need one with `mxfleet domain add`"
+        )));
+    }
+    follow_fleet(state);
+    set_mode(state, domain, mode);
+    Ok(1)
+}
+
+fn set_mode(state: &mut State, domain: &str, mode: MtaStsMode) {
+    let is_active =
+        state.domains.get(domain).is_some_and(|row| state.customers.is_active(&row.customer));
+    // A suspended customer may take its mail elsewhere.
+    let served = if is_active { mode } else { MtaStsMode::Off };
+    let table = &mut state.mta_sts;
+    let old = table.get(domain).cloned();
+    if old.as_ref().is_some_and(|old| (old.mode, old.served) == (mode, served)) {
+        return;
+    }
+    let change = table.next_id(state.clock_ms);
+    let (first_id, hosts) = old.map_or((change.id, None), |old| (old.first_id, old.hosts));
+    let end = (mode == MtaStsMode::Off).then_some(change);
+    table.put(domain, Hosted { mode, served, first_id, end, hosts });
+}
+
+fn observe(state: &mut State, domain: &str, found: &[String]) -> u64 {
+    let hosts = state.mta_sts().changed_hosts(domain, found, state.clock_ms);
+    let (Some(hosts), Some(row)) = (hosts, state.mta_sts.get(domain).cloned()) else { return 0 };
+    if row.hosts.as_ref().is_none_or(|old| !old.keys().eq(hosts.keys())) {
+        state.mta_sts.next_id(state.clock_ms);
+    }
+    state.mta_sts.put(domain, Hosted { hosts: Some(hosts), ..row });
+    1
+}
+
+fn publish(state: &mut State, id: u64, ttl_s: u64) -> u64 {
+    let table = &mut state.mta_sts;
+    if id <= table.common.published_id || id > table.common.id {
+        return 0;
+    }
+    let common = Arc::make_mut(&mut table.common);
+    let cached_ms = 1000 * (common.ttl_s.max(ttl_s) + common.replaced_max_age_s);
+    common.expired_ms = common.expired_ms.max(state.clock_ms.saturating_add(cached_ms));
+    (common.published_id, common.ttl_s) = (id, ttl_s);
+    if id == common.id {
+        common.replaced_max_age_s = 0;
+    }
+    let known_ms = Some(common.expired_ms);
+    let is_included = |change: &Change| change.id <= id && change.known_ms.is_none();
+    for change in common.patterns.values_mut().filter(|change| is_included(change)) {
+        change.known_ms = known_ms;
+    }
+    let ended = table.iter().filter_map(|(domain, row)| {
+        let end = Change { known_ms, ..row.end.filter(is_included)? };
+        Some((domain.to_owned(), Hosted { end: Some(end), ..row.clone() }))
+    });
+    for (domain, row) in ended.collect::<Vec<_>>() {
+        table.put(&domain, row);
+    }
+    1
+}
+
+fn expire(state: &mut State) -> u64 {
+    let ended: Vec<String> = state.mta_sts().ended(state.clock_ms).map(str::to_owned).collect();
+    for domain in &ended {
+        state.mta_sts.rows.remove(domain.as_str());
+    }
+    if state.mta_sts.is_used() {
+        follow_fleet(state);
+    }
+    ended.len() as u64
+}
+
+/// Update the policies after a command of another table.
+pub(in crate::state) fn follow(state: &mut State, command: &Command) {
+    if !state.mta_sts.is_used() {
+        return;
+    }
+    let domains: Vec<&str> = match command {
+        Command::Name(_) | Command::Migration(_) | Command::Setting(_) => {
+            return follow_fleet(state);
+        }
+        Command::Customer(CustomerCommand::SetStatus { id, .. }) => {
+            state.domains.of_customer(id).map(|row| row.name.as_str()).collect()
+        }
+        Command::Domain(DomainCommand::Set { name, change }) if change.customer.is_some() => {
+            [vec![name.as_str()], state.domains.aliases_of(name)].concat()
+        }
+        Command::Domain(DomainCommand::Remove { name }) => vec![name],
+        _ => return,
+    };
+    let hosted = domains.into_iter().filter_map(|domain| {
+        let mode = state.mta_sts.get(domain)?.mode;
+        Some((domain.to_owned(), state.domains.get(domain).map_or(MtaStsMode::Off, |_| mode)))
+    });
+    for (domain, mode) in hosted.collect::<Vec<_>>() {
+        set_mode(state, &domain, mode);
+    }
+}
+
+/// Take over the MX names and the settings.
+fn follow_fleet(state: &mut State) {
+    let patterns = state.mta_sts().wanted_patterns(state.clock_ms);
+    let max_age_s = state.settings.get(mta_sts::MAX_AGE).as_secs();
+    state.mta_sts.set_common(patterns, max_age_s, state.clock_ms);
+}

@@ -1,0 +1,159 @@
+//! What the hosted MTA-STS policies contain, and which MX names customers can use safely.
+
+use std::collections::BTreeSet;
+
+use super::{Hosted, MtaStsCommand, MtaStsMode, OtherHosts, wildcard_over};
+use crate::state::settings::mta_sts;
+use crate::state::text::is_host_name;
+use crate::state::{Domain, MxName, State};
+
+/// The hosted MTA-STS policies.
+#[derive(Debug, Clone, Copy)]
+pub struct MtaStsView<'a> {
+    pub(in crate::state) state: &'a State,
+}
+
+/// The policy of a domain, as far as the state knows it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct MtaStsPolicy {
+    /// What senders get.
+    pub mode: MtaStsMode,
+    /// The names of the fleet, and the domain's other MX hosts.
+    pub patterns: BTreeSet<String>,
+    /// Whether its MX records were ever looked up. If not, hosts may be missing.
+    pub is_complete: bool,
+    /// How long senders may keep it, in seconds.
+    pub max_age_s: u64,
+}
+
+/// Why an MX name must not be put into the MX records of a domain yet. The later, the longer it
+/// may take.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum MtaStsWait {
+    /// Senders may have a policy without it until then: milliseconds since 1970, UTC.
+    Caches { until_ms: u64 },
+    /// DNS still has the ID of a policy without it.
+    Record,
+    /// The policy is enforced, and the fleet has certificates, but none for this name.
+    Certificate,
+}
+
+impl<'a> MtaStsView<'a> {
+    /// The ID of all policies; `None` if the fleet has never hosted one.
+    pub fn id(self) -> Option<u64> {
+        self.state.mta_sts.is_used().then_some(self.state.mta_sts.common.id)
+    }
+
+    /// No name server has an ID before this one.
+    pub fn published_id(self) -> u64 {
+        self.state.mta_sts.common.published_id
+    }
+
+    /// The mode that an operator has set for a domain.
+    pub fn mode(self, domain: &str) -> MtaStsMode {
+        self.state.mta_sts.get(domain).map(|row| row.mode).unwrap_or_default()
+    }
+
+    /// The domains whose mode is not `off`, in order.
+    pub fn domains(self) -> impl Iterator<Item = &'a str> {
+        self.state.mta_sts.iter().filter(|(_, row)| row.end.is_none()).map(|(domain, _)| domain)
+    }
+
+    /// The policy of a domain (lowercase A-label) at `now_ms`. After the mode was set to `off`, or
+    /// the domain was removed, there is one until all earlier ones have expired.
+    pub fn policy(self, domain: &str, now_ms: u64) -> Option<MtaStsPolicy> {
+        let common = &self.state.mta_sts.common;
+        let row = self.state.mta_sts.get(domain).filter(|row| !has_ended(row, now_ms))?;
+        let others = row.hosts.iter().flat_map(OtherHosts::keys);
+        Some(MtaStsPolicy {
+            mode: row.served,
+            patterns: common.patterns.keys().chain(others).cloned().collect(),
+            is_complete: row.hosts.is_some(),
+            max_age_s: common.max_age_s,
+        })
+    }
+
+    /// What an MX name waits for before it can be in the MX records of a domain.
+    pub fn wait(self, domain: &str, name: &str, now_ms: u64) -> Option<MtaStsWait> {
+        let row = self.state.mta_sts.get(domain)?;
+        let added = self.state.mta_sts.common.patterns.get(name)?;
+        if row.served == MtaStsMode::Enforce && self.lacks_certificate(name, now_ms) {
+            return Some(MtaStsWait::Certificate);
+        }
+        let is_safe = added.id <= row.first_id || added.is_known(now_ms) || has_ended(row, now_ms);
+        let caches = |until_ms| MtaStsWait::Caches { until_ms };
+        (!is_safe).then(|| added.known_ms.map_or(MtaStsWait::Record, caches))
+    }
+
+    /// The longest wait of the names that are assigned to a domain's customer, with that name.
+    pub fn wait_of_domain(self, domain: &Domain, now_ms: u64) -> Option<(MtaStsWait, &'a str)> {
+        let names = self.state.assignments.of(&domain.customer).iter().map(String::as_str);
+        names.filter_map(|name| Some((self.wait(&domain.name, name, now_ms)?, name))).max()
+    }
+
+    /// The same for all domains of a customer.
+    pub fn wait_of_customer(self, customer: &str, now_ms: u64) -> Option<(MtaStsWait, &'a str)> {
+        self.id()?;
+        let domains = self.state.domains.of_customer(customer);
+        domains.filter_map(|domain| self.wait_of_domain(domain, now_ms)).max()
+    }
+
+    /// Whether [`MtaStsCommand::Observed`] with these hosts would change anything.
+    pub fn differs(self, domain: &str, found: &[String], now_ms: u64) -> bool {
+        self.changed_hosts(domain, found, now_ms).is_some()
+    }
+
+    /// Whether [`MtaStsCommand::Expire`] would change anything.
+    pub fn has_expired(self, now_ms: u64) -> bool {
+        let listed = self.state.mta_sts.common.patterns.keys();
+        self.state.mta_sts.is_used()
+            && (self.ended(now_ms).next().is_some() || !listed.eq(&self.wanted_patterns(now_ms)))
+    }
+
+    /// A fleet without any certificates may have them in the hosts' own files.
+    fn lacks_certificate(self, name: &str, now_ms: u64) -> bool {
+        let all = || self.state.certificates().iter();
+        all().next().is_some() && !all().any(|row| row.covers(name) && row.ends_ms > now_ms)
+    }
+
+    pub(super) fn ended(self, now_ms: u64) -> impl Iterator<Item = &'a str> {
+        let rows = self.state.mta_sts.iter().filter(move |(_, row)| has_ended(row, now_ms));
+        rows.map(|(domain, _)| domain)
+    }
+
+    /// Any name may be in any customer's MX records, from its plan until it has left all caches.
+    pub(super) fn wanted_patterns(self, now_ms: u64) -> BTreeSet<String> {
+        let may_be_used = |row: &&MxName| !row.is_removed() || now_ms < row.cached_until_ms;
+        let names = || self.state.names.iter().filter(may_be_used).map(|row| row.name.clone());
+        let has_wildcards = self.state.settings.get(mta_sts::WILDCARD) == "on";
+        let wildcards = names().filter(|_| has_wildcards).map(|name| wildcard_over(&name));
+        names().chain(wildcards).collect()
+    }
+
+    /// The other hosts of a domain whose MX records have the hosts `found`; `None` if they are the
+    /// recorded ones. A host that is gone stays for `max_age`, because resolvers may still have it.
+    pub(super) fn changed_hosts(
+        self,
+        domain: &str,
+        found: &[String],
+        now_ms: u64,
+    ) -> Option<OtherHosts> {
+        let (row, common) = (self.state.mta_sts.get(domain)?, &self.state.mta_sts.common);
+        let is_other = |host: &&String| is_host_name(host) && !common.patterns.contains_key(*host);
+        let present = found.iter().take(MtaStsCommand::HOSTS_MAX).filter(is_other);
+        let mut hosts: OtherHosts = present.map(|host| (host.clone(), None)).collect();
+        let kept_ms = now_ms.saturating_add(1000 * common.max_age_s);
+        let gone = row.hosts.iter().flatten().filter(|(host, _)| !hosts.contains_key(*host));
+        let mut gone: Vec<(u64, &String)> =
+            gone.map(|(host, until_ms)| (until_ms.unwrap_or(kept_ms), host)).collect();
+        gone.sort_unstable();
+        let kept = gone.into_iter().rev().filter(|(until_ms, _)| now_ms < *until_ms);
+        let kept = kept.take(MtaStsCommand::HOSTS_MAX);
+        hosts.extend(kept.map(|(until_ms, host)| (host.clone(), Some(until_ms))));
+        (row.hosts.as_ref() != Some(&hosts)).then_some(hosts)
+    }
+}
+
+fn has_ended(row: &Hosted, now_ms: u64) -> bool {
+    row.end.is_some_and(|end| end.is_known(now_ms))
+}

@@ -16,6 +16,7 @@ use crate::interface::admin::domains::{
 use crate::interface::admin::own::own;
 use crate::interface::admin::protocol::Changed;
 use crate::interface::admin::queue::QueueCall;
+use crate::service::mx::mta_sts::MtaStsRow;
 
 /// Allowed and blocked senders that are listed by name.
 const SENDERS_SHOWN: usize = 5;
@@ -89,7 +90,7 @@ fn confirm_removal(name: &str, yes: bool, client: &AdminClient) -> anyhow::Resul
 }
 
 fn show(domain: DomainRow, output: Output) -> anyhow::Result<()> {
-    let Observed { workarounds, ownership, .. } = domain.observed.clone();
+    let Observed { workarounds, ownership, mta_sts_check, .. } = domain.observed.clone();
     print_one(domain, output, list)?;
     if output == Output::Json {
         return Ok(());
@@ -100,6 +101,9 @@ fn show(domain: DomainRow, output: Output) -> anyhow::Result<()> {
             write_out(&format!("\n    {record}"))?;
         }
     }
+    if let Some(check) = mta_sts_check {
+        write_out(&mta_sts(&check))?;
+    }
     for WorkaroundRow { server, workaround, expires_in_seconds } in workarounds {
         let hours = expires_in_seconds.div_ceil(3600);
         write_out(&format!(
@@ -107,6 +111,19 @@ fn show(domain: DomainRow, output: Output) -> anyhow::Result<()> {
         ))?;
     }
     Ok(())
+}
+
+fn mta_sts(MtaStsRow { records, problems, waits_for }: &MtaStsRow) -> String {
+    let mut lines = Vec::new();
+    if !records.is_empty() {
+        lines.push("\nIts MTA-STS policy needs these records:\n".to_owned());
+        lines.extend(records.iter().map(|row| format!("    {} ; {}", row.record, row.verdict())));
+    }
+    lines.extend(problems.iter().map(|problem| format!("\nWarning: {problem}")));
+    lines.extend(
+        waits_for.iter().map(|what| format!("\nA change of its MX records must wait for {what}.")),
+    );
+    lines.join("\n")
 }
 
 fn list(domains: &Vec<DomainRow>, output: Output) -> anyhow::Result<()> {

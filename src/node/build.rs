@@ -32,7 +32,7 @@ use crate::interface::admin::desired::Drafts;
 use crate::interface::admin::queue::{QueueHandler, retry_for_clients};
 use crate::interface::admin::top::LoadHandler;
 use crate::interface::admin::trace::{TraceHandler, Turns};
-use crate::interface::site::Site;
+use crate::interface::site::{self, Site};
 use crate::reports::blacklist::EventRecorder;
 use crate::reports::bounce::verp::VerpRecords;
 use crate::reports::trace::{Trace, TraceLimits};
@@ -184,7 +184,9 @@ impl Node {
             client: client.clone(),
         });
         let dns_command = mx::DnsCommand::new(config);
+        let mta_sts = mx::mta_sts::Policies::new(cluster.clone(), dns.clone());
         let controllers = MxControllers::new(mx::Parts {
+            mta_sts: mta_sts.clone(),
             cluster: cluster.clone(),
             mailer,
             blacklist: blacklist.clone(),
@@ -245,6 +247,7 @@ impl Node {
             portal: portal.clone(),
             own: Arc::new(own),
             surveyor: controllers.surveyor(),
+            mta_sts: mta_sts.clone(),
             policy,
             filters,
             deliveries: queue,
@@ -257,7 +260,17 @@ impl Node {
             retention: QueryAll::new(cluster.clone(), name, retention.clone()),
             drafts: Drafts::default(),
         };
-        let site = Site::new(cluster.clone(), name, copies.clone(), probes, portal, traces);
+        let site = Site::new(
+            name,
+            site::Parts {
+                cluster: cluster.clone(),
+                copies: copies.clone(),
+                probes,
+                portal,
+                traces,
+                policies: mta_sts,
+            },
+        );
         let node = Self {
             cluster,
             spool,

@@ -75,6 +75,7 @@ mod mx {
     mod failover;
     mod keys;
     mod migration;
+    mod mta_sts;
     mod reorganization;
 }
 

@@ -108,6 +108,11 @@ impl Dns {
         Self { cache: None, ..self.clone() }
     }
 
+    /// A resolver without a cache that asks only this name server.
+    pub fn only(&self, name_server: SocketAddr) -> Self {
+        Self { servers: Arc::new(Servers::new(&[name_server])), ..self.uncached() }
+    }
+
     /// The same resolver with only its cache: other lookups fail at once.
     pub fn offline(&self) -> Self {
         Self { asks: false, ..self.clone() }
@@ -164,10 +169,13 @@ impl Dns {
 
     /// The TXT records of a name, each as one text. Empty if there are none.
     pub async fn texts(&self, name: &str) -> Result<Vec<String>, LookupError> {
-        Ok(self.records(name, RecordType::TXT).await?.select(|data| match data {
-            Data::Text(text) => Some(text.clone()),
-            _ => None,
-        }))
+        Ok(self.records(name, RecordType::TXT).await?.select(text))
+    }
+
+    /// The same without the cache, and how long the answer is valid; `None` if the lookup fails.
+    pub async fn fresh_texts(&self, name: &str) -> Option<(Vec<String>, Duration)> {
+        let (answer, ttl) = self.ask((name::parse(name).ok()?, RecordType::TXT)).await.ok()?;
+        Some((answer.select(text), ttl))
     }
 
     /// The names of an address.
@@ -345,5 +353,12 @@ impl Dns {
             name = target;
         }
         Ok((found, valid))
+    }
+}
+
+fn text(data: &Data) -> Option<String> {
+    match data {
+        Data::Text(text) => Some(text.clone()),
+        _ => None,
     }
 }

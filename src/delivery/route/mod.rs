@@ -293,6 +293,11 @@ impl Router {
         ours.map(|located| located.exchanger.host).collect()
     }
 
+    /// The port of MX hosts.
+    pub fn mx_port(&self) -> u16 {
+        self.mx_port
+    }
+
     /// Whether this is the name of a host or an MX name of the fleet.
     pub fn is_name_of_fleet(&self, name: &str) -> bool {
         self.us(&self.cluster.view()).is_named(name)

@@ -14,6 +14,7 @@ use super::time::render;
 use super::{Admin, Answer, run_blocking, with_contact_warning};
 use crate::base::system::clock::wall_ms;
 use crate::service::customers::portal::{PortalError, path, url};
+use crate::service::mx::mta_sts;
 
 /// Calls about customers.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema, Subcommand)]
@@ -168,6 +169,7 @@ answers! {
         let state = admin.current().await?;
         let steps = checked(&state, plan_change(&state, &id, &values), options)?;
         let changed = admin.take_steps(steps, state.customers().version(&id), options).await?;
+        let changed = changed.warn(values.names.as_ref().and_then(|_| names_wait(admin, &id)));
         if values.contacts.is_some() { with_contact_warning(admin, &id, changed) } else { changed }
     };
     Suspend { id } => Changed = {
@@ -179,6 +181,13 @@ answers! {
         admin.change(CustomerCommand::SetStatus { id, status }, options).await?
     };
     Remove { id } => Changed = admin.change(CustomerCommand::Remove { id }, options).await?;
+}
+
+/// Why a customer must not put its names into its MX records yet.
+fn names_wait(admin: &Admin, id: &str) -> Option<String> {
+    let state = admin.view();
+    let what = mta_sts::waits_for(&state, state.mta_sts().wait_of_customer(id, wall_ms())?);
+    Some(format!("before {id} changes its MX records, it must wait for {what}"))
 }
 
 /// The steps that add a customer.

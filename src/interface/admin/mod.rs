@@ -63,6 +63,7 @@ use crate::reports::blacklist::EventRecorder;
 use crate::service::customers::portal::Portal;
 use crate::service::incidents;
 use crate::service::mx::Surveyor;
+use crate::service::mx::mta_sts::Policies;
 use crate::service::probe::Probes;
 use crate::service::retention::Retention;
 
@@ -79,6 +80,8 @@ pub struct Admin {
     pub own: Arc<HostIdentity>,
     /// Looks up customers' MX records.
     pub surveyor: Surveyor,
+    /// The MTA-STS policies that the fleet hosts.
+    pub mta_sts: Policies,
     /// Login links of customers.
     pub portal: Portal,
     /// The decision at RCPT.

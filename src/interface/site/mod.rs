@@ -13,6 +13,7 @@ mod history;
 mod home;
 pub(crate) mod layout;
 pub(crate) mod mail;
+mod mta_sts;
 mod records;
 mod refresh;
 mod side_by_side;
@@ -42,6 +43,7 @@ use crate::fleet::copies::Copies;
 use crate::fleet::peers::QueryAll;
 use crate::interface::admin::trace::TraceHandler;
 use crate::service::customers::portal::Portal;
+use crate::service::mx::mta_sts::Policies;
 use crate::service::probe::Probes;
 
 const HTML: &str = "text/html; charset=utf-8";
@@ -63,22 +65,33 @@ struct Shared {
     probes: Probes,
     portal: Portal,
     traces: QueryAll<TraceHandler>,
+    policies: Policies,
     work: customer::Concurrency,
+}
+
+/// What the site works with.
+pub struct Parts {
+    /// The replicated state.
+    pub cluster: Cluster,
+    /// The copies of queued mail.
+    pub copies: Copies,
+    /// Tests customers' servers from every node.
+    pub probes: Probes,
+    /// Login links of customers.
+    pub portal: Portal,
+    /// Searches the mail of every node.
+    pub traces: QueryAll<TraceHandler>,
+    /// The MTA-STS policies that the fleet hosts.
+    pub policies: Policies,
 }
 
 impl Site {
     /// The site of the node `name`.
-    pub fn new(
-        cluster: Cluster,
-        name: &str,
-        copies: Copies,
-        probes: Probes,
-        portal: Portal,
-        traces: QueryAll<TraceHandler>,
-    ) -> Self {
+    pub fn new(name: &str, parts: Parts) -> Self {
+        let Parts { cluster, copies, probes, portal, traces, policies } = parts;
         let pages = Renderer::new(cluster.clone(), copies, name);
         let work = customer::Concurrency::default();
-        Self { shared: Shared { cluster, pages, probes, portal, traces, work } }
+        Self { shared: Shared { cluster, pages, probes, portal, traces, policies, work } }
     }
 
     /// Render documents until `stop`.
@@ -101,6 +114,7 @@ impl Site {
             .route(delivery::TEXT, get(delivery::text))
             .merge(test_page::router())
             .merge(customer::router())
+            .merge(mta_sts::router())
             .route("/style.css", get(style))
             .route("/icon.svg", get(icon))
             .method_not_allowed_fallback(not_so)

@@ -121,6 +121,9 @@ fn comparison(
     records: &Result<Records, String>,
     ends: impl Fn(&str) -> Option<u64>,
 ) -> Markup {
+    if let Some(why) = &needs.wait {
+        return html! { p { (mark(Level::Planned)) " " (why) } };
+    }
     let wanted = match records {
         Ok(records) => records.wanted.clone(),
         Err(_) => Ok(needs.without_lookup()),

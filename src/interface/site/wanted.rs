@@ -2,7 +2,9 @@
 
 use mxfleet_cluster::{NameStatus, Route, State as Tables};
 
+use crate::base::system::clock::wall_ms;
 use crate::service::mx::advice::{self, MxRecord, NoOwnServer, Owner};
+use crate::service::mx::mta_sts::ask_to_wait;
 use crate::service::probe::Prober;
 
 /// What the MX records of a domain depend on.
@@ -12,6 +14,8 @@ pub(super) struct Needs {
     pub(super) names: Vec<String>,
     /// The fleet is its backup MX, not its only one.
     pub(super) is_backup: bool,
+    /// Why its records must not be changed yet.
+    pub(super) wait: Option<String>,
 }
 
 /// The MX records of a domain.
@@ -28,9 +32,11 @@ impl Needs {
         let is_in_use = |name: &&String| {
             tables.names().get(name).is_some_and(|row| row.status() != NameStatus::Removed)
         };
+        let wait = row.and_then(|row| tables.mta_sts().wait_of_domain(row, wall_ms()));
         Self {
             names: names.unwrap_or_default().iter().filter(is_in_use).cloned().collect(),
             is_backup: row.is_some_and(|row| row.route == Route::Mx),
+            wait: wait.map(|(wait, _)| ask_to_wait(wait)),
         }
     }
 

@@ -7,6 +7,7 @@ pub mod advice;
 pub mod certificates;
 mod dns;
 mod migration;
+pub mod mta_sts;
 pub mod records;
 mod service;
 mod traffic;
@@ -25,6 +26,7 @@ pub use self::dns::DnsCommand;
 use self::dns::{DnsAccess, DnsController};
 pub use self::migration::Surveyor;
 use self::migration::{MigrationNotifier, PolicyReader};
+use self::mta_sts::Policies;
 use self::service::Service;
 pub use self::traffic::TrafficMeter;
 use crate::base::resolver::Dns;
@@ -49,6 +51,7 @@ pub struct MxControllers {
     surveyor: Surveyor,
     certificates: CertificateLoader,
     issuer: CertificateIssuer,
+    mta_sts: Policies,
 }
 
 /// What the controllers work with.
@@ -79,6 +82,8 @@ pub struct Parts {
     pub tls: Arc<TlsIdentity>,
     /// Knows whether other hosts have copies of this one's messages.
     pub copies: Copies,
+    /// The MTA-STS policies that the fleet hosts.
+    pub mta_sts: Policies,
 }
 
 impl MxControllers {
@@ -96,6 +101,7 @@ impl MxControllers {
             traffic: TrafficMeter::new(cluster.clone()),
             issuer: CertificateIssuer::new(cluster.clone(), access.clone(), parts.acme),
             dns: DnsController::new(access),
+            mta_sts: parts.mta_sts,
             service,
             notifier,
             certificates: CertificateLoader { cluster: cluster.clone(), tls: parts.tls, node },
@@ -121,6 +127,7 @@ impl MxControllers {
                 self.notifier.run(),
                 self.surveyor.run(),
                 self.certificates.run(),
+                self.mta_sts.run(),
                 self.issuer.run()
             )
         };

@@ -12,6 +12,8 @@ pub enum RecordData {
     Address(IpAddr),
     /// TLSA 3 1 1: SHA-256 of a public key of the name (RFC 7671 section 5.1).
     Key([u8; 32]),
+    /// TXT with this one string, which has no quotes or backslashes.
+    Text(String),
 }
 
 /// One record of an MX name.
@@ -44,7 +46,7 @@ pub fn mx_name_of(owner: &str) -> &str {
     owner.strip_prefix(TLSA_PREFIX).unwrap_or(owner)
 }
 
-/// The desired records of all MX names at `now_ms`, sorted.
+/// The desired records of all MX names at `now_ms`, and that of MTA-STS policies, sorted.
 pub fn records(state: &State, now_ms: u64) -> Vec<Record> {
     let ttl = state.names().ttl();
     let with_keys = state.settings().get(settings::mx::TLSA) == settings::Tlsa::Publish;
@@ -70,6 +72,7 @@ pub fn records(state: &State, now_ms: u64) -> Vec<Record> {
             }));
         }
     }
+    records.extend(super::mta_sts::record(state));
     records.sort_unstable();
     records.dedup();
     records
@@ -88,6 +91,7 @@ pub fn zone_file(zone: &str, records: &[Record]) -> String {
             RecordData::Address(address @ IpAddr::V4(_)) => format!("A {address}"),
             RecordData::Address(address @ IpAddr::V6(_)) => format!("AAAA {address}"),
             RecordData::Key(hash) => format!("TLSA 3 1 1 {}", HEXLOWER.encode(hash)),
+            RecordData::Text(text) => format!("TXT \"{text}\""),
         };
         let (label, ttl_s) = (label(&record.name), record.ttl_s);
         // Writing to a string cannot fail.

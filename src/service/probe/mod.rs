@@ -218,6 +218,34 @@ impl Prober {
         findings
     }
 
+    /// Why a sender that requires a valid certificate cannot use an MX host; `None` if it can.
+    pub async fn tls_problem(&self, host: &str) -> Option<String> {
+        let addresses = match self.dns.addresses(host).await {
+            Ok(addresses) => addresses,
+            Err(error) => return Some(error.to_string()),
+        };
+        // A customer chooses the name. Nearly all senders have IPv4, which sorts first.
+        let public = addresses.into_iter().filter(|ip| self.may_be_seen(*ip, Requester::Visitor));
+        let Some(ip) = public.min() else { return Some("it has no public address".to_owned()) };
+        let address = SocketAddr::new(ip, self.router.mx_port());
+        let hop = Hop {
+            name: host.to_owned(),
+            address,
+            server: address,
+            tls: TlsPolicy::Require,
+            smtp: SmtpOptions::default(),
+            alias_of: None,
+            is_smarthost: false,
+        };
+        match self.client.connect(&hop).await {
+            Ok(connection) => {
+                connection.quit().await;
+                None
+            }
+            Err(failure) => Some(failure.to_string()),
+        }
+    }
+
     /// Whether DNS has this code, which proves control of the domain.
     pub async fn is_proven(&self, domain: &str, code: &str) -> Result<bool, RouteFailure> {
         let texts = self.dns.texts(&proof_name(domain)).await?;

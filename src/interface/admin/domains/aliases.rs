@@ -30,7 +30,9 @@ pub(super) fn with_warning(state: &State, name: &str, changed: Changed) -> Chang
     let Some(row) = state.domains().get(name) else { return changed };
     let Some(target) = row.alias_of() else { return changed };
     let options = DomainValues::of(state, row).unlike(&DEFAULTS);
-    if (DomainValues { customer: None, alias_of: None, ..options }) == DomainValues::default() {
+    // Each domain has its own MX records, and so its own policy.
+    let options = DomainValues { customer: None, alias_of: None, mta_sts: None, ..options };
+    if options == DomainValues::default() {
         return changed;
     }
     let warning = format!(

@@ -276,7 +276,7 @@ async fn add(admin: &Admin, args: &DomainArgs, options: &CallOptions) -> Answer<
     let added = admin.take_steps(steps, version, options).await?;
     let added =
         with_contact_warning(admin, own(&args.values.customer).map_or("", String::as_str), added);
-    Ok(aliases::with_warning(&admin.view(), &domain_name(&args.name)?, added))
+    Ok(with_warnings(admin, &domain_name(&args.name)?, args, added).await)
 }
 
 async fn set(admin: &Admin, args: &DomainArgs, options: &CallOptions) -> Answer<Changed> {
@@ -287,7 +287,17 @@ async fn set(admin: &Admin, args: &DomainArgs, options: &CallOptions) -> Answer<
         plan(FleetIdentity { own: &admin.own, fleet: &state }, Some(old), args, admin.now().ms());
     let (steps, version) = (checked(&state, plan, options)?, state.domains().version(&name));
     let changed = admin.take_steps(steps, version, options).await?;
-    Ok(aliases::with_warning(&admin.view(), &name, changed))
+    Ok(with_warnings(admin, &name, args, changed).await)
+}
+
+async fn with_warnings(admin: &Admin, name: &str, args: &DomainArgs, changed: Changed) -> Changed {
+    let state = admin.view();
+    let changed = aliases::with_warning(&state, name, changed);
+    match state.domains().get(name).filter(|_| args.values.mta_sts.is_some() && changed.changed > 0)
+    {
+        Some(row) => changed.warn(admin.mta_sts.warnings(admin.probes.local(), &state, row).await),
+        None => changed,
+    }
 }
 
 async fn show(admin: &Admin, name: &str) -> Answer<DomainRow> {
@@ -295,8 +305,11 @@ async fn show(admin: &Admin, name: &str) -> Answer<DomainRow> {
     let domain = state.domains().get(name).ok_or_else(|| no_such_domain(name))?;
     let row = domain_row(&state, domain, admin.now());
     let ownership = OwnershipRow::look_up(&admin.router, domain);
-    let (workarounds, ownership) = tokio::join!(workarounds(admin, name), ownership);
-    let observed = Observed { workarounds, ownership: Some(ownership), ..row.observed };
+    let mta_sts = admin.mta_sts.check(admin.probes.local(), &state, domain);
+    let (workarounds, ownership, mta_sts_check) =
+        tokio::join!(workarounds(admin, name), ownership, mta_sts);
+    let observed =
+        Observed { workarounds, ownership: Some(ownership), mta_sts_check, ..row.observed };
     Ok(DomainRow { name: row.name, values: DomainValues::with_list(&state, domain), observed })
 }
 

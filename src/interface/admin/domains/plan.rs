@@ -1,8 +1,8 @@
 //! Plans the steps that give a domain the values that an operator wants. Pure.
 
 use mxfleet_cluster::{
-    Domain, DomainChange, DomainCommand, IncidentCommand, RecipientsCommand, ReturnPathCommand,
-    Route, SenderRule, State, WaitingChange, sender_pattern,
+    Domain, DomainChange, DomainCommand, IncidentCommand, MtaStsCommand, RecipientsCommand,
+    ReturnPathCommand, Route, SenderRule, State, WaitingChange, sender_pattern,
 };
 
 use super::super::own::{Own, own};
@@ -210,11 +210,17 @@ impl Draft {
             let differs = accept != state.recipients().during_outage(name);
             Ok(differs.then(|| Step::new("outage_recipients", set)))
         });
+        let mta_sts = values.mta_sts.as_ref().map(|Own(text)| {
+            let mode = parse::or_default(text.as_ref())?;
+            let set = MtaStsCommand::Set { domain: name.clone(), mode };
+            Ok((mode != state.mta_sts().mode(name)).then(|| Step::new("mta_sts", set)))
+        });
         let planned = [
             ("recipients", Some(list(state, name, args, now_ms))),
             ("outage_recipients", outage),
             ("return_path", return_path),
             ("queue_lifetime", lifetime),
+            ("mta_sts", mta_sts),
         ];
         let steps = planned.into_iter().filter_map(|(field, step)| {
             step?.map_err(|error| self.faults.push(Fault::new(field, error))).ok().flatten()

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::super::{Admin, Answer};
 use super::recipients::{self, RecipientListRow};
 use super::{DomainFilter, DomainValues, IncidentRow, MaintenanceRow, OwnershipRow};
+use crate::service::mx::mta_sts::MtaStsRow;
 
 /// A domain. It can be sent back to `domain/set`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -31,6 +32,8 @@ pub struct Observed {
     pub workarounds: Vec<WorkaroundRow>,
     /// Whether it is verified. Read-only, and not in lists.
     pub ownership: Option<OwnershipRow>,
+    /// The state of its MTA-STS policy, unless that is `off`. Read-only, and not in lists.
+    pub mta_sts_check: Option<MtaStsRow>,
     /// The incident of its servers. Read-only.
     pub incident: Option<IncidentRow>,
     /// The current or next maintenance of its servers. Read-only.
@@ -78,6 +81,7 @@ pub(super) fn domain_row(state: &State, domain: &Domain, now: AgreedTime) -> Dom
         recipient_list: state.recipients().list(name).map(recipients::row),
         workarounds: Vec::new(),
         ownership: None,
+        mta_sts_check: None,
         incident: state.incidents().of_domain(name, now).as_ref().map(IncidentRow::new),
         maintenance: state.incidents().waiting(name).maintenance.map(MaintenanceRow::new),
         version: state.domains().version(name),

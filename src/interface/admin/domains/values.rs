@@ -76,6 +76,11 @@ values! {
     /// Keep undelivered mail for longer than the setting queue.lifetime; 0s restores it
     #[arg(long, value_name = "DURATION")]
     queue_lifetime: String,
+    /// Host an MTA-STS policy for the domain: `off`, `testing` (senders only report problems) or
+    /// `enforce` (they deliver only with TLS and a valid certificate). `domain show` has the two
+    /// DNS records that the customer must add
+    #[arg(long, value_name = "MODE")]
+    mta_sts: String,
     /// Send the address of the original client to the domain's servers with XCLIENT
     #[arg(long, value_name = "ON|OFF", help_heading = TRUST)]
     xclient: bool,
@@ -180,6 +185,7 @@ impl DomainValues {
             without: Own::given(without.to_string()),
             return_path: text(Some(if uses_verp { "verp" } else { "plain" })),
             queue_lifetime: duration(state.incidents().waiting(name).lifetime_ms),
+            mta_sts: Own::given(state.mta_sts().mode(name).to_string()),
             xclient: Own::given(xclient),
             proxy_protocol: Own::given(proxy_protocol),
             client_certificate: Own::given(client_certificate),

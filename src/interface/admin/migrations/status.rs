@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use mxfleet_cluster::{
     Customer, CustomerStatus, Fleet, FleetHost, Migration, MigrationStage, MigrationStep, Notified,
-    State, Survey,
+    State, Survey, some_of,
 };
 
 use super::super::names::{LoadRow, move_rows, waits_for};
@@ -12,6 +12,7 @@ use super::super::time::render;
 use super::{LetterState, MigrationCustomerRow, MigrationRow, MigrationState, MxRecords};
 use crate::base::system::clock::wall_ms;
 use crate::service::customers::mail::are_letters_on;
+use crate::service::mx::mta_sts;
 
 pub(super) fn row(state: &State, migration: &Migration) -> MigrationRow {
     let now_ms = wall_ms();
@@ -63,7 +64,8 @@ pub(super) fn row(state: &State, migration: &Migration) -> MigrationRow {
         text: migration.text.clone(),
         notice: migration.notice,
         rounds: migration.rounds,
-        waits_for: letters_wait_for(state, migration, now_ms),
+        waits_for: letters_wait_for(state, migration, now_ms)
+            .or_else(|| policies_wait_for(state, migration, now_ms)),
         loads: load_rows(&Fleet::observed(state, now_ms), &after),
         rebalance: plan.map(|plan| move_rows(&plan)).unwrap_or_default(),
         customers: state.migrations().steps().map(step).chain(later).collect(),
@@ -82,6 +84,20 @@ fn letters_wait_for(state: &State, migration: &Migration, now_ms: u64) -> Option
     let missing = missing.filter(|row| row.observed_host.is_none()).max_by_key(|row| &row.name)?;
     let what = waits_for(state, missing, now_ms).unwrap_or_else(|| "DNS".to_owned());
     Some(format!("{}, which waits for {what}", missing.name))
+}
+
+/// Letters to customers with a hosted MTA-STS policy are sent when senders accept the new names.
+fn policies_wait_for(state: &State, migration: &Migration, now_ms: u64) -> Option<String> {
+    let is_announced = matches!(migration.stage, MigrationStage::Announced { .. });
+    let steps = state
+        .migrations()
+        .steps()
+        .filter(|(_, step)| is_announced && step.round < migration.rounds);
+    let waits =
+        steps.filter_map(|(id, _)| Some((id, state.mta_sts().wait_of_customer(id, now_ms)?)));
+    let (customers, waits): (Vec<&str>, Vec<_>) = waits.unzip();
+    let what = mta_sts::waits_for(state, waits.into_iter().max()?);
+    Some(format!("{what}; this concerns only {}", some_of(&customers)))
 }
 
 fn customer_row(customer: &str, step: &MigrationStep) -> MigrationCustomerRow {

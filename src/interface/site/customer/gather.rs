@@ -18,6 +18,7 @@ use crate::fleet::peers::NodeAnswer;
 use crate::interface::admin::domains::OwnershipRow;
 use crate::service::customers::portal::{MailSummary, SummaryQuery};
 use crate::service::mx::advice::NoOwnServer;
+use crate::service::mx::mta_sts::AliasRow;
 use crate::service::probe::Prober;
 
 /// Domains that are shown, those with waiting mail first.
@@ -64,6 +65,8 @@ pub(super) struct Domain {
     pub(super) records: Option<Checked>,
     /// Whether it is verified, if that was looked up.
     pub(super) ownership: Option<OwnershipRow>,
+    /// The records that its MTA-STS policy needs, if they were looked up.
+    pub(super) mta_sts: Vec<AliasRow>,
 }
 
 /// The result of a check of a domain's MX records.
@@ -71,6 +74,8 @@ pub(super) struct Domain {
 pub(super) enum Checked {
     Compared(Changes),
     Unusable(NoOwnServer),
+    /// Why they must not be changed yet.
+    Waiting(String),
     /// Why the lookup failed.
     Failed(String),
 }
@@ -178,15 +183,18 @@ async fn look_up(shared: &Shared, tables: &Arc<Tables>, domains: &mut [Domain]) 
     for (place, domain) in domains.iter().take(LOOKED_UP_MAX).enumerate() {
         let Some(row) = tables.domains().get(&domain.name).cloned() else { continue };
         let (prober, tables) = (shared.probes.local().clone(), Arc::clone(tables));
+        let policies = shared.policies.clone();
         asking.spawn(async move {
             let ownership = OwnershipRow::look_up(prober.router(), &row);
-            (place, tokio::join!(check(&prober, &tables, &row.name), ownership))
+            let mta_sts = policies.aliases(&tables, &row.name);
+            (place, tokio::join!(check(&prober, &tables, &row.name), ownership, mta_sts))
         });
     }
     while let Some(ended) = asking.join_next().await {
-        let Ok((place, (records, ownership))) = ended else { continue };
+        let Ok((place, (records, ownership, mta_sts))) = ended else { continue };
         if let Some(domain) = domains.get_mut(place) {
             (domain.records, domain.ownership) = (records, Some(ownership));
+            domain.mta_sts = mta_sts;
         }
     }
 }
@@ -196,6 +204,9 @@ async fn check(prober: &Prober, tables: &Tables, name: &str) -> Option<Checked> 
     let needs = Needs::of(tables, name);
     if needs.names.is_empty() {
         return None; // a customer without MX names must not remove its records
+    }
+    if let Some(why) = needs.wait {
+        return Some(Checked::Waiting(why));
     }
     Some(match timeout(TIMEOUT, needs.look_up(prober, tables, name)).await {
         Ok(Ok(Records { now, wanted: Ok(wanted) })) => {

@@ -100,12 +100,16 @@ fn domain_row(login: &Login, domain: &Domain) -> Markup {
                 Some(Checked::Unusable(why)) => p .facts {
                     span { (mark(Level::Issue)) " " (why) }
                 },
+                Some(Checked::Waiting(why)) => p .facts {
+                    span { (mark(Level::Planned)) " " (why) }
+                },
                 Some(Checked::Failed(why)) => p .facts {
                     span { (mark(Level::Reduced)) " Its MX records could not be checked: " (why) }
                 },
                 None => {}
             }
             @if let Some(found) = &domain.ownership { (ownership(&domain.name, found)) }
+            @if !domain.mta_sts.is_empty() { (mta_sts(login, domain)) }
         }
     }
 }
@@ -117,6 +121,25 @@ fn ownership(domain: &str, found: &OwnershipRow) -> Markup {
         p .facts { span { (mark(level)) " " (found.text) } }
         @if let Some(record) = record {
             pre tabindex="0" aria-label={ "Record that verifies " (domain) } { code { (record) } }
+        }
+    }
+}
+
+/// The records stay visible, because customers must keep them.
+fn mta_sts(login: &Login, domain: &Domain) -> Markup {
+    let mode = login.tables.mta_sts().mode(&domain.name);
+    let is_done = domain.mta_sts.iter().all(|row| row.published == Some(true));
+    let lines = domain.mta_sts.iter().map(|row| format!("{} ; {}", row.record, row.verdict()));
+    html! {
+        p .facts {
+            span {
+                (mark(if is_done { Level::Good } else { Level::Reduced }))
+                " We host its MTA-STS policy, in the mode " code { (mode) } ". "
+                @if is_done { "Keep these records:" } @else { "It needs these records:" }
+            }
+        }
+        pre tabindex="0" aria-label={ "MTA-STS records of " (domain.name) } {
+            code { (lines.collect::<Vec<_>>().join("\n")) }
         }
     }
 }

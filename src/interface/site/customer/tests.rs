@@ -111,6 +111,7 @@ fn gathered() -> Gathered {
         oldest_seconds: Some(7200),
         error: Some(HOSTILE.to_owned()),
         is_backup: false,
+        mta_sts: Vec::new(),
         ownership: None,
         records: Some(Checked::Compared(Changes {
             add: vec![HOSTILE.to_owned()],

@@ -16,6 +16,7 @@ use super::parts::{domains, failures, recipients};
 use super::test_message;
 use super::{incidents, mail, senders};
 use crate::service::customers::onboarding::DeliveryHosts;
+use crate::service::mx::mta_sts::ask_to_wait;
 use crate::service::mx::records::preferences;
 
 pub(super) fn render(board: &Board, login: &Login, gathered: &Gathered) -> Markup {
@@ -101,6 +102,9 @@ fn to_do(login: &Login, now_ms: u64) -> Markup {
     let Some((migration, step)) = open else {
         return html! {};
     };
+    if tables.mta_sts().wait_of_customer(&login.customer.id, now_ms).is_some() {
+        return html! {}; // no action is required yet
+    }
     let ending: Vec<&String> =
         step.before.iter().filter(|name| migration.retire.contains(name)).collect();
     let last = |name: &str| tables.names().last_use(&login.customer.id, name);
@@ -183,6 +187,7 @@ fn names(login: &Login, now_ms: u64) -> Markup {
     // The preferences of a backup MX depend on the other records of each domain.
     let has_backup =
         tables.domains().of_customer(&login.customer.id).any(|row| row.route == Route::Mx);
+    let wait = tables.mta_sts().wait_of_customer(&login.customer.id, now_ms);
     let place = |preference: u16| match has_backup {
         true => "see each domain for the preference".to_owned(),
         false => format!("preference {preference}"),
@@ -190,7 +195,9 @@ fn names(login: &Login, now_ms: u64) -> Markup {
     html! {
         section aria-labelledby="names" {
             h2 #names { "Your MX names" }
-            @if given.is_empty() {
+            @if let Some((wait, _)) = wait {
+                p { (mark(Level::Planned)) " " (ask_to_wait(wait)) }
+            } @else if given.is_empty() {
                 p { "No MX names are assigned to you yet. Please contact us." }
             } @else {
                 ul .findings {

@@ -142,6 +142,7 @@ pub(super) fn desired(state: &State, now_ms: u64) -> Sets {
             RecordData::Address(ip @ IpAddr::V4(_)) => (RecordType::A, Data::Address(ip)),
             RecordData::Address(ip @ IpAddr::V6(_)) => (RecordType::AAAA, Data::Address(ip)),
             RecordData::Key(hash) => (RecordType::TLSA, Data::key(hash)),
+            RecordData::Text(text) => (RecordType::TXT, Data::Text(text)),
         };
         let set = sets.entry(SetName { name: record.name, kind }).or_default();
         set.ttl_s = record.ttl_s;

@@ -58,7 +58,9 @@ impl MigrationNotifier {
         let Some(migration) = migration else { return Ok(false) };
         let (mut customers, mut without_contact) = (Vec::new(), Vec::new());
         let mut queued = Ok(());
-        for customer in due::due(&state, migration).take(BATCH) {
+        // A letter advises names, which cached MTA-STS policies must allow.
+        let is_safe = |row: &&Customer| state.mta_sts().wait_of_customer(&row.id, now_ms).is_none();
+        for customer in due::due(&state, migration).filter(is_safe).take(BATCH) {
             let to = contacts(customer);
             if to.is_empty() {
                 without_contact.push(customer.id.clone());

@@ -1,0 +1,165 @@
+//! Checks whether senders find a domain's policy, and whether it would stop them from delivering.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use mxfleet_cluster::{Domain, MtaStsMode, State, settings};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use tokio::time::timeout;
+
+use super::record::{self, OWNER_PREFIX, Published};
+use super::{HOST_PREFIX, LOOKUP_TIMEOUT, Policies, waits_for};
+use crate::base::system::clock::wall_ms;
+use crate::service::probe::Prober;
+
+/// MX hosts whose certificates are checked.
+const HOSTS_MAX: usize = 8;
+/// How long an operator waits for the certificates.
+const CERTIFICATES_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The state of a domain's hosted MTA-STS policy.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct MtaStsRow {
+    /// The CNAME records that the domain needs.
+    pub records: Vec<AliasRow>,
+    /// What keeps senders from finding the policy, or from delivering once it is enforced.
+    pub problems: Vec<String>,
+    /// What a new MX name of its customer waits for. Until then it must not be in MX records.
+    pub waits_for: Option<String>,
+}
+
+/// A CNAME record that a customer adds.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct AliasRow {
+    /// The record, as a line of a zone file.
+    pub record: String,
+    /// Whether DNS has it; absent if the lookup fails.
+    pub published: Option<bool>,
+}
+
+impl AliasRow {
+    /// Whether DNS has it, for people.
+    pub fn verdict(&self) -> &'static str {
+        match self.published {
+            Some(true) => "published",
+            Some(false) => "missing",
+            None => "cannot be looked up",
+        }
+    }
+}
+
+impl Policies {
+    /// The records that a domain needs; none if its mode is `off`.
+    pub async fn aliases(&self, state: &State, domain: &str) -> Vec<AliasRow> {
+        if state.mta_sts().mode(domain) == MtaStsMode::Off {
+            return Vec::new();
+        }
+        let site = site_host(state).map(str::to_owned);
+        let targets = [(OWNER_PREFIX, record::owner(state)), (HOST_PREFIX, site)];
+        let targets = targets.into_iter().filter_map(|(prefix, to)| Some((prefix, to?)));
+        join_all(targets.map(|(prefix, to)| self.alias(format!("{prefix}{domain}"), to))).await
+    }
+
+    async fn alias(&self, name: String, target: String) -> AliasRow {
+        let lookup = async {
+            let (aliases, addresses) = self.dns.leads_to(&name).await.ok()?;
+            if aliases.contains(&target) || addresses.is_empty() {
+                return Some(aliases.contains(&target));
+            }
+            // Some providers answer with the addresses of the target.
+            let wanted = self.dns.addresses(&target).await.ok()?;
+            Some(addresses.iter().all(|address| wanted.contains(address)))
+        };
+        let published = timeout(LOOKUP_TIMEOUT, lookup).await.ok().flatten();
+        AliasRow { record: format!("{name}. IN CNAME {target}."), published }
+    }
+
+    /// Check everything, for an operator; `None` if the domain's mode is `off`.
+    pub async fn check(&self, prober: &Prober, state: &State, row: &Domain) -> Option<MtaStsRow> {
+        if state.mta_sts().mode(&row.name) == MtaStsMode::Off {
+            return None;
+        }
+        let (records, published, certificates) = tokio::join!(
+            self.aliases(state, &row.name),
+            Published::read(&self.dns, state),
+            self.certificate_problems(prober, state, row),
+        );
+        let outdated = record::line(state).filter(|_| published.differs_from(state));
+        let outdated = outdated.map(|line| format!("DNS does not have this record yet: {line}"));
+        let is_suspended = state
+            .customers()
+            .get(&row.customer)
+            .is_some_and(|customer| customer.status == mxfleet_cluster::CustomerStatus::Suspended);
+        let suspended = "the policy has the mode `none` while its customer is suspended";
+        let problems = missing_settings(state)
+            .chain(is_suspended.then(|| suspended.to_owned()))
+            .chain(outdated)
+            .chain(certificates);
+        let wait = state.mta_sts().wait_of_domain(row, wall_ms());
+        let waits_for = wait.map(|wait| waits_for(state, wait));
+        Some(MtaStsRow { records, problems: problems.collect(), waits_for })
+    }
+
+    /// What an operator must know after setting the mode of a domain.
+    pub async fn warnings(&self, prober: &Prober, state: &State, row: &Domain) -> Vec<String> {
+        match state.mta_sts().mode(&row.name) {
+            MtaStsMode::Off => Vec::new(),
+            MtaStsMode::Testing => missing_settings(state).collect(),
+            MtaStsMode::Enforce => {
+                let certificates = self.certificate_problems(prober, state, row).await;
+                missing_settings(state).chain(certificates).collect()
+            }
+        }
+    }
+
+    /// MX hosts that a sender which enforces the policy would not deliver to.
+    async fn certificate_problems(
+        &self,
+        prober: &Prober,
+        state: &State,
+        row: &Domain,
+    ) -> Vec<String> {
+        let (published, mut problems) = (self.mx_hosts(&row.name).await, Vec::new());
+        if published.is_none() {
+            problems.push(format!("the MX records of {} cannot be looked up", row.name));
+        }
+        let published = published.iter().flatten().take(HOSTS_MAX);
+        let hosts: BTreeSet<&String> =
+            published.chain(state.names().of_customer(&row.customer)).collect();
+        let problem = async |host: &str| {
+            let why = timeout(CERTIFICATES_TIMEOUT, certificate_problem(prober, state, host)).await;
+            let why = why.unwrap_or_else(|_| Some("it does not answer".to_owned()))?;
+            Some(format!("senders that enforce MTA-STS may not deliver to {host}: {why}"))
+        };
+        problems
+            .extend(join_all(hosts.iter().map(|host| problem(host))).await.into_iter().flatten());
+        problems
+    }
+}
+
+async fn certificate_problem(prober: &Prober, state: &State, host: &str) -> Option<String> {
+    let router = prober.router();
+    if !router.is_name_of_fleet(host) && router.leading_to_fleet(&[host]).await.is_empty() {
+        return prober.tls_problem(host).await;
+    }
+    let has_one =
+        state.certificates().iter().any(|row| row.covers(host) && row.ends_ms > wall_ms());
+    (!has_one).then(|| "`mxfleet name cert list` has no valid certificate for it".to_owned())
+}
+
+fn missing_settings(state: &State) -> impl Iterator<Item = String> {
+    let missing = [
+        (record::owner(state).is_none(), "mx.zone"),
+        (site_host(state).is_none(), "site.url, with a host name"),
+    ];
+    let missing = missing.into_iter().filter(|(is_missing, _)| *is_missing);
+    missing.map(|(_, setting)| format!("senders cannot find the policy until you set {setting}"))
+}
+
+/// The host name of the public site.
+fn site_host(state: &State) -> Option<&str> {
+    let (_, authority) = state.settings().get(settings::site::URL)?.split_once("://")?;
+    authority.split(':').next().filter(|host| mxfleet_cluster::is_host_name(host))
+}

@@ -1,0 +1,165 @@
+//! Hosts MTA-STS policies (RFC 8461) for customers' domains.
+//!
+//! Every host serves them, and a reverse proxy has their certificates. The replicated state has
+//! their content and their ID, which the leader keeps up to date with DNS.
+
+mod check;
+mod record;
+mod watch;
+
+use std::fmt::Write as _;
+use std::sync::Arc;
+use std::time::Duration;
+
+use mxfleet_cluster::{
+    Cluster, MtaStsCommand, MtaStsMode, MtaStsPolicy, MtaStsWait, Route, State, is_host_name,
+};
+use tokio::sync::Mutex;
+use tokio::time::{Instant, timeout};
+
+pub use self::check::{AliasRow, MtaStsRow};
+pub(super) use self::record::record;
+use crate::base::resolver::Dns;
+use crate::base::system::clock::wall_ms;
+use crate::service::customers::mail::moment;
+
+/// What the host name of a domain's policy begins with (RFC 8461 section 3.2).
+pub const HOST_PREFIX: &str = "mta-sts.";
+/// How long a request waits for the newest state. Without a quorum it does not come.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
+/// Time limit for a lookup. Senders wait only a few seconds for a policy.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The policies, as this host serves them. Clones share them.
+#[derive(Clone)]
+pub struct Policies {
+    cluster: Cluster,
+    dns: Dns,
+    /// When the last attempt to catch up with the fleet began, and whether it succeeded.
+    caught_up: Arc<Mutex<(Instant, bool)>>,
+}
+
+/// Why a sender gets no policy. It keeps the one that it has.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum NoPolicy {
+    #[error("This service has no MTA-STS policy for this host name.")]
+    NotHosted,
+    #[error("This server is cut off from the others, and its policy may be outdated.")]
+    Outdated,
+    #[error("The MX hosts of this domain are not known yet.")]
+    UnknownHosts,
+}
+
+impl Policies {
+    /// `dns` should have a cache: each request looks up the MX records of its domain.
+    pub fn new(cluster: Cluster, dns: Dns) -> Self {
+        Self { cluster, dns, caught_up: Arc::new(Mutex::new((Instant::now(), false))) }
+    }
+
+    /// Whether a domain (lowercase A-label) has a policy.
+    pub async fn is_hosted(&self, domain: &str) -> bool {
+        self.catch_up().await;
+        self.cluster.view().mta_sts().policy(domain, wall_ms()).is_some()
+    }
+
+    /// The policy of a domain as senders read it.
+    ///
+    /// A sender stores it with the ID that it has just found in DNS, and may keep it until that
+    /// changes. So this host must not answer from a state that is older than that ID.
+    pub async fn text(&self, domain: &str) -> Result<String, NoPolicy> {
+        let is_current = self.catch_up().await;
+        let state = self.cluster.view();
+        let mut policy = state.mta_sts().policy(domain, wall_ms()).ok_or(NoPolicy::NotHosted)?;
+        if !is_current && !record::Published::read(&self.dns, &state).await.is_known_to(&state) {
+            return Err(NoPolicy::Outdated);
+        }
+        if policy.mode == MtaStsMode::Off {
+            return Ok(render(&policy));
+        }
+        // The leader may not have seen the newest records yet.
+        match self.mx_hosts(domain).await {
+            Some(hosts) => policy.patterns.extend(hosts),
+            None if policy.is_complete => {}
+            None if is_backup_mx(&state, domain) => return Err(NoPolicy::UnknownHosts),
+            // Most such domains have only our names, but mail must not depend on a guess.
+            None => policy.mode = MtaStsMode::Testing,
+        }
+        if policy.patterns.is_empty() { Err(NoPolicy::UnknownHosts) } else { Ok(render(&policy)) }
+    }
+
+    /// Whether this host has all changes that were made before this call. Waiting calls share one
+    /// question to the leader, so that strangers cannot flood it.
+    async fn catch_up(&self) -> bool {
+        let called = Instant::now();
+        let mut last = self.caught_up.lock().await;
+        if last.0 <= called {
+            let begun = Instant::now();
+            let is_current = self.cluster.is_current();
+            *last = (begun, is_current && self.cluster.catch_up(CATCH_UP_TIMEOUT).await);
+        }
+        last.1
+    }
+
+    /// The hosts that senders find for a domain, the preferred ones first; `None` if DNS fails.
+    async fn mx_hosts(&self, domain: &str) -> Option<Vec<String>> {
+        let lookup = async {
+            let mut records = self.dns.exchangers(domain).await.ok()?;
+            if records.is_empty() && !self.dns.addresses(domain).await.ok()?.is_empty() {
+                records.push((0, domain.to_owned())); // the implicit MX (RFC 5321 section 5.1)
+            }
+            records.sort_unstable();
+            let hosts = records.into_iter().map(|(_, host)| host).filter(|host| is_host_name(host));
+            Some(hosts.take(MtaStsCommand::HOSTS_MAX).collect())
+        };
+        timeout(LOOKUP_TIMEOUT, lookup).await.ok()?
+    }
+}
+
+fn is_backup_mx(state: &State, domain: &str) -> bool {
+    state.target_of(domain).is_some_and(|row| row.route == Route::Mx)
+}
+
+/// RFC 8461 section 3.2.
+fn render(policy: &MtaStsPolicy) -> String {
+    let mut text = "version: STSv1\r\n".to_owned();
+    // Writing to a string cannot fail.
+    if policy.mode == MtaStsMode::Off {
+        text.push_str("mode: none\r\n");
+    } else {
+        let _ = write!(text, "mode: {}\r\n", policy.mode);
+        for pattern in &policy.patterns {
+            let _ = write!(text, "mx: {pattern}\r\n");
+        }
+    }
+    let _ = write!(text, "max_age: {}\r\n", policy.max_age_s);
+    text
+}
+
+/// For operators: completes the sentence "The MX name waits for ...".
+pub fn waits_for(state: &State, (wait, name): (MtaStsWait, &str)) -> String {
+    match wait {
+        MtaStsWait::Caches { until_ms } => {
+            format!("cached MTA-STS policies without {name} to expire on {}", moment(until_ms))
+        }
+        MtaStsWait::Record => format!(
+            "the name servers to publish {} (see `mxfleet name zone`), and then for cached \
+             MTA-STS policies without {name} to expire",
+            record::line(state).unwrap_or_default()
+        ),
+        MtaStsWait::Certificate => format!(
+            "a valid certificate for {name}, which MTA-STS requires (`mxfleet name cert add`)"
+        ),
+    }
+}
+
+/// For customers: why they must not change their MX records yet.
+pub fn ask_to_wait(wait: MtaStsWait) -> String {
+    let when = match wait {
+        MtaStsWait::Caches { until_ms } => format!("on {}", moment(until_ms)),
+        MtaStsWait::Record | MtaStsWait::Certificate => "when it is ready".to_owned(),
+    };
+    format!(
+        "Do not change your MX records yet. You are getting a new MX name, but senders that \
+         follow your MTA-STS policy may not accept it so far. It appears here {when}."
+    )
+}

@@ -1,0 +1,117 @@
+//! The TXT record with the ID of all policies (RFC 8461 section 3.1).
+
+use futures_util::future::join_all;
+use mxfleet_cluster::{State, settings};
+use tokio::time::timeout;
+
+use super::LOOKUP_TIMEOUT;
+use crate::base::resolver::Dns;
+use crate::service::mx::records::{Record, RecordData};
+
+/// What the record of a domain's policy begins with.
+pub(super) const OWNER_PREFIX: &str = "_mta-sts.";
+const TEXT_PREFIX: &str = "v=STSv1; id=";
+
+/// The name that customers point their records to.
+pub(super) fn owner(state: &State) -> Option<String> {
+    state.settings().get(settings::mx::ZONE).map(|zone| format!("{OWNER_PREFIX}{zone}"))
+}
+
+/// The desired record; `None` if the fleet has never hosted a policy.
+pub(in crate::service::mx) fn record(state: &State) -> Option<Record> {
+    Some(Record { name: owner(state)?, ttl_s: ttl_s(state), data: RecordData::Text(text(state)?) })
+}
+
+/// The same as a line of a zone file.
+pub(super) fn line(state: &State) -> Option<String> {
+    Some(format!("{}. IN TXT \"{}\"", owner(state)?, text(state)?))
+}
+
+fn text(state: &State) -> Option<String> {
+    state.mta_sts().id().map(|id| format!("{TEXT_PREFIX}{id}"))
+}
+
+/// Short, because the record can change at any time.
+fn ttl_s(state: &State) -> u32 {
+    let max_age_s = state.settings().get(settings::mta_sts::MAX_AGE).as_secs();
+    state.names().ttl().low_s.min(u32::try_from(max_age_s).unwrap_or(u32::MAX))
+}
+
+/// What the name servers have.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Published {
+    /// The ID at each server that answers; `None` if it has no record.
+    ids: Vec<Option<u64>>,
+    /// Whether all of them answer.
+    is_complete: bool,
+    /// The longest TTL, in seconds. Providers may raise ours.
+    pub(super) ttl_s: u32,
+}
+
+impl Published {
+    /// Ask the servers of the zone, or the resolver if the fleet does not know them.
+    pub(super) async fn read(dns: &Dns, state: &State) -> Self {
+        let Some(owner) = owner(state) else {
+            return Self { ids: vec![None], is_complete: true, ttl_s: 0 };
+        };
+        let mut servers = state.settings().get(settings::mx::DNS_SERVERS);
+        if servers.is_empty() {
+            servers.extend(state.settings().get(settings::mx::DNS_PRIMARY));
+        }
+        let mut asked: Vec<Dns> = servers.into_iter().map(|server| dns.only(server)).collect();
+        if asked.is_empty() {
+            asked.push(dns.clone());
+        }
+        let lookups = asked.iter().map(|dns| timeout(LOOKUP_TIMEOUT, dns.fresh_texts(&owner)));
+        let (mut ids, mut ttl_s) = (Vec::new(), ttl_s(state));
+        for (texts, ttl) in join_all(lookups).await.into_iter().flatten().flatten() {
+            let id = id_in(&texts);
+            if id.is_some() {
+                ttl_s = ttl_s.max(u32::try_from(ttl.as_secs()).unwrap_or(u32::MAX));
+            }
+            ids.push(id);
+        }
+        Self { is_complete: ids.len() == asked.len(), ids, ttl_s }
+    }
+
+    /// No server has an ID before this one. Without a record, no sender renews an old policy.
+    pub(super) fn oldest(&self, newest: u64) -> Option<u64> {
+        let ids = self.ids.iter().map(|id| id.unwrap_or(newest));
+        ids.min().filter(|_| self.is_complete)
+    }
+
+    /// Whether DNS shows that a state is not behind the ID that senders find.
+    pub(super) fn is_known_to(&self, state: &State) -> bool {
+        !self.ids.is_empty() && self.ids.iter().all(|id| *id <= state.mta_sts().id())
+    }
+
+    /// Whether a server has another ID than the state, or none.
+    pub(super) fn differs_from(&self, state: &State) -> bool {
+        self.ids.iter().any(|id| *id != state.mta_sts().id())
+    }
+}
+
+/// The ID in the TXT records of a name. One that the fleet did not make is older than all others.
+fn id_in(texts: &[String]) -> Option<u64> {
+    let id = |text: &String| text.strip_prefix(TEXT_PREFIX)?.trim_end_matches(';').parse().ok();
+    let records = texts.iter().filter(|text| text.starts_with("v=STSv1"));
+    records.map(|text| id(text).unwrap_or(0)).min()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_id_is_published_when_no_server_can_have_an_older_one() {
+        let oldest = |servers: &[&[&str]], is_complete| {
+            let owned = |texts: &[&str]| texts.iter().map(ToString::to_string).collect::<Vec<_>>();
+            let ids = servers.iter().map(|texts| id_in(&owned(texts))).collect();
+            Published { ids, is_complete, ttl_s: 60 }.oldest(9)
+        };
+        assert_eq!(oldest(&[&["v=STSv1; id=9"], &["other", "v=STSv1; id=7;"]], true), Some(7));
+        assert_eq!(oldest(&[&["v=STSv1; id=9"], &[]], true), Some(9));
+        assert_eq!(oldest(&[&["v=STSv1;id=byhand"]], true), Some(0));
+        assert_eq!(oldest(&[&["v=STSv1; id=9"]], false), None);
+    }
+}

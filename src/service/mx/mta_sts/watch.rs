@@ -1,0 +1,106 @@
+//! The leader records what DNS has: the MX hosts of domains with a policy, and the published ID.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use mxfleet_cluster::{MtaStsCommand, State};
+use tokio::time::{Instant, sleep};
+
+use super::Policies;
+use super::record::Published;
+use crate::base::system::clock::wall_ms;
+
+/// The pause between two rounds. The resolver's cache answers until a TTL has passed.
+const CHECK_EVERY: Duration = Duration::from_secs(1);
+/// Domains that are looked up at the same time, and recorded with one command.
+const BATCH: usize = 32;
+/// The pause after a batch, so that there are at most 128 lookups a second.
+const BATCH_PAUSE: Duration = Duration::from_millis(250);
+/// Changes of one domain that are recorded in [`CHANGES_PERIOD`]. Each replaces the ID of all
+/// policies, so records that change all the time must not count all the time.
+const CHANGES_MAX: u32 = 12;
+const CHANGES_PERIOD: Duration = Duration::from_hours(1);
+/// For the audit log.
+const ACTOR: &str = "mta-sts";
+
+impl Policies {
+    /// Never ends.
+    pub(in crate::service::mx) async fn run(&self) {
+        tokio::join!(self.watch_id(), self.watch_hosts());
+    }
+
+    async fn watch_id(&self) {
+        loop {
+            sleep(CHECK_EVERY).await;
+            let state = self.cluster.view();
+            let Some(newest) = state.mta_sts().id().filter(|_| self.cluster.is_leader()) else {
+                continue;
+            };
+            let recorded = state.mta_sts().published_id();
+            if recorded < newest {
+                let found = Published::read(&self.dns, &state).await;
+                if let Some(id) =
+                    found.oldest(newest).filter(|id| (recorded + 1..=newest).contains(id))
+                {
+                    self.propose(MtaStsCommand::Published { id, ttl_s: found.ttl_s }).await;
+                }
+            }
+            if state.mta_sts().has_expired(self.now_ms()) {
+                self.propose(MtaStsCommand::Expire).await;
+            }
+        }
+    }
+
+    async fn watch_hosts(&self) {
+        let (mut changes, mut since) = (HashMap::new(), Instant::now());
+        loop {
+            sleep(CHECK_EVERY).await;
+            if since.elapsed() >= CHANGES_PERIOD {
+                (changes, since) = (HashMap::new(), Instant::now());
+            }
+            let state = self.cluster.view();
+            if state.mta_sts().id().is_none() || !self.cluster.is_leader() {
+                continue;
+            }
+            let is_calm = |domain: &&str| changes.get(*domain).is_none_or(|n| *n < CHANGES_MAX);
+            let domains: Vec<&str> = state.mta_sts().domains().filter(is_calm).collect();
+            for batch in domains.chunks(BATCH) {
+                for domain in self.observe(&state, batch).await {
+                    *changes.entry(domain).or_insert(0) += 1;
+                }
+                sleep(BATCH_PAUSE).await;
+            }
+        }
+    }
+
+    /// Returns the domains whose hosts have changed. A failed lookup changes nothing.
+    async fn observe(&self, state: &State, batch: &[&str]) -> Vec<String> {
+        let found = join_all(batch.iter().map(|domain| self.mx_hosts(domain))).await;
+        let found = batch.iter().zip(found);
+        let domains: Vec<(String, Vec<String>)> = found
+            .filter_map(|(domain, hosts)| Some(((*domain).to_owned(), hosts?)))
+            .filter(|(domain, hosts)| state.mta_sts().differs(domain, hosts, self.now_ms()))
+            .collect();
+        let names: Vec<String> = domains.iter().map(|(domain, _)| domain.clone()).collect();
+        if names.is_empty() || !self.propose(MtaStsCommand::Observed { domains }).await {
+            return Vec::new();
+        }
+        tracing::info!(domains = names.join(" "), "recorded the MX hosts for MTA-STS policies");
+        names
+    }
+
+    /// Whether the command was applied. If not, the next round proposes it again.
+    async fn propose(&self, command: MtaStsCommand) -> bool {
+        let outcome = self.cluster.change(ACTOR, self.now_ms(), command).await;
+        let is_applied = matches!(outcome, Ok(Ok(_)));
+        if !is_applied {
+            tracing::debug!(?outcome, "cannot update the MTA-STS policies");
+        }
+        is_applied
+    }
+
+    fn now_ms(&self) -> u64 {
+        self.cluster.clock(wall_ms()).earliest_ms()
+    }
+}

@@ -44,7 +44,7 @@ fn fleet() -> (Fleet, NameServer) {
         eventually(name, PATIENCE, || node.json(&["name", "show", name])["state"] == "active");
     }
     for (customer, [one, other]) in [("ab", [0, 1]), ("bc", [1, 2]), ("ac", [0, 2])] {
-        node.admin(&["customer", "add", customer]);
+        node.admin(&["customer", "add", customer, "--contact", "ops@example.test"]);
         let names = format!("{},{}", NAMES[one], NAMES[other]);
         node.admin(&["customer", "set", customer, "--names", &names]);
     }

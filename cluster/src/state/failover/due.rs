@@ -7,6 +7,8 @@ use crate::duration::DAY_MS;
 use crate::state::settings::mx;
 use crate::state::{Fleet, Host, HostId, MxName, State};
 
+/// The first cluster version with failover.
+const SINCE: u16 = 4;
 /// The longest time for which an unstable host must be healthy before its names return.
 const PROBATION_MS_MAX: u64 = DAY_MS;
 
@@ -31,6 +33,9 @@ pub struct FailoversView<'a> {
 impl FailoversView<'_> {
     /// The steps that are due at `now_ms`. `up` are the hosts that answer the leader.
     pub(crate) fn due(self, up: &BTreeSet<HostId>, now_ms: u64) -> Vec<FailoverCommand> {
+        if self.state.hosts.check_version(SINCE).is_err() {
+            return Vec::new();
+        }
         let (mut observed, mut moving) = (Vec::new(), None);
         for host in self.state.hosts.iter() {
             let health = self.health(host, up);
@@ -46,11 +51,7 @@ impl FailoversView<'_> {
                 }
             }
         }
-        let is_possible = |step: &FailoverCommand| {
-            let since = crate::state::Command::from(step.clone()).since();
-            self.state.hosts.check_version(since).is_ok()
-        };
-        observed.into_iter().chain(moving).filter(is_possible).collect()
+        observed.into_iter().chain(moving).collect()
     }
 
     /// What failover does next with a name; `None` if nothing.

@@ -55,6 +55,7 @@ impl Site {
         site.admin(&format!("settings set mx.zone {ZONE}"));
         site.admin(&format!("settings set mx.dns_primary {}", site.dns.address()));
         site.admin(&format!("settings set mta_sts.max_age {max_age}"));
+        site.admin("settings set mx.ttl_during_move 1s");
         site.admin("settings set mx.ttl 1s");
         site.admin("settings set site.url https://status.relay.test");
         for (n, name) in (1..).zip(NAMES) {

@@ -33,6 +33,7 @@ fn a_sender_follows_a_migration_through_caddy() {
     assert_eq!(proxy.allowed("acme.test"), NAMES);
     site.certify(NEW);
     site.admin("settings set mx.survey_interval 1s");
+    site.admin("settings set service.address support@relay.test");
     site.admin(&format!("migration plan --retire {} --introduce {NEW}=mx1 --ends 30d", NAMES[0]));
     site.admin("migration announce");
     site.update(&format!("update add {NEW} 1 A 127.0.0.11"));

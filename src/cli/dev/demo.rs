@@ -37,12 +37,16 @@ const SETTINGS: [(&str, &str); 8] = [
     ("service.address", "support@example.net"),
 ];
 
-/// The MX records of the demo domain in a fleet of this size, as lines of a zone file.
+/// The MX records of the domains of the tour in a fleet of this size, as lines of a zone file.
 pub(super) fn records(nodes: usize) -> String {
-    let names = preferences().zip(NAMES).take(nodes.min(2));
-    let lines: Vec<_> =
-        names.map(|(preference, name)| format!("{DEMO_DOMAIN}. MX {preference} {name}.")).collect();
-    lines.join("\n") + "\n"
+    let names = &NAMES[..nodes.min(NAMES.len())];
+    let of = |domain: &str, names: &[&str]| -> Vec<String> {
+        let line = |(preference, name)| format!("{domain}. MX {preference} {name}.\n");
+        preferences().zip(names).take(2).map(line).collect()
+    };
+    [of(DEMO_DOMAIN, names), of("acme.test", &names[names.len().saturating_sub(2)..])]
+        .concat()
+        .concat()
 }
 
 /// Add MX names and a customer through the node `entry`. What the user has changed is kept.

@@ -103,7 +103,7 @@ fn moves(file: &FleetFile) -> [Step; 3] {
             owned(&[
                 "mxfleet host drain mx1 --watch",
                 "mxfleet name list",
-                "mxfleet trace --to busy-1@example.test",
+                "mxfleet queue summary",
                 "mxfleet host resume mx1",
                 "mxfleet cluster status",
             ]),

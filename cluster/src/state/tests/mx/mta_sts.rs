@@ -58,7 +58,7 @@ impl Bench {
         self.state.mta_sts().policy(DOMAIN, self.now_ms)
     }
 
-    fn wait(&self, n: usize) -> Option<MtaStsWait> {
+    fn policy_wait(&self, n: usize) -> Option<MtaStsWait> {
         self.state.mta_sts().wait(DOMAIN, &name(n), self.now_ms)
     }
 
@@ -73,14 +73,14 @@ fn a_new_name_waits_for_the_id_and_then_for_cached_policies() {
     bench.must(plan(&[1], &[(3, 3)], bench.now_ms + 30 * DAY_MS));
     assert_eq!(bench.policy().unwrap().patterns, [1, 2, 3].map(name).into());
     bench.now_ms += 10 * DAY_MS;
-    assert_eq!((bench.wait(1), bench.wait(3)), (None, Some(MtaStsWait::Record)));
+    assert_eq!((bench.policy_wait(1), bench.policy_wait(3)), (None, Some(MtaStsWait::Record)));
     bench.publish_id();
-    assert_eq!(bench.wait(3), bench.caches_for(7 * DAY_MS));
+    assert_eq!(bench.policy_wait(3), bench.caches_for(7 * DAY_MS));
     bench.must(mode("c2.test", MtaStsMode::Enforce));
     let later = bench.state.mta_sts().wait("c2.test", &name(3), bench.now_ms);
     assert_eq!(later, None, "all of its policies have the name");
     bench.now_ms += 7 * DAY_MS + TTL_MS;
-    assert_eq!(bench.wait(3), None);
+    assert_eq!(bench.policy_wait(3), None);
 }
 
 #[test]
@@ -91,13 +91,17 @@ fn the_wait_follows_the_lifetime_of_the_policies_that_senders_have() {
     bench.now_ms += DAY_MS;
     bench.must(add(3, 3));
     bench.publish_id();
-    assert_eq!(bench.wait(3), bench.caches_for(6 * DAY_MS), "lowering it does not help at once");
+    assert_eq!(
+        bench.policy_wait(3),
+        bench.caches_for(6 * DAY_MS),
+        "lowering it does not help at once"
+    );
     bench.now_ms += 7 * DAY_MS;
     bench.must(add(4, 4));
     bench.publish_id();
     bench.must(setting("mta_sts.max_age", "30d"));
     bench.publish_id();
-    assert_eq!(bench.wait(4), bench.caches_for(DAY_MS), "the longer policies have the name");
+    assert_eq!(bench.policy_wait(4), bench.caches_for(DAY_MS), "the longer policies have the name");
 }
 
 #[test]
@@ -106,11 +110,11 @@ fn a_name_below_a_wildcard_that_all_senders_have_does_not_wait() {
     bench.must(setting("mta_sts.wildcard", "on"));
     bench.publish_id();
     bench.must(add(3, 3));
-    assert_eq!(bench.wait(3), bench.caches_for(7 * DAY_MS));
+    assert_eq!(bench.policy_wait(3), bench.caches_for(7 * DAY_MS));
     bench.now_ms += 8 * DAY_MS;
     bench.must(add(4, 4));
     bench.must(setting("mta_sts.wildcard", "off"));
-    assert_eq!([1, 3, 4].map(|n| bench.wait(n)), [None; 3]);
+    assert_eq!([1, 3, 4].map(|n| bench.policy_wait(n)), [None; 3]);
 }
 
 #[test]
@@ -191,7 +195,7 @@ proptest! {
             senders.extend(fetched.map(|policy| Sender { id: id_in_dns, policy, at_ms: now_ms }));
             let is_advised = |n: &usize| {
                 let row = bench.state.names().get(&name(*n));
-                row.is_some_and(|row| !row.is_removed()) && bench.wait(*n).is_none()
+                row.is_some_and(|row| !row.is_removed()) && bench.policy_wait(*n).is_none()
             };
             for n in (1..=6).filter(is_advised) {
                 let allows = |pattern: &String| *pattern == name(n) || pattern == "*.relay.test";

@@ -21,8 +21,6 @@ import json
 import os
 import random
 import shutil
-import signal
-import subprocess
 import sys
 import tempfile
 
@@ -32,12 +30,11 @@ from checks import Checks
 from clients import Sender, UnknownRecipientSender
 from faults import FaultInjector
 from fleet import READY_S, Fleet
+from namespaces import enter_namespaces
 from node import NoAnswer, wait_for
 from operators import Counter, DomainAdder, Monitor, Operator, QueueOperator
 from record import Record
 from servers import DOMAINS, STRICT, CustomerServers
-
-INSIDE = "MXFLEET_CHAOS_INSIDE"
 
 
 class Run:
@@ -137,17 +134,6 @@ class Run:
             print(f"{count:8} VIOLATED: {kind}")
         print(f"{len(record.violations)} violations; see {self.folder}")
         return bool(record.violations)
-
-
-def enter_namespaces():
-    """Start again in namespaces of our own, so that all processes and mounts end with this one."""
-    if INSIDE not in os.environ:
-        os.environ[INSIDE] = "1"
-        command = ["unshare", "--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc"]
-        os.execvp(command[0], [*command, sys.executable, *sys.argv])
-    signal.signal(signal.SIGTERM, lambda *_: os._exit(143))  # ignored by default in process 1
-    subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
-    subprocess.run(["mount", "-t", "tmpfs", "tmpfs", "/dev/shm"], check=True)  # for faketime
 
 
 def names(text):

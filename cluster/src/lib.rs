@@ -91,6 +91,9 @@ pub use state::{
     WaitingRules, address_of_key, domain_of, recipient_key, settings, some_of, wildcard_parent,
 };
 pub use state::{HistoryCommand, HistoryView, Tenure};
+pub use state::{
+    LetterCommand, LetterTemplates, Need, TEMPLATE_BYTES_MAX, USED_NAMES_MAX, UsedNames,
+};
 pub use state::{MtaStsCommand, MtaStsMode, MtaStsPolicy, MtaStsView, MtaStsWait, is_host_name};
 pub use state::{PatternError, RuleTable, SenderCommand, Senders, sender_pattern};
 pub use tasks::results_of;

@@ -11,10 +11,10 @@ pub use batch::Edit;
 
 use super::{
     BlacklistCommand, CertificateCommand, ClusterCommand, ConnectionReport, CustomerCommand,
-    DomainCommand, FailoverCommand, HostCommand, IncidentCommand, LinkCommand, LossCommand,
-    MigrationCommand, MtaStsCommand, NameCommand, NoticeCommand, OperatorCommand,
+    DomainCommand, FailoverCommand, HostCommand, IncidentCommand, LetterCommand, LinkCommand,
+    LossCommand, MigrationCommand, MtaStsCommand, NameCommand, NoticeCommand, OperatorCommand,
     RecipientObservation, RecipientsCommand, ReturnPathCommand, RowKey, SenderCommand,
-    SettingCommand, TrafficCount,
+    SettingCommand, TrafficCount, UsedNames,
 };
 use crate::state::history::HistoryCommand;
 use crate::state::senders::pattern;
@@ -129,6 +129,13 @@ pub enum Command {
     Failover(FailoverCommand),
     /// MTA-STS policies that the fleet hosts.
     MtaSts(MtaStsCommand),
+    /// The MX names that a survey found in customers' MX records.
+    UsedNames {
+        /// The results by customer.
+        rows: Vec<UsedNames>,
+    },
+    /// Templates of letters to customers.
+    Letter(LetterCommand),
 }
 
 impl Command {
@@ -153,6 +160,7 @@ impl Command {
             Self::Sender(command) => Some(command.summary()),
             Self::Failover(command) => command.summary(),
             Self::MtaSts(command) => command.summary(),
+            Self::Letter(command) => Some(command.summary()),
             Self::Incident(command) => command.summary(),
             Self::ReturnPath(command) => command.summary(),
             Self::Batch(edits) => Some(batch::summary(edits)),
@@ -160,6 +168,7 @@ impl Command {
             | Self::Observations { .. }
             | Self::Connections { .. }
             | Self::History(_)
+            | Self::UsedNames { .. }
             | Self::Tick => None,
         }
     }
@@ -184,6 +193,7 @@ impl Command {
             | Self::Failover(_)
             | Self::Sender(_)
             | Self::MtaSts(_)
+            | Self::Letter(_)
             | Self::Incident(_)
             | Self::ReturnPath(_)
             | Self::Batch(_)
@@ -191,6 +201,7 @@ impl Command {
             | Self::Observations { .. }
             | Self::Connections { .. }
             | Self::History(_)
+            | Self::UsedNames { .. }
             | Self::Tick => None,
         }
     }
@@ -252,6 +263,8 @@ impl Command {
             Self::MtaSts(command) => since!(command: MtaStsCommand {
                 4: Set Observed Published Expire;
             }),
+            Self::Letter(command) => since!(command: LetterCommand { 4: Set; }),
+            Self::UsedNames { .. } => 4,
             Self::Incident(IncidentCommand::Report { reports, .. }) => {
                 reports.iter().map(|report| report.since()).max().unwrap_or(1)
             }
@@ -318,4 +331,5 @@ from_commands_of_tables! {
     Incident(IncidentCommand),
     ReturnPath(ReturnPathCommand),
     MtaSts(MtaStsCommand),
+    Letter(LetterCommand),
 }

@@ -46,6 +46,7 @@ impl State {
                 RecipientsCommand::Remove { .. } | RecipientsCommand::Change { .. },
             )
             | Command::Sender(_)
+            | Command::Letter(_)
             | Command::ReturnPath(ReturnPathCommand::Set { .. })
             | Command::Incident(IncidentCommand::SetWaiting { .. }) => {
                 self.clone().change(self.applied_index, command) == Ok(0)

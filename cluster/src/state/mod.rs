@@ -23,6 +23,7 @@ mod fault;
 mod history;
 mod hosts;
 mod incidents;
+mod letters;
 mod links;
 mod losses;
 mod migrations;
@@ -77,17 +78,19 @@ pub use incidents::{
     Cause, Finding, Incident, IncidentCommand, IncidentLetters, IncidentsView, MaintenanceWindow,
     OwnReport, ProblemKind, ServerProblem, ServerReport, WaitingChange, WaitingRules,
 };
+pub use letters::{LetterCommand, LetterTemplates, TEMPLATE_BYTES_MAX};
 pub use links::{LinkCommand, LinkRequest, LinksView};
 pub use losses::{LossCommand, Losses};
 pub use migrations::{
-    Migration, MigrationCommand, MigrationStage, MigrationStep, MigrationsView, Notified, Survey,
-    SurveyRow,
+    Migration, MigrationCommand, MigrationStage, MigrationStep, MigrationsView, Need, Notified,
+    Survey, SurveyRow,
 };
 pub use mta_sts::{MtaStsCommand, MtaStsMode, MtaStsPolicy, MtaStsView, MtaStsWait};
 pub use names::{
     CachedHost, MxName, NameCommand, NameStage, NameStatus, NamesView, PendingMove,
     TRAFFIC_COUNTS_MAX, TrafficCount, Ttl,
 };
+pub use names::{USED_NAMES_MAX, UsedNames};
 pub use notices::{Notice, NoticeCommand, NoticeStatus, NoticeUpdate, Notices};
 pub use operators::{Operator, OperatorCommand, OperatorRole, Operators};
 pub(crate) use parts::Part;
@@ -132,12 +135,14 @@ pub struct State {
     authserv_ids: authserv::AuthservIds,
     names: names::Names,
     assignments: names::Assignments,
+    usages: names::Usages,
     traffic: names::Traffic,
     certificates: certificates::Certificates,
     migrations: migrations::Migrations,
     mta_sts: mta_sts::MtaSts,
     notices: Notices,
     links: links::Links,
+    letters: LetterTemplates,
     operators: Operators,
     losses: Losses,
     history: history::History,
@@ -229,6 +234,10 @@ impl State {
             Command::Failover(command) => self.all_or_nothing(|state| command.apply(state)),
             Command::Sender(command) => command.apply(self),
             Command::MtaSts(command) => command.apply(self),
+            Command::Letter(command) => command.apply(self),
+            Command::UsedNames { rows } => {
+                self.all_or_nothing(|state| names::record_usage(state, rows))
+            }
             Command::Incident(command) => command.apply(self),
             Command::ReturnPath(command) => command.apply(self),
             Command::Traffic { counts } => names::count(self, counts),
@@ -374,6 +383,11 @@ impl State {
     /// The login links to customer pages.
     pub fn links(&self) -> LinksView<'_> {
         LinksView { state: self }
+    }
+
+    /// The operator's templates for letters to customers.
+    pub fn letters(&self) -> &LetterTemplates {
+        &self.letters
     }
 
     /// Hosts whose queues others have taken over.

@@ -17,7 +17,7 @@ use super::hosts::Hosts;
 use super::incidents::IncidentsPart;
 use super::links::LinksPart;
 use super::mta_sts::MtaStsPart;
-use super::names::{Assigned, CustomerTraffic, Names};
+use super::names::{Assigned, CustomerTraffic, Names, Usage};
 use super::recipients::{AnswersChunk, KnownPiece, ListPiece, OutageRecipients};
 use super::requests::AppliedRequest;
 use super::return_paths::ReturnPaths;
@@ -36,6 +36,8 @@ const LEAVES: usize = 256;
 const CERTIFICATES: usize = 8;
 /// A piece of known recipients has at most about 42 KiB.
 const KNOWN_PIECES: usize = 32;
+/// The names that a customer uses have at most 16 KiB.
+const USAGES: usize = 128;
 
 /// A part of the state.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -78,6 +80,8 @@ pub(crate) enum Part {
     History(HistoryPart),
     Failovers(Vec<(HostId, Failover)>),
     MtaSts(MtaStsPart),
+    Usages(Vec<(String, Usage)>),
+    Letters(Vec<(String, String)>),
 }
 
 impl State {
@@ -118,6 +122,8 @@ impl State {
             .chain(self.history.parts(ROWS).map(Part::History))
             .chain(in_pieces(self.failovers.rows(), 1).map(Part::Failovers))
             .chain(self.mta_sts.parts().map(Part::MtaSts))
+            .chain(in_pieces(self.usages.rows(), USAGES).map(Part::Usages))
+            .chain(in_pieces(self.letters.rows(), ROWS).map(Part::Letters))
     }
 
     /// Add a part to a state that is being restored.
@@ -173,6 +179,8 @@ impl State {
             Part::History(part) => self.history.absorb(part),
             Part::Failovers(rows) => self.failovers.absorb(rows),
             Part::MtaSts(part) => self.mta_sts.absorb(part),
+            Part::Usages(rows) => self.usages.absorb(rows),
+            Part::Letters(rows) => self.letters.absorb(rows),
         }
     }
 }

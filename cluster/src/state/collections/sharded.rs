@@ -122,6 +122,11 @@ impl<K: ShardKey + Clone, V: Clone> Sharded<K, V> {
         Self { seed, ..Self::default() }
     }
 
+    /// Whether one is a clone of the other, and neither was changed since.
+    pub(crate) fn is_clone_of(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.root, &other.root)
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.len == 0
     }

@@ -3,8 +3,9 @@
 use serde::{Deserialize, Serialize};
 
 use crate::state::{
-    Command, CommandError, CustomerCommand, DomainCommand, IncidentCommand, MtaStsCommand, Outcome,
-    RecipientsCommand, ReturnPathCommand, SenderCommand, SettingCommand, State,
+    Command, CommandError, CustomerCommand, DomainCommand, IncidentCommand, LetterCommand,
+    MtaStsCommand, Outcome, RecipientsCommand, ReturnPathCommand, SenderCommand, SettingCommand,
+    State,
 };
 
 /// Commands that the audit log names for a batch. It would cut a longer text.
@@ -44,6 +45,7 @@ edits! {
     ReturnPath(ReturnPathCommand),
     Sender(SenderCommand),
     MtaSts(MtaStsCommand),
+    Letter(LetterCommand),
 }
 
 fn commands(edits: &[Edit]) -> impl Iterator<Item = Command> {

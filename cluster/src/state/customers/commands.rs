@@ -110,6 +110,7 @@ fn remove(state: &mut State, id: &str) -> Outcome {
     }
     state.customers.remove(id)?;
     state.assignments.put(id, Vec::new());
+    state.usages.forget(id);
     state.traffic.forget(id);
     state.migrations.forget_step(id);
     state.links.forget(id);

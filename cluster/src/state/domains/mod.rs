@@ -187,6 +187,18 @@ impl Domains {
         names.filter_map(|name| self.get(name))
     }
 
+    /// The customers that have gained or lost a domain since an earlier state.
+    pub fn customers_changed_since<'a>(&'a self, earlier: &'a Self) -> BTreeSet<&'a str> {
+        if self.owned.is_clone_of(&earlier.owned) {
+            return BTreeSet::new();
+        }
+        let names = |of: &'a Self, id: &str| of.owned.get(id).map(|row| &row.value);
+        let rows = self.owned.sorted().into_iter().chain(earlier.owned.sorted());
+        rows.map(|row| row.key.as_str())
+            .filter(|id| names(self, id) != names(earlier, id))
+            .collect()
+    }
+
     /// The periods in which a domain belonged to its present customer: milliseconds since 1970,
     /// UTC. Mail of other times is not the customer's.
     pub fn owned_ms(&self, domain: &Domain) -> Vec<Range<u64>> {

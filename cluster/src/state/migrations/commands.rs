@@ -179,9 +179,11 @@ fn record_letters(
 fn remind(state: &mut State) -> Outcome {
     let mut migration = require_announced(state)?.clone();
     let blockers = state.migrations().blockers();
-    let blockers: BTreeSet<String> = blockers.into_iter().map(|(customer, _)| customer).collect();
+    let gets_letters = |id: &str| !state.follows_dns() || state.migrations().concerns(id);
+    let blockers = blockers.into_iter().map(|(customer, _)| customer);
+    let blockers: BTreeSet<String> = blockers.filter(|id| gets_letters(id)).collect();
     let waiting = state.migrations.steps().filter(|(customer, step)| {
-        let needs_first = step.round == 0 && migration.concerns(step);
+        let needs_first = step.round == 0 && migration.concerns(step) && gets_letters(customer);
         let needs_last = step.round < migration.rounds && blockers.contains(*customer);
         (needs_first || needs_last) && state.customers.is_active(customer)
     });

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 pub use commands::MigrationCommand;
 pub(super) use commands::due;
-pub use queries::MigrationsView;
+pub use queries::{MigrationsView, Need};
 
 use super::CommandError;
 use super::collections::Sharded;
@@ -170,8 +170,9 @@ impl Migration {
         }
     }
 
-    /// Whether the customer of this step should get letters.
-    pub fn concerns(&self, step: &MigrationStep) -> bool {
+    /// Whether the customer of this step may get letters, whatever its MX records contain.
+    /// [`MigrationsView::concerns`] considers them.
+    pub(in crate::state) fn concerns(&self, step: &MigrationStep) -> bool {
         let changes = step.before != step.after;
         if self.is_cancelled() {
             return changes && step.is_notified();

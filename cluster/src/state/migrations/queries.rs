@@ -4,10 +4,21 @@
 use std::collections::BTreeSet;
 
 use super::{Migration, MigrationStage, MigrationStep, Survey, SurveyRow};
-use crate::state::{CustomerStatus, State};
+use crate::state::{CustomerStatus, Domain, State};
 
 /// How long the result of a survey counts if later ones get no answer.
 const SURVEY_MS_MAX: u64 = 3 * 86_400_000;
+
+/// Whether a customer has to change its MX records for a migration.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Need {
+    /// It has to.
+    Change,
+    /// It may have to: its MX records could not be looked up.
+    Unknown,
+    /// They can stay as they are.
+    Nothing,
+}
 
 #[derive(Debug, Clone, Copy)]
 pub struct MigrationsView<'a> {
@@ -53,6 +64,35 @@ impl<'a> MigrationsView<'a> {
         self.state.migrations.step(customer)
     }
 
+    /// What the newest migration needs of a customer, judged by its MX records.
+    pub fn need(self, customer: &str) -> Need {
+        let Some((migration, step)) = self.newest().zip(self.step(customer)) else {
+            return Need::Nothing;
+        };
+        // Without old names, only customers that get a new one to balance the load are concerned.
+        let is_rebalanced = migration.retire.is_empty() && step.before != step.after;
+        let has_mail =
+            || migration.retire.iter().any(|name| self.state.names().is_in_use(customer, name));
+        let has_wildcard = || self.state.domains.of_customer(customer).any(Domain::is_wildcard);
+        match step.survey {
+            Survey::Old { .. } => Need::Change,
+            Survey::Unknown if is_rebalanced || !migration.retire.is_empty() => Need::Unknown,
+            Survey::Moved { .. } if is_rebalanced && step.adopted.is_empty() => Need::Change,
+            // No survey sees the records of a subdomain, or a filter that passes mail on to us.
+            Survey::Moved { .. } if has_mail() && has_wildcard() => Need::Change,
+            Survey::Elsewhere { .. } if has_mail() => Need::Change,
+            Survey::Unknown | Survey::Moved { .. } | Survey::Elsewhere { .. } => Need::Nothing,
+        }
+    }
+
+    /// Whether a customer should get letters about the newest migration.
+    pub fn concerns(self, customer: &str) -> bool {
+        match self.newest().zip(self.step(customer)) {
+            Some((migration, step)) if migration.is_cancelled() => step.is_notified(),
+            Some(_) | None => self.need(customer) != Need::Nothing,
+        }
+    }
+
     /// Active customers that would lose mail without the old names, with the reason, in order of
     /// customer.
     pub fn blockers(self) -> Vec<(String, String)> {
@@ -81,9 +121,11 @@ impl<'a> MigrationsView<'a> {
         let step = self.step(customer);
         let had_old_name =
             step.is_some_and(|step| step.before.iter().any(|name| retire.contains(name.as_str())));
+        let has_failed = self.state.usages.of(customer).is_incomplete;
+        let may_have_one = had_old_name || (has_failed && step.is_some() && !retire.is_empty());
         match step.map_or(Survey::Unknown, |step| step.survey) {
             Survey::Old { .. } => Some("its MX records still have an old name".to_owned()),
-            Survey::Unknown if had_old_name => Some("its MX records are not known".to_owned()),
+            Survey::Unknown if may_have_one => Some("its MX records are not known".to_owned()),
             Survey::Unknown | Survey::Moved { .. } | Survey::Elsewhere { .. } => {
                 let used = self.state.traffic.names_of(customer);
                 let used = used.filter(|(name, _)| retire.contains(name));

@@ -38,6 +38,9 @@ pub(in crate::state) fn assign(state: &mut State, customer: &str, names: &[Strin
         hosts.push((host, name));
     }
     state.assignments.put(customer, names.to_vec());
+    if state.follows_dns() {
+        state.usages.overrule(customer);
+    }
     Ok(1)
 }
 
@@ -64,7 +67,8 @@ pub(super) fn assign_missing(state: &mut State) -> Outcome {
 }
 
 impl<'a> NamesView<'a> {
-    /// Customers that have fewer names than they should, although there are more.
+    /// Customers that have fewer names than they should, although there are more. One whose MX
+    /// records have a name already keeps what it has.
     pub fn customers_with_too_few(self) -> impl Iterator<Item = &'a str> {
         let offered: BTreeMap<&str, HostId> =
             self.offered().map(|(row, host)| (row.name.as_str(), host)).collect();
@@ -77,7 +81,10 @@ impl<'a> NamesView<'a> {
             names.len() < count && (names.is_empty() || (!is_migrating && all_stay()))
         };
         let ids = self.state.customers.iter().map(|customer| customer.id.as_str());
-        ids.filter(move |id| has_too_few(self.state.assignments.of(id)))
+        ids.filter(move |id| {
+            let names = self.state.assignments.of(id);
+            has_too_few(names) && (names.is_empty() || self.used_by(id).is_empty())
+        })
     }
 
     /// How many names each customer should have.

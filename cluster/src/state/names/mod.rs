@@ -10,6 +10,7 @@ mod commands;
 mod queries;
 mod row;
 mod traffic;
+mod usage;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,6 +26,8 @@ pub use queries::NamesView;
 pub use row::{CachedHost, MxName, NameStage, NameStatus, PendingMove, Ttl};
 pub(super) use traffic::{CustomerTraffic, Traffic, count};
 pub use traffic::{TRAFFIC_COUNTS_MAX, TrafficCount};
+pub use usage::{USED_NAMES_MAX, UsedNames};
+pub(super) use usage::{Usage, Usages, record_usage};
 
 use super::{CommandError, Fault};
 

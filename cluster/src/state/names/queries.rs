@@ -112,10 +112,11 @@ impl<'a> NamesView<'a> {
             && self.iter().all(|row| Fault::is_recorded(row.dns_fault.as_ref(), of(&row.name)))
     }
 
-    /// Customers that have the name, or received mail by it lately.
+    /// Customers that are assigned the name, have it in DNS, or received mail by it lately.
     pub(in crate::state) fn users(self, name: &str) -> Vec<&'a str> {
         let ids = self.state.customers.iter().map(|customer| customer.id.as_str());
-        let has_name = |id: &str| self.of_customer(id).iter().any(|assigned| assigned == name);
+        let has_name =
+            |id: &str| self.of_customer(id).iter().chain(self.used_by(id)).any(|has| has == name);
         ids.filter(|id| has_name(id) || self.is_in_use(id, name)).collect()
     }
 

@@ -10,6 +10,7 @@ mod loads;
 mod losses;
 mod mta_sts;
 mod random;
+mod usage;
 
 use proptest::prelude::*;
 
@@ -38,13 +39,17 @@ fn host(n: usize) -> String {
 
 impl Bench {
     fn new(names: usize, customers: usize) -> Self {
+        Self::of_version(1, names, customers)
+    }
+
+    fn of_version(protocol_version: u16, names: usize, customers: usize) -> Self {
         let mut bench = Self { state: State::default(), index: 0, now_ms: DAY_MS };
         let new = |n: usize| NewHost {
             name: host(n),
             address: format!("192.0.2.{n}:7946"),
             version: "0.1.0".to_owned(),
             key: [u8::try_from(n).unwrap(); 32],
-            protocol_version: 1,
+            protocol_version,
         };
         bench.must(Command::Cluster(ClusterCommand::Bootstrap { host: new(1), seed: 1 }));
         for n in 2..=4 {

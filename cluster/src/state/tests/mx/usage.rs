@@ -1,0 +1,83 @@
+//! Customers are assigned the names that their MX records have.
+
+use super::*;
+use crate::state::{Need, UsedNames};
+
+/// Four names and two customers, with this cluster version.
+fn bench(version: u16) -> Bench {
+    Bench::of_version(version, 4, 2)
+}
+
+fn found(customer: &str, names: &[usize], is_incomplete: bool) -> Command {
+    let (customer, names) = (customer.to_owned(), names.iter().map(|n| name(*n)).collect());
+    Command::UsedNames { rows: vec![UsedNames { customer, names, is_incomplete }] }
+}
+
+fn choose(names: &[usize]) -> Command {
+    let names = names.iter().map(|n| name(*n)).collect();
+    Command::Customer(CustomerCommand::AssignNames { id: "c1".to_owned(), names })
+}
+
+#[track_caller]
+fn assert_assigned(bench: &Bench, names: &[usize]) {
+    let names: Vec<String> = names.iter().map(|n| name(*n)).collect();
+    assert_eq!(bench.state.names().of_customer("c1"), names);
+    bench.check().unwrap();
+}
+
+#[test]
+fn a_customer_keeps_the_names_in_its_records_even_if_a_lookup_fails() {
+    let mut bench = bench(4);
+    assert_eq!(bench.must(found("c1", &[4, 9], false)), 1);
+    assert_assigned(&bench, &[4]);
+    assert_eq!(bench.must(Command::Name(NameCommand::AssignMissing)), 0, "one name works");
+    bench.must(found("c1", &[3], true));
+    assert_assigned(&bench, &[4, 3]);
+    bench.must(found("c1", &[3], false));
+    assert_assigned(&bench, &[3]);
+    bench.must(found("c1", &[], false));
+    assert_assigned(&bench, &[3]);
+}
+
+#[test]
+fn the_choice_of_an_operator_stands_until_the_customer_has_followed_it() {
+    let mut bench = bench(4);
+    bench.must(choose(&[2, 3]));
+    bench.must(found("c1", &[4], false));
+    assert_assigned(&bench, &[2, 3]);
+    assert!(bench.state.names().users(&name(4)).contains(&"c1"), "the name is still needed");
+    bench.must(found("c1", &[2, 3], false));
+    bench.must(found("c1", &[1], false));
+    assert_assigned(&bench, &[1]);
+}
+
+#[test]
+fn nothing_new_is_stored_before_cluster_version_4() {
+    let mut bench = bench(3);
+    bench.must(choose(&[2, 3]));
+    assert!(bench.why(found("c1", &[4], false)).contains("cluster version 4"));
+    assert!(!bench.state.parts().any(|part| matches!(part, Part::Usages(_))));
+}
+
+#[test]
+fn a_migration_concerns_those_with_an_old_name_and_those_without_an_answer() {
+    let mut bench = bench(4);
+    bench.must(found("c1", &[1], false));
+    bench.must(found("c2", &[2, 3], true));
+    bench.must(plan(&[1], &[(5, 1)], bench.now_ms + DAY_MS));
+    bench.must(announce());
+    bench.settle();
+    let assigned = bench.state.names().of_customer("c1").to_vec();
+    bench.must(found("c1", &[1], false));
+    assert!(bench.state.names().of_customer("c1") == assigned && assigned != [name(1)]);
+    bench.must(surveyed("c1", Survey::Old { at_ms: 1 }));
+    let needs = |bench: &Bench| ["c1", "c2"].map(|id| bench.state.migrations().need(id));
+    assert_eq!(needs(&bench), [Need::Change, Need::Unknown]);
+    assert_eq!(bench.state.migrations().blockers().len(), 2);
+    bench.must(surveyed("c2", Survey::Moved { at_ms: 1 }));
+    assert_eq!(needs(&bench), [Need::Change, Need::Nothing]);
+    let (customers, without_contact) = (vec!["c1".to_owned()], Vec::new());
+    let sent = MigrationCommand::Notified { migration: 1, round: 1, customers, without_contact };
+    bench.must(Command::Migration(sent));
+    assert_eq!(bench.must(Command::Migration(MigrationCommand::Remind)), 1, "c2 needs no letter");
+}

@@ -3,6 +3,7 @@
 use super::Output;
 use super::name::print_loads;
 use super::output::{clean, counted, write_json, write_out};
+use super::survey::with_progress;
 use crate::interface::admin::call::Call;
 use crate::interface::admin::client::AdminClient;
 use crate::interface::admin::migrations::{
@@ -12,28 +13,29 @@ use crate::interface::admin::migrations::{
 use crate::interface::admin::protocol::{Changed, word};
 
 /// The most customers in a table, unless all are requested.
-const SHOWN_MAX: usize = 50;
+const SHOWN_MAX: usize = 10;
 /// The most suspended customers in the message of `finish`.
 const LEFT_OUT_MAX: usize = 10;
 
 pub(super) fn run(call: MigrationCall, client: &AdminClient, output: Output) -> anyhow::Result<()> {
     let message = match &call {
-        MigrationCall::Plan { .. } => {
-            return show(&client.call(&Call::Migration(call))?, true, output);
+        MigrationCall::Plan { all, .. } => {
+            let all = *all;
+            return show(&with_progress(client, &Call::Migration(call))?, all, output);
         }
         MigrationCall::Status { all } => {
             let all = *all;
             return show(&client.call(&Call::Migration(call))?, all, output);
         }
         MigrationCall::Finish { .. } => {
-            let row: FinishRow = client.call(&Call::Migration(call))?;
+            let row: FinishRow = with_progress(client, &Call::Migration(call))?;
             let message =
                 format!("the old MX names are removed from DNS{}", left_out(&row.left_out));
             return output.message(&row, &message);
         }
         MigrationCall::Announce => {
-            "announced; customers are notified when the new names are in DNS (progress: `mxfleet \
-             migration status`)"
+            "announced; customers that must act are notified when the new names are in DNS \
+             (progress: `mxfleet migration status`)"
         }
         MigrationCall::Remind => {
             "customers that have not changed their MX records will receive a reminder"
@@ -52,7 +54,7 @@ pub(super) fn run(call: MigrationCall, client: &AdminClient, output: Output) -> 
             }
         }
     };
-    let changed: Changed = client.call(&Call::Migration(call))?;
+    let changed: Changed = with_progress(client, &Call::Migration(call))?;
     output.message(&changed, message)
 }
 
@@ -85,20 +87,20 @@ fn show(row: &MigrationRow, all: bool, output: Output) -> anyhow::Result<()> {
         )))?;
     }
     let needs_attention = |customer: &MigrationCustomerRow| {
-        let has_contact = customer.notified != LetterState::NoContact;
-        customer.would_break
-            || is_left_out(customer)
-            || !has_contact
-            || customer.records == MxRecords::Elsewhere
+        customer.must_act != Some(false)
+            || customer.why.is_some()
             || !customer.disallowed_by.is_empty()
     };
     let customers = row.customers.iter().filter(|customer| all || needs_attention(customer));
     let customers: Vec<&MigrationCustomerRow> = customers.collect();
-    if customers.is_empty() {
-        return Ok(());
+    if !customers.is_empty() {
+        write_out("")?;
+        print_customers(&customers, all, output)?;
     }
-    write_out("")?;
-    print_customers(&customers, all, output)
+    if row.state == MigrationState::Planned {
+        write_out("\nnext: `mxfleet letter preview migration`, then `mxfleet migration announce`")?;
+    }
+    Ok(())
 }
 
 /// The state of a migration in numbers.
@@ -115,9 +117,16 @@ fn summary(row: &MigrationRow) -> String {
     if !row.introduce.is_empty() {
         lines.push(format!("new names: {}", row.introduce.join(", ")));
     }
-    let moves = count(&|customer| customer.before != customer.after);
+    let moves = count(&|customer| customer.must_act == Some(true));
     let all = counted(row.customers.len() as u64, "customer");
     lines.push(format!("{moves} of {all} must change their MX records"));
+    let unknown = count(&|customer| customer.must_act.is_none());
+    if unknown > 0 {
+        lines.push(format!(
+            "{} could not be checked because a lookup failed; the email asks them to check",
+            counted(unknown as u64, "customer")
+        ));
+    }
     lines.push(format!(
         "emails: {} sent, {} not sent yet, {} customers without a contact",
         notified(LetterState::Sent),
@@ -125,7 +134,7 @@ fn summary(row: &MigrationRow) -> String {
         notified(LetterState::NoContact),
     ));
     lines.push(format!(
-        "MX records: {} changed, {} with old names, {} without our names, {} unknown",
+        "MX records: {} without old names, {} with old names, {} without our names, {} unknown",
         records(MxRecords::Moved),
         records(MxRecords::Old),
         records(MxRecords::Elsewhere),
@@ -157,7 +166,7 @@ fn summary(row: &MigrationRow) -> String {
 /// What the DNS records contain.
 fn records(customer: &MigrationCustomerRow) -> String {
     let records = match customer.records {
-        MxRecords::Moved => "changed",
+        MxRecords::Moved => "no old names",
         MxRecords::Old => "old names",
         MxRecords::Elsewhere => "not our names",
         MxRecords::Unknown => "unknown",
@@ -194,7 +203,8 @@ fn print_customers(
         customers.iter().map(row).collect()
     })?;
     if customers.len() > shown_max {
-        write_out(&format!("{} more; --all shows every customer", customers.len() - shown_max))?;
+        let more = customers.len() - shown_max;
+        write_out(&format!("{more} more; `mxfleet migration status --all` shows every customer"))?;
     }
     Ok(())
 }

@@ -19,6 +19,7 @@ mod health;
 mod host;
 
 mod input;
+mod letter;
 mod migration;
 mod name;
 mod notice;
@@ -32,6 +33,7 @@ mod queue;
 mod run;
 mod sender;
 mod settings;
+mod survey;
 mod top;
 mod trace;
 
@@ -200,6 +202,8 @@ fn run_call(call: Call, client: &AdminClient, output: Output) -> anyhow::Result<
         Call::Host(call) => host::run(call, client, output),
         Call::Name(call) => name::run(call, client, output),
         Call::Migration(call) => migration::run(call, client, output),
+        Call::Survey(call) => survey::run(call, client, output),
+        Call::Letter(call) => letter::run(call, client, output),
         Call::Notice(call) => notice::run(call, client, output),
         Call::Operator(call) => operator::run(call, client, output),
         Call::Settings(call) => settings::run(call, client, output),

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::output::{clean, counted, or_dash, print_one, write_json, write_out};
+use super::survey::with_progress;
 use super::{Output, certificate};
 use crate::interface::admin::call::Call;
 use crate::interface::admin::client::AdminClient;
@@ -16,7 +17,9 @@ pub(super) fn run(call: NameCall, client: &AdminClient, output: Output) -> anyho
     let message = match &call {
         NameCall::List { .. } => return list(&client.call(&Call::Name(call))?, output),
         NameCall::Show { .. } => return print_one(client.call(&Call::Name(call))?, output, list),
-        NameCall::Rebalance { .. } => return rebalance(&client.call(&Call::Name(call))?, output),
+        NameCall::Rebalance { .. } => {
+            return rebalance(&with_progress(client, &Call::Name(call))?, output);
+        }
         NameCall::Zone => {
             let zone: String = client.call(&Call::Name(call))?;
             return match output {

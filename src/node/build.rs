@@ -188,7 +188,8 @@ impl Node {
         let controllers = MxControllers::new(mx::Parts {
             mta_sts: mta_sts.clone(),
             cluster: cluster.clone(),
-            mailer,
+            mailer: mailer.clone(),
+            router: router.clone(),
             blacklist: blacklist.clone(),
             serving: serving.clone(),
             node: node_id,
@@ -248,6 +249,7 @@ impl Node {
             own: Arc::new(own),
             surveyor: controllers.surveyor(),
             mta_sts: mta_sts.clone(),
+            mailer,
             policy,
             filters,
             deliveries: queue,

@@ -24,6 +24,7 @@ mod blacklist {
 mod customers {
     mod customer_page;
     mod incidents;
+    mod letters;
     mod mail_search;
     mod onboarding;
     mod probe;
@@ -77,6 +78,7 @@ mod mx {
     mod migration;
     mod mta_sts;
     mod reorganization;
+    mod survey;
 }
 
 mod operations {

@@ -39,8 +39,8 @@ pub(in crate::cli) struct ApplyArgs {
     /// Only print what differs; exit with 3 if anything does
     #[arg(long)]
     dry_run: bool,
-    /// Also remove the customers and domains that the file lacks, and the rules that its lists of
-    /// senders lack
+    /// Also remove the customers, domains and templates that the file lacks, and the rules that its
+    /// lists of senders lack
     #[arg(long)]
     prune: bool,
     /// Accept recipient lists that lose more than 10% of their entries, and prune with a file that
@@ -234,7 +234,9 @@ fn consequence(items: &[Item]) -> String {
     };
     let (customers, domains) = (removed(Table::Customer), removed(Table::Domain));
     if customers + domains == 0 {
-        return "sender rules are removed".to_owned();
+        let what =
+            if removed(Table::Letter) > 0 { "templates or sender rules" } else { "sender rules" };
+        return format!("{what} are removed");
     }
     format!(
         "this removes {} and {}; new mail to removed domains is rejected, and queued mail is not \

@@ -7,7 +7,7 @@ use serde::Serialize;
 use serde_json::Value;
 
 use super::super::output::write_out;
-use super::{SENDER_LISTS, call, fields, section};
+use super::{SENDER_LISTS, TEMPLATE, call, fields, section};
 use crate::interface::admin::client::AdminClient;
 use crate::interface::admin::desired::{Begun, DesiredCall, Row, Table};
 
@@ -50,6 +50,10 @@ fn text(rows: &[Row]) -> anyhow::Result<String> {
                 write!(settings, "\n{} = {}", key(name), toml(&value.as_str().into()))?;
             }
             Row::Sender { pattern, is_allowed } => senders.push((pattern.as_str(), *is_allowed)),
+            Row::Letter { name, template } => {
+                let (section, template) = (section(Table::Letter), lines(template));
+                write!(sections, "\n\n[{section}.{}]\n{TEMPLATE} = {template}", key(name))?;
+            }
             Row::Customer { id, values } => write_row(&mut sections, Table::Customer, id, values)?,
             Row::Domain { name, values, .. } => {
                 write_row(&mut sections, Table::Domain, name, values)?
@@ -83,6 +87,14 @@ fn write_row(
         write!(text, "\n{field} = {}", toml(&values[field]))?;
     }
     Ok(())
+}
+
+/// A text of several lines, as it is if TOML allows that.
+fn lines(text: &str) -> String {
+    let is_literal = !text.contains("'''") && text.chars().all(|c| c == '\n' || !c.is_control());
+    // JSON leaves this one control character as it is.
+    let escaped = || toml(&text.into()).replace('\u{7f}', "\\u007f");
+    if is_literal { format!("'''\n{text}'''") } else { escaped() }
 }
 
 /// A key of TOML, with quotes if it needs them.

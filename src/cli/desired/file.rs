@@ -9,12 +9,13 @@ use toml_edit::{Document, Item, TableLike};
 
 use super::super::input;
 use super::super::output::error_text;
-use super::{SENDER_LISTS, fields, section};
+use super::{SENDER_LISTS, TEMPLATE, fields, section};
 use crate::base::config::hint;
 use crate::interface::admin::desired::{Row, Table};
 use crate::interface::admin::domains::DomainValues;
 
-const TABLES: [Table; 4] = [Table::Setting, Table::Sender, Table::Customer, Table::Domain];
+const TABLES: [Table; 5] =
+    [Table::Setting, Table::Sender, Table::Letter, Table::Customer, Table::Domain];
 const RECIPIENTS: &str = "recipients";
 const RECIPIENTS_FILE: &str = "recipients_file";
 
@@ -78,8 +79,7 @@ impl Reader<'_> {
             match (known, item.as_table_like()) {
                 (Some(Table::Setting), Some(table)) => self.settings("", table),
                 (Some(Table::Sender), Some(table)) => self.senders(table),
-                (Some(Table::Customer), Some(table)) => self.rows(Table::Customer, table),
-                (Some(Table::Domain), Some(table)) => self.rows(Table::Domain, table),
+                (Some(kind), Some(table)) => self.rows(kind, table),
                 (Some(_), None) => self.problem(line, format!("{name} must be a section [{name}]")),
                 (None, _) => {
                     let hint = hint(name, &TABLES.map(section));
@@ -176,6 +176,10 @@ impl Reader<'_> {
                 let values = Box::<DomainValues>::new(self.typed(&name, values, &places));
                 Row::Domain { name, values, lines }
             }
+            Table::Letter => match values.remove(TEMPLATE) {
+                Some(Value::String(template)) => Row::Letter { name, template },
+                _ => return self.problem(line, format!("{name}: {TEMPLATE} must be a string")),
+            },
             _ => Row::Customer { values: self.typed(&name, values, &places), id: name },
         };
         self.read.rows.push(Placed { row, line, fields: places });

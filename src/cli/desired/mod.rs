@@ -18,6 +18,9 @@ use crate::interface::admin::domains::DomainValues;
 /// The lists in the section of senders, and whether their senders are allowed.
 const SENDER_LISTS: [(&str, bool); 2] = [("allowed", true), ("blocked", false)];
 
+/// The field of a letter.
+const TEMPLATE: &str = "template";
+
 fn call<T: DeserializeOwned + 'static>(
     client: &AdminClient,
     call: DesiredCall,
@@ -30,6 +33,7 @@ fn section(table: Table) -> &'static str {
     match table {
         Table::Setting => "settings",
         Table::Sender => "senders",
+        Table::Letter => "letters",
         Table::Customer => "customers",
         Table::Domain => "domains",
     }
@@ -39,6 +43,7 @@ fn section(table: Table) -> &'static str {
 fn fields(table: Table) -> &'static [&'static str] {
     match table {
         Table::Setting | Table::Sender => &["value"],
+        Table::Letter => &[TEMPLATE],
         Table::Customer => CustomerValues::FIELDS,
         Table::Domain => DomainValues::FIELDS,
     }

@@ -6,7 +6,7 @@ use std::fmt::Write as _;
 use serde::Serialize;
 use serde_json::Value;
 
-use super::fields;
+use super::{TEMPLATE, fields};
 use crate::interface::admin::desired::{Difference, Key, Table};
 use crate::interface::admin::protocol::word;
 
@@ -123,6 +123,7 @@ fn shown(field: &str, value: &Value) -> String {
         Value::Null if matches!(field, "route" | "alias_of") => "(none)".to_owned(),
         Value::Null => "(default)".to_owned(),
         Value::String(text) if text.is_empty() => "(empty)".to_owned(),
+        Value::String(text) if field == TEMPLATE => format!("({} lines)", text.lines().count()),
         Value::String(text) => text.clone(),
         Value::Array(entries) if entries.is_empty() => "(empty)".to_owned(),
         Value::Array(entries) => listed(entries),

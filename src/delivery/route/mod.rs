@@ -281,26 +281,17 @@ impl Router {
         addresses.any(|address| address.to_canonical() == ip.to_canonical())
     }
 
-    /// Those of these MX hosts that have an address of the fleet.
-    pub async fn leading_to_fleet(&self, hosts: &[&str]) -> Vec<String> {
-        let exchanger =
-            |host: &str| Exchanger { preference: 0, host: host.to_owned(), port: self.mx_port };
-        let exchangers =
-            hosts.iter().copied().take(2 * self.bounds.targets_max).map(exchanger).collect();
-        let located = self.locate(exchangers, Lookup::Dns).await;
+    /// Whether an MX host with this name and these addresses is a host of the fleet.
+    pub fn is_fleet(&self, name: &str, addresses: &[IpAddr]) -> bool {
         let view = self.cluster.view();
-        let ours = located.into_iter().filter(|located| plan::is_us(located, self.us(&view)));
-        ours.map(|located| located.exchanger.host).collect()
+        let us = self.us(&view);
+        let is_reached = |ip: &IpAddr| us.is_reached_by(SocketAddr::new(*ip, self.mx_port));
+        us.is_named(name) || addresses.iter().any(is_reached)
     }
 
     /// The port of MX hosts.
     pub fn mx_port(&self) -> u16 {
         self.mx_port
-    }
-
-    /// Whether this is the name of a host or an MX name of the fleet.
-    pub fn is_name_of_fleet(&self, name: &str) -> bool {
-        self.us(&self.cluster.view()).is_named(name)
     }
 
     fn us<'a>(&'a self, fleet: &'a State) -> FleetIdentity<'a> {

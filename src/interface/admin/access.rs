@@ -13,6 +13,7 @@ use super::cluster::ClusterCall;
 use super::customers::CustomerCall;
 use super::domains::{DomainCall, DomainFilter};
 use super::hosts::HostCall;
+use super::letters::LetterCall;
 use super::migrations::MigrationCall;
 use super::names::{CertificateCall, NameCall};
 use super::notices::NoticeCall;
@@ -80,6 +81,9 @@ pub fn needed(call: &Call) -> Permission {
             | MigrationCall::Finish { .. }
             | MigrationCall::Cancel => Admin,
         },
+        Call::Survey(call) if call.progress => Read,
+        Call::Survey(_) => Admin,
+        Call::Letter(call) => letter(call),
         Call::Notice(call) => match call {
             NoticeCall::List => Read,
             NoticeCall::Open { .. } | NoticeCall::Update { .. } | NoticeCall::Resolve { .. } => {
@@ -142,6 +146,17 @@ fn blacklist(call: &BlacklistCall) -> Permission {
         | BlacklistCall::Allow { .. }
         | BlacklistCall::Disallow { .. } => Support,
         BlacklistCall::Freeze { .. } | BlacklistCall::Unfreeze { .. } => Admin,
+    }
+}
+
+fn letter(call: &LetterCall) -> Permission {
+    match call {
+        // A template is a program, even if it is only tried.
+        LetterCall::Preview(letter) if letter.template.is_some() => Permission::Admin,
+        LetterCall::List | LetterCall::Show { .. } | LetterCall::Preview(_) => Permission::Read,
+        LetterCall::Set { .. } | LetterCall::Reset { .. } | LetterCall::Test { .. } => {
+            Permission::Admin
+        }
     }
 }
 

@@ -22,6 +22,7 @@ use super::domains::DomainCall;
 use super::explain::ExplainCall;
 use super::forget::ForgetCall;
 use super::hosts::HostCall;
+use super::letters::LetterCall;
 use super::migrations::MigrationCall;
 use super::names::NameCall;
 use super::notices::NoticeCall;
@@ -30,6 +31,7 @@ use super::probe::ProbeCall;
 use super::queue::{QueueCall, QueuesCall};
 use super::senders::SenderCall;
 use super::settings::SettingsCall;
+use super::survey::SurveyCall;
 use super::trace::TraceCall;
 
 /// What an operator can ask of a node.
@@ -72,6 +74,11 @@ pub enum Call {
     /// Migrations: changes of MX names that customers must follow in their DNS
     #[command(subcommand)]
     Migration(MigrationCall),
+    /// Look up the MX records of all domains, and assign customers the MX names that they use
+    Survey(SurveyCall),
+    /// Letters to customers: previews, tests and templates
+    #[command(subcommand)]
+    Letter(LetterCall),
     /// Notices about outages and planned work on the status page
     #[command(subcommand)]
     Notice(NoticeCall),

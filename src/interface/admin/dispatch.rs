@@ -9,17 +9,19 @@ use super::probe::ProbeRow;
 use super::protocol::CallOptions;
 use super::queue::QueuesCall;
 use super::queue::fleet::Hosts;
+use super::survey::SurveyReport;
 use super::top::FleetLoad;
 use super::trace::FleetTrace;
 use super::{
-    Admin, blacklist, cluster, customers, desired, domains, explain, forget, hosts, migrations,
-    names, notices, operators, probe, queue, senders, settings, top, trace,
+    Admin, blacklist, cluster, customers, desired, domains, explain, forget, hosts, letters,
+    migrations, names, notices, operators, probe, queue, senders, settings, survey, top, trace,
 };
 
 answers! {
     Call(admin: &Admin, options: &CallOptions);
     Forget(call) => ForgetRow = forget::forget(admin, &call, options).await?;
     Probe(call) => Vec<ProbeRow> = probe::probe(admin, &call).await?;
+    Survey(call) => SurveyReport = survey::answer(admin, &call).await?;
     Top => FleetLoad = top::load(admin).await;
     Trace(call) => FleetTrace = trace::search(&admin.trace, &call, None).await?;
     ..Blacklist(call) => blacklist::answers(call, admin, options);
@@ -29,6 +31,7 @@ answers! {
     ..Domain(call) => domains(call, admin, options);
     ..Explain(call) => explain(call, admin);
     ..Host(call) => hosts(call, admin, options);
+    ..Letter(call) => letters(call, admin, options);
     ..Migration(call) => migrations(call, admin, options);
     ..Name(call) => names(call, admin, options);
     ..Notice(call) => notices(call, admin, options);

@@ -18,6 +18,7 @@ pub mod domains;
 pub mod explain;
 pub mod forget;
 pub mod hosts;
+pub mod letters;
 pub mod migrations;
 pub mod names;
 pub mod notices;
@@ -32,6 +33,7 @@ pub mod senders;
 pub(crate) mod server;
 pub mod settings;
 mod steps;
+pub mod survey;
 mod time;
 pub mod top;
 pub mod trace;
@@ -60,6 +62,7 @@ use crate::fleet::peers::QueryAll;
 use crate::inbound::filter::Filters;
 use crate::inbound::policy::Policy;
 use crate::reports::blacklist::EventRecorder;
+use crate::service::customers::mail::Mailer;
 use crate::service::customers::portal::Portal;
 use crate::service::incidents;
 use crate::service::mx::Surveyor;
@@ -82,6 +85,8 @@ pub struct Admin {
     pub surveyor: Surveyor,
     /// The MTA-STS policies that the fleet hosts.
     pub mta_sts: Policies,
+    /// Sends test letters.
+    pub mailer: Mailer,
     /// Login links of customers.
     pub portal: Portal,
     /// The decision at RCPT.

@@ -20,7 +20,7 @@ mod side_by_side;
 mod test_page;
 #[cfg(test)]
 mod tests;
-mod wanted;
+
 pub(crate) mod when;
 
 use axum::Router;

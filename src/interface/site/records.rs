@@ -4,21 +4,25 @@ use axum::extract::{Extension, Query, State};
 use axum::http::StatusCode;
 use axum::response::Response;
 use maud::{Markup, html};
-use mxfleet_cluster::{Migration, MigrationStage, State as Tables};
+use mxfleet_cluster::{NameStage, Route, State as Tables};
 use serde::Deserialize;
 
 use super::board::Level;
 use super::layout::{Page, domain_form, mark};
-use super::wanted::{Needs, Records};
+
 use super::{OUTDATED, Shared, page, refusal};
+use crate::base::system::clock::wall_ms;
 use crate::interface::admin::domain_name;
 use crate::interface::http::Visitor;
 use crate::service::customers::mail::moment;
-use crate::service::mx::advice::MxRecord;
+use crate::service::mx::advice::{Advice, Adviser, MxRecord, Obstacle, from_scratch};
 use crate::service::probe::LimitExceeded;
 
 /// Records of a domain that are shown.
 const RECORDS_MAX: usize = 30;
+const BACKUP: &str = "We are the backup MX of this domain. Keep the records of your own mail \
+    servers: we deliver to those with a lower preference number than ours.";
+const NOT_SERVED: &str = "This domain does not belong to a customer of this service.";
 
 /// The fields of the tools' forms.
 #[derive(Deserialize)]
@@ -47,11 +51,18 @@ pub(super) async fn answer(
         return wait(&shared, busy);
     }
     let tables = shared.cluster.view();
-    let needs = Needs::of(&tables, &domain);
-    let records = needs.look_up(shared.probes.local(), &tables, &domain).await;
+    let Some(row) = tables.domains().get(&domain) else {
+        return refusal(&shared, StatusCode::NOT_FOUND, NOT_SERVED);
+    };
+    let adviser = Adviser::public(&tables);
+    let advice = adviser.advise(row, &shared.probes.local().records(&domain).await);
+    let (names, is_backup) = (adviser.names_of(&row.customer), row.route == Route::Mx);
     let content = html! {
         (introduction(Some(&domain)))
-        (comparison(&domain, &needs, &records, |name| ends(&tables, name)))
+        @match adviser.wait(row, &advice, wall_ms()) {
+            Some(why) => p { (mark(Level::Planned)) " " (why) },
+            None => (comparison(&domain, &advice, &names, is_backup, |name| ends(&tables, name))),
+        }
     };
     page(StatusCode::OK, render(&pages.board.title, &content))
 }
@@ -79,21 +90,17 @@ pub(super) fn asked_domain(
         if !shared.cluster.is_current() {
             return Err((StatusCode::SERVICE_UNAVAILABLE, OUTDATED));
         }
-        return Err((
-            StatusCode::NOT_FOUND,
-            "This domain does not belong to a customer of this service.",
-        ));
+        return Err((StatusCode::NOT_FOUND, NOT_SERVED));
     };
     Ok(Asked { domain: Some(domain), code })
 }
 
 /// When an MX name will be removed, if that is announced.
 fn ends(tables: &Tables, name: &str) -> Option<u64> {
-    let announced = |migration: &&Migration| {
-        matches!(migration.stage, MigrationStage::Announced { .. })
-            && migration.retire.iter().any(|retired| retired == name)
-    };
-    tables.migrations().iter().find(announced).map(|migration| migration.ends_ms)
+    match tables.names().get(name)?.stage {
+        NameStage::Retiring { at_ms } => Some(at_ms),
+        NameStage::Planned | NameStage::Active | NameStage::Removed { .. } => None,
+    }
 }
 
 fn render(service: &str, content: &Markup) -> Markup {
@@ -117,56 +124,60 @@ fn introduction(domain: Option<&str>) -> Markup {
 
 fn comparison(
     domain: &str,
-    needs: &Needs,
-    records: &Result<Records, String>,
+    advice: &Advice,
+    names: &[String],
+    is_backup: bool,
     ends: impl Fn(&str) -> Option<u64>,
 ) -> Markup {
-    if let Some(why) = &needs.wait {
-        return html! { p { (mark(Level::Planned)) " " (why) } };
-    }
-    let wanted = match records {
-        Ok(records) => records.wanted.clone(),
-        Err(_) => Ok(needs.without_lookup()),
-    };
     html! {
         section aria-labelledby="wanted" {
             h2 #wanted { "MX records that " (domain) " needs" }
-            @match &wanted {
-                Err(why) => p { (mark(Level::Issue)) " " (why) },
-                Ok(_) if needs.names.is_empty() => {
+            @match &advice.wanted {
+                Err(Obstacle::NoOwnServer(why)) => p { (mark(Level::Issue)) " " (why) },
+                Ok(wanted) if advice.is_correct() => {
+                    p { (mark(Level::Good)) " Its MX records are correct:" }
+                    (lines(domain, wanted))
+                }
+                _ if names.is_empty() => {
                     p { "No MX names are assigned to you yet. Please contact us." }
                 }
-                Ok(wanted) => (instructions(domain, wanted, needs.is_backup)),
+                Ok(wanted) => (instructions(domain, wanted, is_backup)),
+                Err(_) => {
+                    p { "If its records lead to us already, keep them. Otherwise add these:" }
+                    (lines(domain, &from_scratch(names, is_backup)))
+                    @if is_backup { p { (BACKUP) } }
+                }
             }
         }
         section aria-labelledby="now" {
             h2 #now { "MX records that it has now" }
-            @match (records, &wanted) {
-                (Err(why), _) => p { (mark(Level::Issue)) " " (why) },
-                (Ok(records), _) if records.now.is_empty() => {
-                    p { (mark(Level::Issue)) " No MX records." }
-                }
-                (Ok(records), Ok(wanted)) => (present(wanted, &records.now, needs.is_backup, ends)),
-                (Ok(records), Err(_)) => ul .findings {
-                    @for (preference, name) in records.now.iter().take(RECORDS_MAX) {
-                        li { code { (preference) " " (name) } }
+            @match &advice.wanted {
+                Ok(_) if advice.now.is_empty() => p { (mark(Level::Issue)) " No MX records." },
+                Ok(wanted) => (present(wanted, advice, is_backup, ends)),
+                Err(why) => {
+                    @if !matches!(why, Obstacle::NoOwnServer(_)) {
+                        p { (mark(Level::Reduced)) " They could not be checked: " (why) }
                     }
-                },
+                    ul .findings {
+                        @for (preference, name) in advice.now.iter().take(RECORDS_MAX) {
+                            li { code { (preference) " " (name) } }
+                        }
+                    }
+                }
             }
         }
     }
 }
 
+fn lines(domain: &str, records: &[MxRecord]) -> Markup {
+    html! { pre tabindex="0" aria-label="Records" { code { (zone_file(domain, records)) } } }
+}
+
 fn instructions(domain: &str, wanted: &[MxRecord], is_backup: bool) -> Markup {
     html! {
-        @if is_backup {
-            p {
-                "We are the backup MX of this domain. Keep the records of your own mail servers: \
-                 we deliver to those with a lower preference number than ours."
-            }
-        }
+        @if is_backup { p { (BACKUP) } }
         p { "Your zone file needs these lines:" }
-        pre tabindex="0" aria-label="Records" { code { (zone_file(domain, wanted)) } }
+        (lines(domain, wanted))
         p .aside {
             "If your DNS provider has a form, enter the preference (also called priority) and the \
              name."
@@ -177,7 +188,7 @@ fn instructions(domain: &str, wanted: &[MxRecord], is_backup: bool) -> Markup {
 
 fn present(
     wanted: &[MxRecord],
-    now: &[MxRecord],
+    Advice { now, others, .. }: &Advice,
     is_backup: bool,
     ends: impl Fn(&str) -> Option<u64>,
 ) -> Markup {
@@ -193,6 +204,9 @@ fn present(
                         span { "needs a higher number than your own server" }
                     } @else if is_wanted(name) {
                         (mark(Level::Good)) code { (preference) " " (name) }
+                        @if !is_backup && others.contains(name) {
+                            span { "another server: mail that is sent there does not pass us" }
+                        }
                     } @else {
                         (mark(Level::Reduced)) code { (preference) " " (name) }
                         @match ends(name) {
@@ -239,7 +253,9 @@ mod tests {
         let wanted = records(&[(10, "mx-a.relay.example"), (20, "mx-b.relay.example")]);
         let now = [(5, "mx-a.relay.example"), (10, "mail.acme.test"), (20, "mx-o.relay.example")];
         let ends = |name: &str| (name == "mx-o.relay.example").then_some(1_275_264_000_000);
-        let page = present(&wanted, &records(&now), false, ends).into_string();
+        let (now, others) = (records(&now), Vec::new());
+        let advice = Advice { now, others, has_leaving: true, wanted: Ok(wanted.clone()) };
+        let page = present(&wanted, &advice, false, ends).into_string();
         let has_row = |name: &str, words: &str| {
             page.split("<li>").any(|line| line.contains(name) && line.contains(words))
         };

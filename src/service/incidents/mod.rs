@@ -19,7 +19,7 @@ use mxfleet_cluster::{Cluster, State, settings};
 use tokio_util::sync::CancellationToken;
 
 pub use self::contacts::warning;
-pub use self::letter::words;
+pub use self::letter::{start as incident_letter, words};
 use self::notify::IncidentNotifier;
 use self::report::IncidentReporter;
 use crate::delivery::check::ServerCheck;

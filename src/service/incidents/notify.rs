@@ -14,7 +14,7 @@ use super::due::{Ended, started};
 use super::{letter, pace};
 use crate::base::smtp::Address;
 use crate::base::system::clock::wall_ms;
-use crate::service::customers::mail::{Letter, Mailer, are_letters_on};
+use crate::service::customers::mail::{Draft, Mailer, are_letters_on};
 
 /// For the audit log.
 const ACTOR: &str = "incidents";
@@ -97,11 +97,11 @@ impl IncidentNotifier {
     }
 
     /// Returns `false` if there is nobody to notify, or the letter cannot be queued yet.
-    async fn send(&self, state: &State, customer: &str, to: &[Address], letter: Letter) -> bool {
+    async fn send(&self, state: &State, customer: &str, to: &[Address], letter: Draft) -> bool {
         if to.is_empty() {
             return false;
         }
-        let queued = self.mailer.queue(state, to, letter).await;
+        let queued = self.mailer.queue(state, to, &letter).await;
         if let Err(error) = &queued {
             tracing::warn!(customer, %error, "cannot queue a letter yet");
         }

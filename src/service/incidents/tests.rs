@@ -210,7 +210,7 @@ fn two_failing_servers_of_500_are_named_within_five_minutes() {
             })
             .collect();
         for (letter, customer, started) in due {
-            letters.push(letter);
+            letters.push(letter.letter(&world.state).unwrap());
             world.apply(IncidentCommand::Notified { customer, started, ended: Vec::new() });
         }
     }
@@ -257,7 +257,8 @@ fn recover(world: &mut World) {
             ended.due(&world.state, AFTER, now, AgreedTime::from_ms(world.now_ms))
         {
             let row = world.state.customers().get(&customer).unwrap();
-            assert!(letter::end(&world.state, row, &ended).body.contains(&ended[0]));
+            let letter = letter::end(&world.state, row, &ended).letter(&world.state).unwrap();
+            assert!(letter.body.contains(&ended[0]));
             notified.push(customer.clone());
             world.apply(IncidentCommand::Notified { customer, started: Vec::new(), ended });
         }

@@ -24,13 +24,14 @@ use self::acme::CertificateIssuer;
 use self::certificates::CertificateLoader;
 pub use self::dns::DnsCommand;
 use self::dns::{DnsAccess, DnsController};
-pub use self::migration::Surveyor;
+pub use self::migration::{Findings, SurveyError, Surveyor, is_incomplete, migration_letter};
 use self::migration::{MigrationNotifier, PolicyReader};
 use self::mta_sts::Policies;
 use self::service::Service;
 pub use self::traffic::TrafficMeter;
 use crate::base::resolver::Dns;
 use crate::base::system::public_address::AllowedAddresses;
+use crate::delivery::route::Router;
 use crate::fleet::copies::Copies;
 use crate::inbound::connection::{Serving, TlsIdentity};
 use crate::reports::blacklist::EventRecorder;
@@ -74,6 +75,8 @@ pub struct Parts {
     pub acme: Acme,
     /// Looks up customers' MX records.
     pub dns: Dns,
+    /// Recognizes the fleet in them.
+    pub router: Router,
     /// For connections to customers' web servers.
     pub https: Arc<ClientConfig>,
     /// Where the names of these servers may lead.
@@ -93,8 +96,10 @@ impl MxControllers {
         let (spool, copies) = (mailer.spool.clone(), parts.copies);
         let service = Service { cluster: cluster.clone(), spool, copies, blacklist, serving, node };
         service.update_service();
-        let notifier = MigrationNotifier { cluster: cluster.clone(), mailer };
-        let policies = PolicyReader { dns: dns.clone(), tls: parts.https, allowed: parts.allowed };
+        let policies = PolicyReader { dns, tls: parts.https, allowed: parts.allowed };
+        let surveyor = Surveyor::new(cluster.clone(), parts.router, policies);
+        let notifier =
+            MigrationNotifier { cluster: cluster.clone(), mailer, surveyor: surveyor.clone() };
         let (key_file, command) = (parts.tsig_key_file, parts.dns_command);
         let access = DnsAccess { cluster: cluster.clone(), key_file, command };
         Self {
@@ -104,8 +109,8 @@ impl MxControllers {
             mta_sts: parts.mta_sts,
             service,
             notifier,
-            certificates: CertificateLoader { cluster: cluster.clone(), tls: parts.tls, node },
-            surveyor: Surveyor { cluster, policies, dns },
+            certificates: CertificateLoader { cluster, tls: parts.tls, node },
+            surveyor,
         }
     }
 

@@ -448,11 +448,10 @@ fn the_customer_page_works_in_a_browser() {
         let page = browser.text("main");
         for part in [
             "2 messages are waiting",
-            " mx-b.relay.test.",
             "User unknown",
             "Your MX names",
             "Some of your MX names are changing.",
-            " mx-c.relay.test.",
+            "Add to your DNS",
         ] {
             assert!(page.contains(part), "{part:?} is not in\n{page}");
         }

@@ -84,7 +84,7 @@ fn await_letter(node: &Node, customer: &str) {
 }
 
 #[test]
-fn every_active_customer_gets_a_letter_with_its_names() {
+fn every_active_customer_whose_records_are_unknown_gets_a_letter_with_its_names() {
     let dns = NameServer::start(Software::Bind, &[("other.test", "")]);
     let sink = Sink::start();
     let fleet = fleet(&dns);
@@ -132,7 +132,6 @@ fn a_customer_with_old_records_is_reminded_and_keeps_the_old_names() {
     plan(node, "12s");
     announce(node);
     await_letter(node, "acme");
-    await_letter(node, "bolt");
     eventually("the survey", SOON, || {
         let rows = status(node);
         rows["acme"]["why"] == "its MX records still have an old name"
@@ -141,8 +140,8 @@ fn a_customer_with_old_records_is_reminded_and_keeps_the_old_names() {
     let (_, page) = http_get(node.http(), "/help/mx?domain=acme.test").unwrap();
     assert!(page.contains("works until"), "{page}");
     node.admin(&["migration", "remind"]);
-    eventually("a reminder", SOON, || sink.count() == 3);
-    let reminder = String::from_utf8(sink.received()[2].text.clone()).unwrap();
+    eventually("a reminder", SOON, || sink.count() == 2);
+    let reminder = String::from_utf8(sink.received()[1].text.clone()).unwrap();
     assert!(reminder.contains("Subject: Reminder: "), "{reminder}");
     assert!(reminder.contains("acme.test.  IN MX 10"), "{reminder}");
     eventually("the date has come", SOON, || {
@@ -160,7 +159,7 @@ fn a_customer_with_old_records_is_reminded_and_keeps_the_old_names() {
         node.json(&["migration", "status"])["state"] == "finished"
     });
     assert_eq!(node.json(&["notice", "list"])[0]["state"], "resolved");
-    assert_eq!(sink.count(), 3, "bolt was not written to again");
+    assert_eq!(sink.count(), 2, "bolt was never written to");
 }
 
 #[test]
@@ -196,10 +195,11 @@ fn a_suspended_customer_is_listed_at_the_end_and_notified_when_it_is_resumed() {
 
 #[test]
 fn notified_customers_get_the_cancellation() {
-    // acme has moved already; bolt has no MX records of ours, so the new name lives for acme only.
+    // acme moves, and bolt leaves, so the new name lives for acme only.
+    let old = format!("@ MX 10 {OLD}.");
     let new = "@ MX 10 mx-c.relay.test.";
     let other = "@ MX 10 mail.bolt.test.";
-    let dns = NameServer::start(Software::Bind, &[("acme.test", new), ("bolt.test", other)]);
+    let mut dns = NameServer::start(Software::Bind, &[("acme.test", &old), ("bolt.test", &old)]);
     let sink = Sink::start();
     let fleet = fleet(&dns);
     let node = &fleet.nodes[1];
@@ -214,6 +214,8 @@ fn notified_customers_get_the_cancellation() {
     node.admin(&["name", "point", "mx-c.relay.test", "mx1", "--published"]);
     await_letter(node, "acme");
     await_letter(node, "bolt");
+    dns.replace("acme.test", new);
+    dns.replace("bolt.test", other);
     eventually("the survey", SOON, || {
         let rows = status(node);
         rows["acme"]["records"] == "moved" && rows["bolt"]["records"] == "elsewhere"
@@ -223,10 +225,8 @@ fn notified_customers_get_the_cancellation() {
     eventually("two more letters", SOON, || sink.count() == 4);
     for letter in &sink.received()[2..] {
         let text = String::from_utf8(letter.text.clone()).unwrap();
-        let customer = letter.to()[0].split(['@', '.']).nth(1).unwrap().to_owned();
         assert!(text.contains("Subject: Canceled: change of MX names\r\n"), "{text}");
-        assert!(text.contains(&format!("{customer}.test.  IN MX 10 mx-")), "{text}");
-        assert!(!text.contains("mx-c"), "{text}");
+        assert!(text.contains("can stay as they are") && !text.contains("IN MX"), "{text}");
     }
     assert_eq!(node.json(&["name", "show", "mx-c.relay.test"])["state"], "active", "acme uses it");
     assert_eq!(node.json(&["name", "show", OLD])["state"], "active");

@@ -270,7 +270,7 @@ fn every_customer_is_notified(service: &Service) {
         steps.iter().all(|(id, row)| row["notified"] == "sent" || !id.starts_with('c'))
     });
     let steps = service.steps();
-    assert!(steps.iter().all(|(id, row)| row["notified"] == "not yet" || id.starts_with('c')));
+    assert!(steps.iter().all(|(id, row)| row["notified"] != "sent" || id.starts_with('c')));
     let expected = customers() - BROKEN.len();
     eventually("the letters", LONG, || service.people.count() >= expected);
     let letters = service.people.received();

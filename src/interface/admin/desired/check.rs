@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use mxfleet_cluster::settings::{find, without_secrets};
 use mxfleet_cluster::{
-    CustomerCommand, DomainCommand, SenderCommand, SenderRule, SettingCommand, State,
-    sender_pattern, some_of,
+    CustomerCommand, DomainCommand, LetterCommand, SenderCommand, SenderRule, SettingCommand,
+    State, sender_pattern, some_of,
 };
 use serde::Serialize;
 use serde_json::{Map, Value, json};
@@ -14,6 +14,7 @@ use serde_json::{Map, Value, json};
 use super::super::customers::{self, CustomerValues, customer_row};
 use super::super::domain_name;
 use super::super::domains::{self, DEFAULTS, DomainArgs, DomainValues};
+use super::super::letters;
 use super::super::own::Own;
 use super::super::protocol::ApiError;
 use super::super::steps::{Fault, Plan, ROW, Step, try_out};
@@ -168,6 +169,11 @@ impl Draft {
                 let change = SenderCommand::Change { rules: vec![(pattern, rule)] };
                 Ok(differs.then(|| Step::new(ROW, change)).into_iter().collect())
             }
+            Row::Letter { template, .. } => {
+                let set = letters::set_named(name, template);
+                let set = set.map_err(|error| vec![Fault::new("template", error)])?;
+                Ok(Step::if_needed(state, ROW, set).into_iter().collect())
+            }
             Row::Customer { id, values } => match state.customers().get(id) {
                 Some(_) => customers::plan_change(state, id, values),
                 None => customers::plan_new(id, values),
@@ -181,6 +187,9 @@ impl Draft {
             Row::Absent(Key { table, name }) => Ok(vec![match table {
                 Table::Sender => {
                     Step::new(ROW, SenderCommand::Change { rules: vec![(name.clone(), None)] })
+                }
+                Table::Letter => {
+                    Step::new(ROW, LetterCommand::Set { name: name.clone(), template: None })
                 }
                 Table::Customer => Step::new(ROW, CustomerCommand::Remove { id: name.clone() }),
                 Table::Domain => Step::new(ROW, DomainCommand::Remove { name: name.clone() }),
@@ -202,7 +211,8 @@ impl Draft {
         let domains =
             aliases.into_iter().chain(others).map(|row| (Table::Domain, row.name.as_str()));
         let customers = self.state.customers().iter().map(|row| (Table::Customer, row.id.as_str()));
-        let all = senders.chain(domains).chain(customers);
+        let letters = self.state.letters().iter().map(|(name, _)| (Table::Letter, name));
+        let all = senders.chain(letters).chain(domains).chain(customers);
         let keys = all.map(|(table, name)| Key { table, name: name.to_owned() });
         keys.filter(|key| !self.mentioned.contains(key)).map(Row::Absent).collect()
     }
@@ -214,7 +224,7 @@ fn canonical(row: &Row) -> Key {
     match table {
         Table::Domain => Key { table, name: domain_name(&name).unwrap_or(name) },
         Table::Sender => Key { table, name: sender_pattern(&name).unwrap_or(name) },
-        Table::Setting | Table::Customer => Key { table, name },
+        Table::Setting | Table::Letter | Table::Customer => Key { table, name },
     }
 }
 
@@ -253,6 +263,7 @@ fn values(state: &State, Key { table, name }: &Key) -> Option<Values> {
             };
             Values::Other(fields(&json!({ "value": rule })))
         }
+        Table::Letter => Values::Other(fields(&json!({ "template": state.letters().get(name)? }))),
         Table::Customer => {
             let mut all = fields(&customer_row(state, state.customers().get(name)?));
             all.retain(|field, _| CustomerValues::FIELDS.contains(&field.as_str()));

@@ -14,7 +14,8 @@ const ENTRIES_MAX: usize = 50_000;
 
 /// The rows that follow `after`, all of one table.
 pub(super) fn page(state: &State, after: Option<&Key>) -> Vec<Row> {
-    let tables = [Table::Setting, Table::Sender, Table::Customer, Table::Domain].into_iter();
+    let tables =
+        [Table::Setting, Table::Sender, Table::Letter, Table::Customer, Table::Domain].into_iter();
     let mut pages =
         tables.filter(|table| after.is_none_or(|key| key.table <= *table)).map(|table| {
             let after = after.filter(|key| key.table == table).map_or("", |key| &key.name);
@@ -36,6 +37,12 @@ fn rows(state: &State, table: Table, after: &str) -> Vec<Row> {
                 is_allowed: rule == SenderRule::Allow,
             };
             rules.take(10 * ROWS_MAX).map(row).collect()
+        }
+        Table::Letter => {
+            let letters = state.letters().iter().filter(|(name, _)| *name > after);
+            letters
+                .map(|(name, text)| Row::Letter { name: name.into(), template: text.into() })
+                .collect()
         }
         Table::Customer => {
             let customers = state.customers().page(after, ROWS_MAX, |_| true);

@@ -1,8 +1,8 @@
-//! The desired state: settings, sender rules, customers and domains, for `export` and `apply`.
+//! The desired state: settings, sender rules, templates, customers and domains.
 //!
-//! Both work in parts, so that no call takes much memory. `apply` first tries all rows on a draft,
-//! a copy of the state, with the very commands that it would propose. Then it sends the rows that
-//! differ again, and they take effect.
+//! `export` and `apply` work in parts, so that no call takes much memory. `apply` first tries all
+//! rows on a draft, a copy of the state, with the very commands that it would propose. Then it
+//! sends the rows that differ again, and they take effect.
 
 mod check;
 mod drafts;
@@ -58,6 +58,7 @@ pub struct Mode {
 pub enum Table {
     Setting,
     Sender,
+    Letter,
     Customer,
     Domain,
 }
@@ -82,6 +83,11 @@ pub enum Row {
         pattern: String,
         is_allowed: bool,
     },
+    /// A template in place of the built-in one.
+    Letter {
+        name: String,
+        template: String,
+    },
     Customer {
         id: String,
         values: CustomerValues,
@@ -102,6 +108,7 @@ impl Row {
         let (table, name) = match self {
             Self::Setting { name, .. } => (Table::Setting, name),
             Self::Sender { pattern, .. } => (Table::Sender, pattern),
+            Self::Letter { name, .. } => (Table::Letter, name),
             Self::Customer { id, .. } => (Table::Customer, id),
             Self::Domain { name, .. } => (Table::Domain, name),
             Self::Absent(key) => return key.clone(),

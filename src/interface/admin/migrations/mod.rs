@@ -3,7 +3,7 @@
 mod status;
 
 use clap::Subcommand;
-use mxfleet_cluster::{Migration, MigrationCommand};
+use mxfleet_cluster::{Migration, MigrationCommand, MigrationStage, State};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -19,7 +19,7 @@ use crate::service::customers::mail::{are_letters_on, are_replies_read, moment};
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema, Subcommand)]
 #[serde(tag = "verb", rename_all = "snake_case")]
 pub enum MigrationCall {
-    /// Plan a migration and show its effect on customers and hosts. Nobody is notified yet
+    /// Look up customers' MX records, and plan a migration from them. Nobody is notified yet
     #[command(after_help = "Example:\n  \
         mxfleet migration plan --retire mx1.relay.example \\\n    \
         --introduce mx-e.relay.example=mx5 --ends 35d --text \"mx1 goes away.\"")]
@@ -37,6 +37,10 @@ pub enum MigrationCall {
         /// Reason, as it appears in the emails to customers
         #[arg(long, default_value = "")]
         text: String,
+        /// Show every customer, not only the first ones that must act
+        #[arg(long)]
+        #[serde(skip)]
+        all: bool,
     },
     /// Publish the new names in DNS, notify affected customers by mail and open a notice
     Announce,
@@ -112,6 +116,8 @@ pub struct MigrationCustomerRow {
     pub before: Vec<String>,
     /// Its MX names after the migration.
     pub after: Vec<String>,
+    /// Whether it has to change its MX records; `null` if they could not be looked up.
+    pub must_act: Option<bool>,
     pub notified: LetterState,
     pub records: MxRecords,
     /// Domains whose MTA-STS policy does not allow all of its names, or cannot be read.
@@ -143,7 +149,7 @@ pub enum LetterState {
 pub enum MxRecords {
     /// The old names.
     Old,
-    /// The new names.
+    /// Our names, but no old one.
     Moved,
     /// None of our names.
     Elsewhere,
@@ -162,24 +168,55 @@ pub struct FinishRow {
 answers! {
     MigrationCall(admin: &Admin, options: &CallOptions);
     Status { .. } => MigrationRow = status(admin).await?;
-    Plan { retire, introduce, ends_ms, text } => MigrationRow = {
+    Plan { retire, introduce, ends_ms, text, .. } => MigrationRow = {
         let retire = retire.iter().map(|name| canonical(name)).collect::<Result<_, _>>()?;
         let introduce = introduce.into_iter().map(|(name, host)| Ok((canonical(&name)?, host)));
         let introduce = introduce.collect::<Result<Vec<_>, ApiError>>()?;
         for (_, host) in &introduce {
             require_up(admin, host).await?;
         }
-        admin.propose(MigrationCommand::Plan { retire, introduce, ends_ms, text }, options).await?;
+        let plan = MigrationCommand::Plan { retire, introduce, ends_ms, text };
+        change_after_survey(admin, plan, options).await?;
         status(admin).await?
     };
-    Announce => Changed = admin.change(announcement(admin).await?, options).await?;
-    Remind => Changed = admin.change(MigrationCommand::Remind, options).await?;
+    Announce => Changed = change_after_survey(admin, announcement(admin).await?, options).await?;
+    Remind => Changed = {
+        survey_if_announced(admin).await?;
+        admin.change(MigrationCommand::Remind, options).await?
+    };
     Finish { force } => FinishRow = finish(admin, force, options).await?;
     Cancel => Changed = {
         // A new name that a customer already uses must be kept.
-        admin.surveyor.survey_now().await;
+        survey_if_announced(admin).await?;
         admin.change(MigrationCommand::Cancel, options).await?
     };
+}
+
+/// Make a change that chooses customers' new names, starting from the names that they use.
+async fn change_after_survey(
+    admin: &Admin,
+    command: MigrationCommand,
+    options: &CallOptions,
+) -> Answer<Changed> {
+    // A mistake in the request is reported without the wait for a survey.
+    let state = admin.current().await?;
+    let is_repeated = options.request_id.is_some_and(|id| state.knows_request(id));
+    if !is_repeated {
+        State::clone(&state).try_out(&command.clone().into())?;
+    }
+    let findings = admin.surveyor.look_up_all().await;
+    admin.surveyor.record_names(&findings).await?;
+    let changed = admin.change(command, options).await?;
+    admin.surveyor.record_steps(&findings).await?;
+    Ok(changed)
+}
+
+async fn survey_if_announced(admin: &Admin) -> Answer<()> {
+    let stage = admin.current().await?.migrations().newest().map(|migration| migration.stage);
+    if matches!(stage, Some(MigrationStage::Announced { .. })) {
+        admin.surveyor.record(&admin.surveyor.look_up_all().await).await?;
+    }
+    Ok(())
 }
 
 async fn announcement(admin: &Admin) -> Result<MigrationCommand, ApiError> {
@@ -207,7 +244,7 @@ async fn announcement(admin: &Admin) -> Result<MigrationCommand, ApiError> {
 
 async fn finish(admin: &Admin, force: bool, options: &CallOptions) -> Answer<FinishRow> {
     // Customers that have switched since the last survey do not prevent the end.
-    admin.surveyor.survey_now().await;
+    survey_if_announced(admin).await?;
     let finish = MigrationCommand::Finish { force };
     let changed = admin.propose(finish, options).await?;
     let left_out =
@@ -258,8 +295,6 @@ fn name_and_host(text: &str) -> Result<(String, String), String> {
 
 #[cfg(test)]
 mod tests {
-    use mxfleet_cluster::MigrationStage;
-
     use super::*;
 
     #[test]

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use mxfleet_cluster::{
-    Customer, CustomerStatus, Fleet, FleetHost, Migration, MigrationStage, MigrationStep, Notified,
-    State, Survey, some_of,
+    Customer, CustomerStatus, Fleet, FleetHost, Migration, MigrationStage, MigrationStep, Need,
+    Notified, State, Survey, some_of,
 };
 
 use super::super::names::{LoadRow, move_rows, waits_for};
@@ -25,13 +25,19 @@ pub(super) fn row(state: &State, migration: &Migration) -> MigrationRow {
     let left_out =
         by_customer(state.migrations().suspended_dependents(), migration.is_open() || is_finished);
     let step = |(customer, step): (&str, &MigrationStep)| {
-        let gets_none = migration.retire.is_empty() && step.before == step.after;
+        let gets_none = !step.is_notified() && !state.migrations().concerns(customer);
         let row = customer_row(customer, step);
         let why = breaks.get(customer).cloned();
         let once_resumed = left_out.get(customer).map(|why| format!("when it is resumed: {why}"));
         let is_active = |row: &Customer| row.status == CustomerStatus::Active;
         MigrationCustomerRow {
             notified: if gets_none { LetterState::NotNeeded } else { row.notified },
+            must_act: match state.migrations().need(customer) {
+                _ if migration.is_cancelled() => Some(false),
+                Need::Change => Some(true),
+                Need::Unknown => None,
+                Need::Nothing => Some(false),
+            },
             would_break: why.is_some(),
             why: why.or(once_resumed),
             suspended: state.customers().get(customer).is_some_and(|row| !is_active(row)),
@@ -92,7 +98,8 @@ fn policies_wait_for(state: &State, migration: &Migration, now_ms: u64) -> Optio
     let steps = state
         .migrations()
         .steps()
-        .filter(|(_, step)| is_announced && step.round < migration.rounds);
+        .filter(|(_, step)| is_announced && step.round < migration.rounds)
+        .filter(|(id, _)| state.migrations().concerns(id));
     let waits =
         steps.filter_map(|(id, _)| Some((id, state.mta_sts().wait_of_customer(id, now_ms)?)));
     let (customers, waits): (Vec<&str>, Vec<_>) = waits.unzip();
@@ -116,6 +123,7 @@ fn customer_row(customer: &str, step: &MigrationStep) -> MigrationCustomerRow {
         customer: customer.to_owned(),
         before: step.before.clone(),
         after: step.after.clone(),
+        must_act: None,
         notified,
         records,
         disallowed_by: step.disallowed_by.clone(),

@@ -52,6 +52,10 @@ pub(super) async fn rebalance(
     dry_run: bool,
     options: &CallOptions,
 ) -> Answer<RebalanceRow> {
+    // The load of a name is that of the customers that really use it. A dry run needs no quorum.
+    if !dry_run {
+        admin.surveyor.record(&admin.survey().await?).await?;
+    }
     let (state, now_ms) = (admin.view(), wall_ms());
     let serves = |name: &str| {
         state.hosts().named(name).is_some_and(|host| host.state == HostState::InService)

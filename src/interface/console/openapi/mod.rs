@@ -17,6 +17,7 @@ use crate::interface::admin::domains::DomainCall;
 use crate::interface::admin::explain::ExplainCall;
 use crate::interface::admin::forget::ForgetCall;
 use crate::interface::admin::hosts::HostCall;
+use crate::interface::admin::letters::LetterCall;
 use crate::interface::admin::migrations::MigrationCall;
 use crate::interface::admin::names::NameCall;
 use crate::interface::admin::notices::NoticeCall;
@@ -26,6 +27,7 @@ use crate::interface::admin::protocol::ApiError;
 use crate::interface::admin::queue::QueueCall;
 use crate::interface::admin::senders::SenderCall;
 use crate::interface::admin::settings::SettingsCall;
+use crate::interface::admin::survey::SurveyCall;
 use crate::interface::admin::trace::TraceCall;
 
 /// Where the description is. It needs no token.
@@ -54,12 +56,14 @@ fn description() -> Value {
     paths.with_verbs::<HostCall>("host");
     paths.with_verbs::<NameCall>("name");
     paths.with_verbs::<MigrationCall>("migration");
+    paths.with_verbs::<LetterCall>("letter");
     paths.with_verbs::<NoticeCall>("notice");
     paths.with_verbs::<SettingsCall>("settings");
     paths.with_verbs::<OperatorCall>("operator");
     paths.with_verbs::<ClusterCall>("cluster");
     paths.alone::<TraceCall>("trace", "Find out what happened to mail, on all hosts");
     paths.alone::<ProbeCall>("probe", "Test the mail servers of a domain from every host");
+    paths.alone::<SurveyCall>("survey", "Look up the MX records of all domains");
     paths.alone::<ForgetCall>("forget", "Erase all records about a person on every host");
     paths.add("/api/v1/top", "Show the load of all hosts", json!({ "type": "object" }));
     let error = paths.generator.subschema_for::<ApiError>();

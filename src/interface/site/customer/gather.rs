@@ -9,7 +9,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::super::Shared;
-use super::super::wanted::{Needs, Records};
+
 use super::Login;
 use super::records::Changes;
 use crate::base::smtp::Destination;
@@ -17,7 +17,7 @@ use crate::base::system::clock::wall_ms;
 use crate::fleet::peers::NodeAnswer;
 use crate::interface::admin::domains::OwnershipRow;
 use crate::service::customers::portal::{MailSummary, SummaryQuery};
-use crate::service::mx::advice::NoOwnServer;
+use crate::service::mx::advice::{Advice, Adviser, NoOwnServer, Obstacle};
 use crate::service::mx::mta_sts::AliasRow;
 use crate::service::probe::Prober;
 
@@ -201,19 +201,22 @@ async fn look_up(shared: &Shared, tables: &Arc<Tables>, domains: &mut [Domain]) 
 
 /// Compare the MX records of a domain with those that it should have.
 async fn check(prober: &Prober, tables: &Tables, name: &str) -> Option<Checked> {
-    let needs = Needs::of(tables, name);
-    if needs.names.is_empty() {
+    let (adviser, row) = (Adviser::public(tables), tables.domains().get(name)?);
+    if adviser.names_of(&row.customer).is_empty() {
         return None; // a customer without MX names must not remove its records
     }
-    if let Some(why) = needs.wait {
+    let lookup = timeout(TIMEOUT, prober.records(name)).await;
+    let advice = lookup.map(|lookup| adviser.advise(row, &lookup));
+    if let Some(why) = advice.as_ref().ok().and_then(|advice| adviser.wait(row, advice, wall_ms()))
+    {
         return Some(Checked::Waiting(why));
     }
-    Some(match timeout(TIMEOUT, needs.look_up(prober, tables, name)).await {
-        Ok(Ok(Records { now, wanted: Ok(wanted) })) => {
-            Checked::Compared(Changes::between(name, &now, &wanted, needs.is_backup))
+    Some(match advice {
+        Ok(Advice { now, wanted: Ok(wanted), .. }) => {
+            Checked::Compared(Changes::between(name, &now, &wanted, row.route == Route::Mx))
         }
-        Ok(Ok(Records { wanted: Err(why), .. })) => Checked::Unusable(why),
-        Ok(Err(why)) => Checked::Failed(why),
+        Ok(Advice { wanted: Err(Obstacle::NoOwnServer(why)), .. }) => Checked::Unusable(why),
+        Ok(Advice { wanted: Err(why), .. }) => Checked::Failed(why.to_string()),
         Err(_) => Checked::Failed("The name servers do not answer.".to_owned()),
     })
 }

@@ -2,7 +2,7 @@
 
 use maud::{Markup, html};
 use mxfleet_cluster::{
-    CustomerStatus, MigrationStage, MigrationStep, NameStage, NameStatus, Notified, Route,
+    CustomerStatus, MigrationStage, MigrationStep, NameStage, NameStatus, Need, Notified, Route,
     State as Tables, Survey, settings,
 };
 
@@ -96,8 +96,11 @@ fn addresses(login: &Login, now_ms: u64) -> Markup {
 fn to_do(login: &Login, now_ms: u64) -> Markup {
     let tables = &login.tables;
     let step = tables.migrations().newest().zip(tables.migrations().step(&login.customer.id));
+    let need = tables.migrations().need(&login.customer.id);
     let open = step.filter(|(migration, step)| {
-        matches!(migration.stage, MigrationStage::Announced { .. }) && step.before != step.after
+        let has_changed = step.is_notified() || !step.disallowed_by.is_empty();
+        matches!(migration.stage, MigrationStage::Announced { .. })
+            && (need != Need::Nothing || has_changed)
     });
     let Some((migration, step)) = open else {
         return html! {};
@@ -108,11 +111,16 @@ fn to_do(login: &Login, now_ms: u64) -> Markup {
     let ending: Vec<&String> =
         step.before.iter().filter(|name| migration.retire.contains(name)).collect();
     let last = |name: &str| tables.names().last_use(&login.customer.id, name);
+    let new = if need == Need::Nothing { "new" } else { "new: add it" };
     let used = ending.iter().filter_map(|name| Some((name, last(name)?)));
     html! {
         section aria-labelledby="to-do" {
-            h2 #to-do { "Action required" }
-            p { "Some of your MX names are changing. " (notified(step)) }
+            h2 #to-do { (if need == Need::Change { "Action required" } else { "MX names" }) }
+            p {
+                "Some of " (if step.before == step.after { "our" } else { "your" })
+                " MX names are changing. "
+                @if need != Need::Nothing || step.is_notified() { (notified(step)) }
+            }
             ul .findings {
                 @for name in &ending {
                     li {
@@ -121,18 +129,14 @@ fn to_do(login: &Login, now_ms: u64) -> Markup {
                     }
                 }
                 @for name in step.after.iter().filter(|name| !step.before.contains(name)) {
-                    li { (mark(Level::Planned)) code { (name) } span { "new: add it" } }
+                    li { (mark(Level::Planned)) code { (name) } span { (new) } }
                 }
             }
-            @if !step.disallowed_by.is_empty() {
-                p {
-                    (mark(Level::Issue)) " The MTA-STS policy of " (step.disallowed_by.join(", "))
-                    " does not allow all of your MX names, or cannot be read. Senders that \
-                     enforce it will not deliver mail to your domain. Add the names to the policy, \
-                     then change the id in the " code { "_mta-sts" } " record."
-                }
-            }
+            (policy(step))
             @match step.survey {
+                Survey::Moved { .. } if need == Need::Change && migration.retire.is_empty() => p {
+                    "See each domain below for the changes."
+                },
                 Survey::Moved { at_ms } => {
                     p {
                         (mark(Level::Good)) " Your MX records are up to date, checked "
@@ -160,6 +164,19 @@ fn to_do(login: &Login, now_ms: u64) -> Markup {
                     (mark(Level::Reduced)) " We have not checked your MX records yet. See each \
                      domain below for the changes."
                 },
+            }
+        }
+    }
+}
+
+fn policy(step: &MigrationStep) -> Markup {
+    html! {
+        @if !step.disallowed_by.is_empty() {
+            p {
+                (mark(Level::Issue)) " The MTA-STS policy of " (step.disallowed_by.join(", "))
+                " does not allow all of your MX names, or cannot be read. Senders that \
+                 enforce it will not deliver mail to your domain. Add the names to the policy, \
+                 then change the id in the " code { "_mta-sts" } " record."
             }
         }
     }

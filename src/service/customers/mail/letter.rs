@@ -7,11 +7,13 @@ use crate::base::system::clock::timestamp;
 
 /// Paragraphs are wrapped at this many characters.
 const COLUMNS: usize = 72;
+/// The format of a time for people to read.
+pub(super) const MOMENT: &str = "%A, %Y-%m-%d at %H:%M UTC";
 
 /// A letter in plain text.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Letter {
-    /// ASCII, one line.
+    /// One line.
     pub subject: String,
     /// Its Message-ID, to which [`Mailer::queue`](super::Mailer::queue) adds the domain: letters,
     /// digits, dots and hyphens.
@@ -41,7 +43,11 @@ impl Letter {
         let to: Vec<&str> =
             to.iter().map(Address::as_str).filter(|to| utf8 || to.is_ascii()).collect();
         let from = &format!("{} <{from}>", display_name(service));
-        let (subject, id, at_us) = (&self.subject, &self.id, now_ms.saturating_mul(1000));
+        let subject = &match field::clean(&self.subject, true) {
+            subject if subject.is_ascii() => subject,
+            subject => field::encoded_words(&subject),
+        };
+        let (id, at_us) = (&self.id, now_ms.saturating_mul(1000));
         let mut out = String::new();
         field::Header { from, to: &to, subject, at_us, id, is_reply: false, utf8 }.write(&mut out);
         // For autoresponders that do not know `Auto-Submitted`.
@@ -96,7 +102,7 @@ pub fn paragraph(text: &str) -> String {
 
 /// A time for people to read.
 pub fn moment(ms: u64) -> String {
-    timestamp(ms).strftime("%A, %Y-%m-%d at %H:%M UTC").to_string()
+    timestamp(ms).strftime(MOMENT).to_string()
 }
 
 #[cfg(test)]

@@ -8,12 +8,13 @@ use mxfleet_cluster::{
 };
 use tokio::time::sleep;
 
-use super::{PortalError, letter};
+use super::PortalError;
 use crate::base::smtp::Address;
 use crate::base::system::clock::wall_ms;
 use crate::base::system::secret::Secret;
 use crate::inbound::policy::contacts::{contacts, customers_of};
-use crate::service::customers::mail::Mailer;
+use crate::service::customers::mail::facts::{Facts, Time};
+use crate::service::customers::mail::{Draft, LetterKind, Mailer};
 
 /// Customers of one contact that get a link at once.
 const CUSTOMERS_MAX: usize = 5;
@@ -93,9 +94,10 @@ impl Links {
         let recorded = state.links().customer(&secret.hash(), wall_ms());
         let life_ms = state.settings().ms(settings::customer::LINK_LIFETIME);
         let ends_ms = recorded.map_or_else(|| wall_ms().saturating_add(life_ms), |(_, ends)| ends);
-        let service = state.settings().get(settings::site::TITLE);
-        let letter = letter::compose(customer, service, &url, ends_ms, random_id());
-        Ok(self.mailer.queue(&state, to, letter).await?)
+        let facts = Facts::LoginLink { link: url, ends: Time(ends_ms) };
+        let id = format!("link-{:032x}", random_id());
+        let letter = Draft::new(LetterKind::LoginLink, id, &state, customer, facts);
+        Ok(self.mailer.queue(&state, to, &letter).await?)
     }
 
     /// The visitor expects the link, so this repeats the change if there is no quorum.

@@ -3,7 +3,6 @@
 //! **Invariant:** the secret of a link is in the letter and in the URL of the page only. The
 //! replicated state has its hash; logs and metrics contain neither.
 
-mod letter;
 mod links;
 mod summary;
 

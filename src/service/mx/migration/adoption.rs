@@ -1,153 +1,166 @@
-//! Decides whether customers' MX records contain names that a migration retires. Pure.
+//! Sums up the MX records of a customer's domains. Pure.
 
-use std::collections::BTreeSet;
-use std::net::IpAddr;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
 
-use mxfleet_cluster::{HostId, Migration, MxName, NameStage, State, Survey};
+use mxfleet_cluster::{Survey, USED_NAMES_MAX, UsedNames};
 
-/// The MX names of the fleet, and the addresses of their hosts.
-#[derive(Debug)]
-pub(super) struct Names {
-    retire: Vec<String>,
-    introduce: Vec<String>,
-    ours: Vec<String>,
-    /// Addresses of hosts that have only retired names.
-    retired_at: BTreeSet<IpAddr>,
-    /// Addresses of hosts that have other names.
-    stays_at: BTreeSet<IpAddr>,
+use crate::service::mx::advice::{Adviser, Exchanger, Lookup};
+
+/// The domains of a customer with their MX records, in order of name.
+pub(super) type Lookups = [(String, Lookup)];
+
+fn exchangers(lookups: &Lookups) -> impl Iterator<Item = &Exchanger> {
+    lookups.iter().flat_map(|(_, lookup)| lookup.iter().flatten())
 }
 
-impl Names {
-    pub(super) fn new(state: &State, migration: &Migration) -> Self {
-        let is_ours = |row: &&MxName| !matches!(row.stage, NameStage::Removed { .. });
-        let is_retired = |row: &&MxName| migration.retire.contains(&row.name);
-        let (retired, staying): (Vec<&MxName>, Vec<&MxName>) =
-            state.names().iter().filter(is_ours).partition(is_retired);
-        let at = |names: &[&MxName]| -> BTreeSet<IpAddr> {
-            let hosts: BTreeSet<HostId> =
-                names.iter().filter_map(|row| row.desired_host()).collect();
-            let hosts = hosts.into_iter().filter_map(|host| state.hosts().get(host));
-            hosts.flat_map(|host| host.addresses.iter().copied()).collect()
-        };
-        let stays_at = at(&staying);
-        let retired_at = at(&retired).difference(&stays_at).copied().collect();
-        let ours = retired.iter().chain(&staying).map(|row| row.name.clone()).collect();
-        let (retire, introduce) = (migration.retire.clone(), migration.introduce.clone());
-        Self { retire, introduce, ours, retired_at, stays_at }
-    }
+/// Whether it is not known where some records of a domain lead.
+pub fn is_incomplete(adviser: &Adviser<'_>, lookup: &Lookup) -> bool {
+    lookup.as_ref().map_or(true, |found| found.iter().any(|found| adviser.is_unknown(found)))
+}
 
-    /// Whether a name is an MX name of the fleet.
-    pub(super) fn contains(&self, host: &str) -> bool {
-        self.ours.iter().any(|name| name == host)
+/// The MX names in the records of any domain. The name that most domains prefer comes first.
+pub(super) fn used_names(adviser: &Adviser<'_>, customer: &str, lookups: &Lookups) -> UsedNames {
+    // How many domains prefer a name, and its best place in any.
+    let mut ranks: BTreeMap<&String, (Reverse<usize>, usize)> = BTreeMap::new();
+    for (_, lookup) in lookups {
+        let names = lookup.iter().flatten().filter_map(|found| adviser.name_in(found));
+        for (place, name) in names.enumerate() {
+            let (Reverse(preferred), best) = ranks.entry(name).or_insert((Reverse(0), place));
+            *preferred += usize::from(place == 0);
+            *best = place.min(*best);
+        }
     }
-
-    /// Classify MX records by their hosts, the targets of aliases, and their addresses.
-    pub(super) fn classify(&self, hosts: &[String], addresses: &[IpAddr]) -> Records {
-        let has = |names: &[String]| names.iter().any(|name| hosts.contains(name));
-        let at = |known: &BTreeSet<IpAddr>| addresses.iter().any(|address| known.contains(address));
-        let whose = match () {
-            () if has(&self.retire) || at(&self.retired_at) => Whose::Old,
-            () if has(&self.ours) || at(&self.stays_at) => Whose::Ours,
-            () => Whose::Others,
-        };
-        let adopted = self.introduce.iter().filter(|name| hosts.contains(name));
-        Records { whose, adopted: adopted.cloned().collect() }
+    let mut names: Vec<_> = ranks.into_iter().map(|(name, rank)| (rank, name.clone())).collect();
+    names.sort_unstable();
+    UsedNames {
+        customer: customer.to_owned(),
+        names: names.into_iter().take(USED_NAMES_MAX).map(|(_, name)| name).collect(),
+        is_incomplete: lookups.iter().any(|(_, lookup)| is_incomplete(adviser, lookup)),
     }
 }
 
-/// The MX records of a domain.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Records {
-    pub(super) whose: Whose,
-    /// Names in them that the migration introduces.
-    pub(super) adopted: Vec<String>,
-}
-
-/// Where the MX records of a domain lead.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Whose {
-    /// To a retired name, at least one of them.
-    Old,
-    /// To other names of the fleet.
-    Ours,
-    /// To other servers, or there are no records.
-    Others,
-}
-
-/// The result for a customer: one domain with a retired name decides it; a domain without an answer
-/// makes it unknown.
-pub(super) fn summarize(answers: &[Option<Records>], at_ms: u64) -> Survey {
-    let any = |whose| answers.iter().flatten().any(|records| records.whose == whose);
+/// The result for a migration: one domain with a retired name decides it; a domain without an
+/// answer makes it unknown.
+pub(super) fn summarize(adviser: &Adviser<'_>, lookups: &Lookups, at_ms: u64) -> Survey {
     match () {
-        () if any(Whose::Old) => Survey::Old { at_ms },
-        () if answers.contains(&None) => Survey::Unknown,
-        () if any(Whose::Ours) => Survey::Moved { at_ms },
+        () if exchangers(lookups).any(|found| adviser.is_retired(found)) => Survey::Old { at_ms },
+        () if lookups.iter().any(|(_, lookup)| is_incomplete(adviser, lookup)) => Survey::Unknown,
+        () if exchangers(lookups).any(|found| adviser.is_ours(found)) => Survey::Moved { at_ms },
         () => Survey::Elsewhere { at_ms },
     }
 }
 
-/// The introduced names in the records of any domain.
-pub(super) fn adopted(answers: &[Option<Records>]) -> Vec<String> {
-    let names = answers.iter().flatten().flat_map(|records| records.adopted.iter().cloned());
-    names.collect::<BTreeSet<_>>().into_iter().collect()
+/// Those of the `new` names that the records of any domain have.
+pub(super) fn adopted(adviser: &Adviser<'_>, lookups: &Lookups, new: &[String]) -> Vec<String> {
+    let names: BTreeSet<&String> =
+        exchangers(lookups).filter_map(|found| adviser.name_in(found)).collect();
+    new.iter().filter(|name| names.contains(name)).cloned().collect()
 }
 
 #[cfg(test)]
 mod tests {
+    use std::collections::HashMap;
+    use std::net::Ipv4Addr;
+
+    use hickory_proto::rr::rdata::{A, CNAME, MX};
+    use hickory_proto::rr::{Name, RData};
+    use mxfleet_cluster::{HostCommand, NameCommand, Request};
+
+    use mxfleet_cluster::{Cluster, Command, MigrationCommand, State};
+
     use super::*;
+    use crate::base::config::Limits;
+    use crate::base::resolver::Dns;
+    use crate::base::resolver::testing::{Zone, serve};
+    use crate::delivery::route::{HostIdentity, Router};
+    use crate::fleet::tests::new_host;
+    use crate::service::mx::advice::look_up;
+    use mxfleet_cluster::{ClusterCommand, SettingCommand};
 
-    fn names(names: &[&str]) -> Vec<String> {
-        names.iter().map(ToString::to_string).collect()
-    }
+    const DAY_MS: u64 = 86_400_000;
 
-    #[test]
-    fn one_domain_with_a_retired_name_decides_the_result_of_its_customer() {
-        let at_ms = 5;
-        let records = |whose| Some(Records { whose, adopted: Vec::new() });
-        let (old, ours, others) =
-            (records(Whose::Old), records(Whose::Ours), records(Whose::Others));
-        for (answers, expected) in [
-            (vec![], Survey::Elsewhere { at_ms }),
-            (vec![others.clone(), others.clone()], Survey::Elsewhere { at_ms }),
-            (vec![ours.clone(), others.clone()], Survey::Moved { at_ms }),
-            (vec![ours.clone(), None], Survey::Unknown),
-            (vec![others, None], Survey::Unknown),
-            (vec![None, old, ours], Survey::Old { at_ms }),
-        ] {
-            assert_eq!(summarize(&answers, at_ms), expected, "{answers:?}");
-        }
-    }
-
-    #[test]
-    fn records_are_classified_by_names_and_addresses() {
-        let address = |text: &str| text.parse::<IpAddr>().unwrap();
-        let known = Names {
-            retire: names(&["mx1.test"]),
-            introduce: names(&["mx2.test"]),
-            ours: names(&["mx1.test", "mx2.test", "mx3.test"]),
-            retired_at: [address("192.0.2.1")].into(),
-            stays_at: [address("192.0.2.2")].into(),
+    /// A state with mx1.relay.test and mx2.relay.test on a host each; the first is retired.
+    fn state() -> State {
+        let mut state = State::default();
+        let mut index = 0;
+        let mut must = |command: Command| {
+            index += 1;
+            let request = Request::new(index.into(), "test", DAY_MS, command);
+            state.apply(index, &request).unwrap()
         };
-        for (hosts, addresses, whose, adopted) in [
-            (&["mx1.test", "mx2.test"][..], &[][..], Whose::Old, &["mx2.test"][..]),
-            (&["mx2.test", "mail.other.example"], &[], Whose::Ours, &["mx2.test"]),
-            (&["mx3.test"], &[], Whose::Ours, &[]),
-            (&["mail.other.example"], &["198.51.100.1"], Whose::Others, &[]),
-            (&["mx3.test", "mail.other.example"], &["192.0.2.1"], Whose::Old, &[]),
-            (&["mail.other.example"], &["192.0.2.2"], Whose::Ours, &[]),
-            (&[], &["192.0.2.1"], Whose::Old, &[]), // no MX records: the domain's address is used
-            (&[], &[], Whose::Others, &[]),
-        ] {
-            let found: Vec<IpAddr> = addresses.iter().map(|text| address(text)).collect();
-            let expected = Records { whose, adopted: names(adopted) };
-            assert_eq!(known.classify(&names(hosts), &found), expected, "{hosts:?} {addresses:?}");
+        let zone = Some("relay.test".to_owned());
+        must(Command::Setting(SettingCommand::Set { name: "mx.zone".to_owned(), value: zone }));
+        must(Command::Cluster(ClusterCommand::Bootstrap { host: new_host(1), seed: 1 }));
+        let (hash, expires_ms) = ([2; 32], DAY_MS + 1000);
+        must(Command::Cluster(ClusterCommand::IssueToken {
+            hash,
+            name: "mx2".to_owned(),
+            expires_ms,
+        }));
+        must(Command::Cluster(ClusterCommand::Join { token: hash, host: new_host(2) }));
+        for n in 1..=2_u8 {
+            let (host, name) = (format!("mx{n}"), format!("mx{n}.relay.test"));
+            let addresses = vec![Ipv4Addr::new(192, 0, 2, n).into()];
+            must(Command::Host(HostCommand::Set { name: host.clone(), addresses }));
+            must(Command::Name(NameCommand::Add { name: name.clone(), host, from_ms: None }));
+            let (host, ttl_s, addresses) = (Some(n.into()), 60, Vec::new());
+            must(Command::Name(NameCommand::Observed { name, host, ttl_s, addresses }));
         }
+        let (retire, introduce) = (vec!["mx1.relay.test".to_owned()], Vec::new());
+        let (ends_ms, text) = (9 * DAY_MS, String::new());
+        must(Command::Migration(MigrationCommand::Plan { retire, introduce, ends_ms, text }));
+        state
     }
 
-    #[test]
-    fn a_name_is_adopted_as_soon_as_one_domain_has_it() {
-        let records = |whose, has: &[&str]| Some(Records { whose, adopted: names(has) });
-        let answers = [records(Whose::Old, &[]), None, records(Whose::Ours, &["mx2.test"])];
-        assert_eq!(adopted(&answers), ["mx2.test"]);
+    #[tokio::test]
+    async fn aliases_and_addresses_of_mx_names_are_recognized() {
+        let name = |text: &str| Name::from_ascii(format!("{text}.")).unwrap();
+        let mx = |host: &str| RData::MX(MX::new(10, name(host)));
+        let alias = |of: &str| Zone::Has(vec![RData::CNAME(CNAME(name(of)))]);
+        let at = |n: u8| Zone::Has(vec![RData::A(A(Ipv4Addr::new(192, 0, 2, n)))]);
+        let zones = HashMap::from(
+            [
+                ("mx1.relay.test", at(1)),
+                ("mx2.relay.test", at(2)),
+                ("plain.test", Zone::Has(vec![mx("MX1.relay.test")])),
+                ("alias.test", Zone::Has(vec![mx("mx.alias.test")])),
+                ("mx.alias.test", alias("hop.alias.test")),
+                ("hop.alias.test", alias("Mx1.Relay.Test")),
+                ("address.test", Zone::Has(vec![mx("mx.address.test")])),
+                ("mx.address.test", at(1)),
+                ("bare.test", at(1)),
+                ("half.test", Zone::Has(vec![mx("mx2.relay.test"), mx("mx.alias.test")])),
+                ("moved.test", Zone::Has(vec![mx("mx.moved.test")])),
+                ("mx.moved.test", alias("mx2.relay.test")),
+                ("other.test", Zone::Has(vec![mx("mx.other.test"), mx("gone.other.test")])),
+                ("mx.other.test", at(99)),
+                ("null.test", Zone::Has(vec![RData::MX(MX::new(0, Name::root()))])),
+                ("broken.test", Zone::Has(vec![mx("mx.broken.test")])),
+                ("mx.broken.test", Zone::ServFail),
+            ]
+            .map(|(name, zone)| (name.to_owned(), zone)),
+        );
+        let (address, _) = serve(zones).await;
+        let dns = Dns::new(&[address], &Limits::default());
+        let state = state();
+        let own = HostIdentity::default();
+        let router = Router::new(Cluster::detached(), dns.clone(), own, 25, &Limits::default());
+        let (adviser, at_ms) = (Adviser::planning(&state), 1);
+        for (domain, expected) in [
+            ("plain.test", Survey::Old { at_ms }),
+            ("alias.test", Survey::Old { at_ms }),
+            ("address.test", Survey::Old { at_ms }),
+            ("bare.test", Survey::Old { at_ms }),
+            ("half.test", Survey::Old { at_ms }),
+            ("moved.test", Survey::Moved { at_ms }),
+            ("other.test", Survey::Elsewhere { at_ms }),
+            ("null.test", Survey::Elsewhere { at_ms }),
+            ("nowhere.test", Survey::Elsewhere { at_ms }),
+            ("broken.test", Survey::Unknown),
+        ] {
+            let found = [(domain.to_owned(), look_up(&dns, &router, &state, domain).await)];
+            assert_eq!(summarize(&adviser, &found, at_ms), expected, "{domain}");
+        }
     }
 }

@@ -19,14 +19,16 @@ pub(super) fn is_ready(state: &State, migration: &Migration, now_ms: u64) -> boo
     }
 }
 
-/// Active customers that have not got their letter of the newest round.
+/// Active customers that may have to act, and have not got their letter of the newest round.
 pub(super) fn due<'a>(
     state: &'a State,
     migration: &'a Migration,
 ) -> impl Iterator<Item = &'a Customer> {
     let never_notified = |(id, step): (&str, &MigrationStep)| {
         let customer = state.customers().get(id);
-        step.round == 0 && customer.is_some_and(|row| row.status == CustomerStatus::Active)
+        step.round == 0
+            && customer.is_some_and(|row| row.status == CustomerStatus::Active)
+            && state.migrations().concerns(id)
     };
     let matters = match migration.stage {
         MigrationStage::Announced { .. } => migration.rounds > 1,
@@ -38,7 +40,8 @@ pub(super) fn due<'a>(
     state.migrations().steps().filter_map(move |(id, step)| {
         let customer = state.customers().get(id)?;
         let is_active = customer.status == CustomerStatus::Active;
-        (is_active && is_due(migration, customer, step, &late)).then_some(customer)
+        let is_due = is_active && is_due(migration, customer, step, &late);
+        (is_due && state.migrations().concerns(id)).then_some(customer)
     })
 }
 
@@ -50,7 +53,6 @@ fn is_due(
 ) -> bool {
     let is_next = step.round < migration.rounds;
     match () {
-        () if !migration.concerns(step) => false,
         () if migration.is_cancelled() => is_next,
         // Notified customers could move in time; customers that were suspended could not.
         () if !migration.is_open() => step.round == 0 && late.contains(&customer.id),

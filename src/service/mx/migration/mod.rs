@@ -9,6 +9,8 @@ mod survey;
 #[cfg(test)]
 mod tests;
 
+pub use adoption::is_incomplete;
+pub use letter::draft as migration_letter;
 pub(super) use mta_sts::PolicyReader;
 pub(super) use notifier::MigrationNotifier;
-pub use survey::Surveyor;
+pub use survey::{Findings, SurveyError, Surveyor};

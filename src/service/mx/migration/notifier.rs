@@ -1,5 +1,8 @@
 //! The leader mails customers about a migration.
 //!
+//! A customer's MX records are looked up just before its letter is written, so the letter has only
+//! changes that are still needed.
+//!
 //! A letter is put into the leader's own queue first and recorded in the replicated state after
 //! that. If the leader stops in between, the next one sends the letter again with the same
 //! Message-ID, so that every customer gets it at least once.
@@ -7,17 +10,16 @@
 use std::time::Duration;
 
 use mxfleet_cluster::{
-    Cluster, Command, CommandError, Customer, Migration, MigrationCommand, Request, Route, State,
-    random_id, settings,
+    Cluster, Command, CommandError, Migration, MigrationCommand, Request, State, random_id,
 };
 use tokio::time::sleep;
 
 use super::due::{self, is_ready};
-use super::letter::{self, Facts};
-use crate::base::smtp::Address;
+use super::letter;
+use super::survey::{Findings, Surveyor};
 use crate::base::system::clock::wall_ms;
 use crate::inbound::policy::contacts::contacts;
-use crate::service::customers::mail::{MailError, Mailer, are_letters_on};
+use crate::service::customers::mail::{Mailer, are_letters_on};
 
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// Letters recorded with one command, and so the most that are sent twice.
@@ -30,6 +32,7 @@ const ACTOR: &str = "migration";
 pub(in crate::service::mx) struct MigrationNotifier {
     pub(in crate::service::mx) cluster: Cluster,
     pub(in crate::service::mx) mailer: Mailer,
+    pub(in crate::service::mx) surveyor: Surveyor,
 }
 
 impl MigrationNotifier {
@@ -53,20 +56,20 @@ impl MigrationNotifier {
 
     /// Notify the next customers; `false` if nobody is due or letters cannot be queued.
     async fn notify_next(&self) -> Result<bool, CommandError> {
-        let (state, now_ms) = (self.cluster.view(), wall_ms());
-        let migration = state.migrations().newest().filter(|last| is_ready(&state, last, now_ms));
-        let Some(migration) = migration else { return Ok(false) };
+        let Some(findings) = self.survey_next().await else { return Ok(false) };
+        let state = self.cluster.view();
+        let Some(migration) = ready(&state) else { return Ok(false) };
         let (mut customers, mut without_contact) = (Vec::new(), Vec::new());
         let mut queued = Ok(());
-        // A letter advises names, which cached MTA-STS policies must allow.
-        let is_safe = |row: &&Customer| state.mta_sts().wait_of_customer(&row.id, now_ms).is_none();
-        for customer in due::due(&state, migration).filter(is_safe).take(BATCH) {
+        for customer in due::due(&state, migration) {
+            let Some(lookups) = findings.get(&customer.id) else { continue };
             let to = contacts(customer);
             if to.is_empty() {
                 without_contact.push(customer.id.clone());
                 continue;
             }
-            queued = self.queue(&state, migration, customer, &to).await;
+            let letter = letter::draft(&state, migration, customer, lookups);
+            queued = self.mailer.queue(&state, &to, &letter).await;
             if let Err(error) = &queued {
                 tracing::warn!(%error, customer = customer.id, "cannot queue a migration letter");
                 break;
@@ -74,7 +77,7 @@ impl MigrationNotifier {
             customers.push(customer.id.clone());
         }
         if customers.is_empty() && without_contact.is_empty() {
-            return Ok(false);
+            return Ok(queued.is_ok());
         }
         let (migration, round) = (migration.id, migration.rounds);
         self.record(MigrationCommand::Notified { migration, round, customers, without_contact })
@@ -82,24 +85,26 @@ impl MigrationNotifier {
         Ok(queued.is_ok())
     }
 
-    pub(super) async fn queue(
-        &self,
-        state: &State,
-        migration: &Migration,
-        customer: &Customer,
-        to: &[Address],
-    ) -> Result<(), MailError> {
-        let Some(step) = state.migrations().step(&customer.id) else { return Ok(()) };
-        // An operator may have assigned other names since the announcement.
-        let names = state.names().of_customer(&customer.id);
-        let [domains, backup_domains] = &[false, true].map(|is_backup| {
-            let all = state.domains().of_customer(&customer.id);
-            let these = all.filter(|domain| (domain.route == Route::Mx) == is_backup);
-            these.map(|domain| domain.name.clone()).collect::<Vec<_>>()
-        });
-        let service = state.settings().get(settings::site::TITLE);
-        let facts = Facts { service, migration, customer, step, names, domains, backup_domains };
-        self.mailer.queue(state, to, letter::compose(&facts)).await
+    /// Look up the records of the next customers; `None` if there is nothing to do for now.
+    async fn survey_next(&self) -> Option<Findings> {
+        let state = self.cluster.view();
+        // A letter advises names, which cached MTA-STS policies must allow.
+        let is_safe = |id: &str| state.mta_sts().wait_of_customer(id, wall_ms()).is_none();
+        let due = due::due(&state, ready(&state)?).filter(|row| is_safe(&row.id)).take(BATCH);
+        let due: Vec<String> = due.map(|customer| customer.id.clone()).collect();
+        if due.is_empty() {
+            return None;
+        }
+        if let Err(error) = self.mailer.check(&state) {
+            tracing::warn!(%error, "cannot queue migration letters");
+            return None;
+        }
+        let findings = self.surveyor.look_up(due).await;
+        if let Err(error) = self.surveyor.record_steps(&findings).await {
+            tracing::warn!(%error, "cannot record the survey before migration letters");
+            return None;
+        }
+        Some(findings)
     }
 
     /// Repeats the command until it is decided: without a record the same letters are due again.
@@ -113,4 +118,9 @@ impl MigrationNotifier {
             sleep(CHECK_EVERY).await;
         }
     }
+}
+
+/// The migration whose letters can be sent.
+fn ready(state: &State) -> Option<&Migration> {
+    state.migrations().newest().filter(|last| is_ready(state, last, wall_ms()))
 }

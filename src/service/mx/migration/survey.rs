@@ -1,275 +1,271 @@
-//! Checks customers' MX records during a migration: do they still contain names that are retired?
+//! Surveys customers' MX records: which of our names do they contain?
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use futures_util::{StreamExt as _, stream};
 use mxfleet_cluster::{
-    Cluster, Command, Domain, Migration, MigrationCommand, MigrationStage, MigrationStep, State,
-    SurveyRow, settings,
+    Cluster, Command, CommandError, Migration, MigrationCommand, ProposeError, State, SurveyRow,
+    settings,
 };
-use tokio::sync::Semaphore;
-use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep, timeout_at};
+use parking_lot::Mutex;
+use tokio::time::{Instant, sleep};
 
-use super::adoption::{Names, Records, Whose, adopted, summarize};
+use super::adoption::{adopted, summarize, used_names};
 use super::mta_sts::PolicyReader;
 use crate::base::resolver::{Dns, LookupError};
 use crate::base::system::clock::wall_ms;
+use crate::delivery::route::Router;
+use crate::service::mx::advice::{Adviser, Lookup, look_up};
 
 const CHECK_EVERY: Duration = Duration::from_secs(1);
-/// The longest time for a survey. Domains without an answer are unknown.
-const SURVEY_TIMEOUT: Duration = Duration::from_secs(600);
-/// The same while an operator waits.
-const SHORT_TIMEOUT: Duration = Duration::from_secs(20);
-/// Domains that are looked up at the same time.
-const LOOKUPS_MAX: usize = 32;
-/// Mail servers of a domain whose addresses are looked up.
-const HOSTS_MAX: usize = 16;
+/// The pause after results could not be recorded, so that name servers are not asked in a loop.
+const PAUSE_AFTER_ERROR: Duration = Duration::from_secs(30);
+/// Domains that are looked up at the same time. Each dead one occupies a place for `dns_timeout`.
+const LOOKUPS_MAX: usize = 128;
 /// Domains of one customer that are listed because of their MTA-STS policy.
 const DOMAINS_MAX: usize = 20;
 /// Customers in one command.
-const BATCH: usize = 500;
+const BATCH: usize = 200;
 /// For the audit log.
 const ACTOR: &str = "survey";
 
-/// Surveys the domains of all customers: regularly while this node leads and a migration is
-/// announced, and before decisions that depend on the result.
+/// The MX records of each domain, by customer, in order.
+pub type Findings = BTreeMap<String, Vec<(String, Lookup)>>;
+
+/// Why findings were not recorded.
+#[derive(Debug, thiserror::Error)]
+pub enum SurveyError {
+    /// The change of the replicated state was not decided.
+    #[error(transparent)]
+    Propose(#[from] ProposeError),
+    /// The change was rejected.
+    #[error(transparent)]
+    Refused(#[from] CommandError),
+}
+
+/// Surveys the domains of customers: regularly while this node leads, when there are new domains or
+/// names, and before decisions that depend on the result.
 #[derive(Clone)]
 pub struct Surveyor {
-    pub(in crate::service::mx) cluster: Cluster,
-    pub(in crate::service::mx) dns: Dns,
-    pub(in crate::service::mx) policies: PolicyReader,
+    cluster: Cluster,
+    dns: Dns,
+    router: Router,
+    policies: PolicyReader,
+    /// The newest survey that an operator waits for.
+    watched: Arc<Mutex<Weak<Progress>>>,
 }
 
-/// The results of a customer's domains.
+/// How far a survey has come, in domains.
 #[derive(Default)]
-struct Found {
-    records: Vec<Option<Records>>,
-    /// Domains whose MTA-STS policy does not allow all of the customer's names.
-    disallowed_by: Vec<String>,
-}
-
-impl Found {
-    fn row(mut self, customer: String, at_ms: u64) -> SurveyRow {
-        self.disallowed_by.sort();
-        self.disallowed_by.truncate(DOMAINS_MAX);
-        SurveyRow {
-            customer,
-            survey: summarize(&self.records, at_ms),
-            adopted: adopted(&self.records),
-            disallowed_by: self.disallowed_by,
-        }
-    }
+struct Progress {
+    total: AtomicUsize,
+    done: AtomicUsize,
+    /// Our own resolver does not answer, so the other domains are not tried.
+    is_abandoned: AtomicBool,
 }
 
 impl Surveyor {
+    pub(in crate::service::mx) fn new(
+        cluster: Cluster,
+        router: Router,
+        policies: PolicyReader,
+    ) -> Self {
+        Self { cluster, dns: policies.dns.clone(), router, policies, watched: Arc::default() }
+    }
+
     pub(in crate::service::mx) async fn run(self) {
-        let mut last: Option<(u64, Instant)> = None;
+        // The state of the last survey, and when the last complete one ended.
+        let mut last: Option<(Arc<State>, Instant)> = None;
         loop {
             sleep(CHECK_EVERY).await;
             let state = self.cluster.view();
-            let Some(migration) = announced(&state).filter(|_| self.cluster.is_leader()) else {
+            let is_useful = state.follows_dns() || open_migration(&state).is_some();
+            if !self.cluster.is_leader() || !is_useful || names(&state).next().is_none() {
                 last = None;
                 continue;
-            };
+            }
             let every = state.settings().get(settings::mx::SURVEY_INTERVAL);
-            let due = last.is_none_or(|(id, at)| id != migration.id || at.elapsed() >= every);
-            if due {
-                last = Some((migration.id, Instant::now()));
-                self.survey(&state, migration, SURVEY_TIMEOUT).await;
+            let recent = last
+                .take()
+                .filter(|(earlier, at)| at.elapsed() < every && names(earlier).eq(names(&state)));
+            let customers = match &recent {
+                Some((earlier, _)) => {
+                    let changed = state.domains().customers_changed_since(earlier.domains());
+                    changed.into_iter().map(str::to_owned).collect()
+                }
+                None => all_customers(&state),
+            };
+            match self.record(&self.look_up(customers).await).await {
+                Ok(_) => last = Some((state, recent.map_or_else(Instant::now, |(_, at)| at))),
+                Err(error) => {
+                    tracing::warn!(%error, "cannot record a survey of customers' MX records");
+                    sleep(PAUSE_AFTER_ERROR).await;
+                }
             }
         }
     }
 
-    /// Survey now, if a migration is announced.
-    pub async fn survey_now(&self) {
-        let state = self.cluster.view();
-        if let Some(migration) = announced(&state) {
-            self.survey(&state, migration, SHORT_TIMEOUT).await;
+    /// Look up all domains while an operator waits.
+    pub async fn look_up_all(&self) -> Findings {
+        let progress = Arc::new(Progress::default());
+        *self.watched.lock() = Arc::downgrade(&progress);
+        self.look_up_with(all_customers(&self.cluster.view()), &progress).await
+    }
+
+    /// The domains that [`Self::look_up_all`] has looked up so far, and all of them.
+    pub fn progress(&self) -> Option<(usize, usize)> {
+        let progress = self.watched.lock().upgrade()?;
+        Some((progress.done.load(Ordering::Relaxed), progress.total.load(Ordering::Relaxed)))
+    }
+
+    /// Look up the domains of these customers.
+    pub async fn look_up(&self, customers: Vec<String>) -> Findings {
+        self.look_up_with(customers, &Progress::default()).await
+    }
+
+    async fn look_up_with(&self, customers: Vec<String>, progress: &Progress) -> Findings {
+        let (state, mut findings, mut domains) =
+            (&self.cluster.view(), Findings::new(), Vec::new());
+        for customer in customers {
+            let rows = state.domains().of_customer(&customer);
+            domains.extend(rows.map(|row| (customer.clone(), row.name.clone())));
+            findings.insert(customer, Vec::new());
         }
-    }
-
-    /// Check every customer: MX records may differ from the assigned names. Customers whose names
-    /// change come first.
-    async fn survey(&self, state: &State, migration: &Migration, within: Duration) {
-        let names = Arc::new(Names::new(state, migration));
-        let until = Instant::now() + within;
-        let (mut tasks, lookups) = (JoinSet::new(), Arc::new(Semaphore::new(LOOKUPS_MAX)));
-        let mut found: BTreeMap<String, Found> =
-            state.customers().iter().map(|row| (row.id.clone(), Found::default())).collect();
-        let stays = |customer: &str| !state.migrations().step(customer).is_some_and(changes);
-        let mut domains: Vec<&Domain> = state.domains().iter().collect();
-        domains.sort_by_cached_key(|domain| stays(&domain.customer));
-        for domain in domains {
-            let (dns, lookups) = (self.dns.clone(), Arc::clone(&lookups));
-            let names = Arc::clone(&names);
-            let (name, customer) = (domain.name.clone(), domain.customer.clone());
-            let (policies, assigned) =
-                (self.policies.clone(), state.names().of_customer(&customer).to_vec());
-            tasks.spawn(async move {
-                let lookup = async {
-                    let _place = lookups.acquire().await;
-                    let allows = policies.allows(&name, &assigned);
-                    tokio::join!(look_up(&dns, &names, &name), allows)
-                };
-                let (records, allows) = match timeout_at(until, lookup).await {
-                    Ok((records, allows)) => (records.ok(), allows),
-                    Err(_) => (None, true),
-                };
-                (customer, records, (!allows).then_some(name))
-            });
-        }
-        while let Some(answered) = tasks.join_next().await {
-            if let Ok((customer, records, disallowed_by)) = answered {
-                let found = found.entry(customer).or_default();
-                found.records.push(records);
-                found.disallowed_by.extend(disallowed_by);
-            }
-        }
-        let at_ms = wall_ms();
-        let rows = found.into_iter().map(|(customer, found)| found.row(customer, at_ms));
-        self.record(migration.id, &rows.collect::<Vec<_>>(), at_ms).await;
-    }
-
-    async fn record(&self, migration: u64, rows: &[SurveyRow], at_ms: u64) {
-        for rows in rows.chunks(BATCH) {
-            let rows = rows.to_vec();
-            let command = Command::Migration(MigrationCommand::Surveyed { migration, rows });
-            if let Err(error) = self.cluster.change(ACTOR, at_ms, command).await {
-                tracing::debug!(%error, "cannot record a survey");
-            }
-        }
-    }
-}
-
-fn changes(step: &MigrationStep) -> bool {
-    step.before != step.after
-}
-
-fn announced(state: &State) -> Option<&Migration> {
-    let newest = state.migrations().newest();
-    newest.filter(|migration| matches!(migration.stage, MigrationStage::Announced { .. }))
-}
-
-/// What a domain's MX records lead to, also through aliases and addresses.
-async fn look_up(dns: &Dns, names: &Names, domain: &str) -> Result<Records, LookupError> {
-    let mut hosts: Vec<String> =
-        dns.exchangers(domain).await?.into_iter().map(|(_, host)| host).collect();
-    let found = names.classify(&hosts, &[]);
-    if found.whose == Whose::Old {
-        return Ok(found);
-    }
-    if hosts.is_empty() {
-        hosts.push(domain.to_owned()); // its address is used (RFC 5321 section 5.1)
-    }
-    let others = hosts.iter().filter(|host| !host.is_empty() && !names.contains(host));
-    let others: Vec<String> = others.take(HOSTS_MAX).cloned().collect();
-    let mut addresses = Vec::new();
-    for host in others {
-        let (aliases, at) = dns.leads_to(&host).await?;
-        hosts.extend(aliases);
-        addresses.extend(at);
-    }
-    Ok(names.classify(&hosts, &addresses))
-}
-
-#[cfg(test)]
-mod tests {
-    use std::collections::HashMap;
-    use std::net::Ipv4Addr;
-
-    use hickory_proto::rr::rdata::{A, CNAME, MX};
-    use hickory_proto::rr::{Name, RData};
-    use mxfleet_cluster::{HostCommand, NameCommand, Request};
-
-    use super::*;
-    use crate::base::config::Limits;
-    use crate::base::resolver::testing::{Zone, serve};
-    use crate::fleet::tests::new_host;
-    use mxfleet_cluster::{ClusterCommand, SettingCommand};
-
-    const DAY_MS: u64 = 86_400_000;
-
-    /// A state with mx1.relay.test and mx2.relay.test on a host each; the first is retired.
-    fn state() -> State {
-        let mut state = State::default();
-        let mut index = 0;
-        let mut must = |command: Command| {
-            index += 1;
-            let request = Request::new(index.into(), "test", DAY_MS, command);
-            state.apply(index, &request).unwrap()
+        progress.total.store(domains.len(), Ordering::Relaxed);
+        let one = |(customer, domain): (String, String)| async move {
+            let lookup = self.look_up_one(state, &domain, progress).await;
+            progress.done.fetch_add(1, Ordering::Relaxed);
+            (customer, domain, lookup)
         };
-        let zone = Some("relay.test".to_owned());
-        must(Command::Setting(SettingCommand::Set { name: "mx.zone".to_owned(), value: zone }));
-        must(Command::Cluster(ClusterCommand::Bootstrap { host: new_host(1), seed: 1 }));
-        let (hash, expires_ms) = ([2; 32], DAY_MS + 1000);
-        must(Command::Cluster(ClusterCommand::IssueToken {
-            hash,
-            name: "mx2".to_owned(),
-            expires_ms,
-        }));
-        must(Command::Cluster(ClusterCommand::Join { token: hash, host: new_host(2) }));
-        for n in 1..=2_u8 {
-            let (host, name) = (format!("mx{n}"), format!("mx{n}.relay.test"));
-            let addresses = vec![Ipv4Addr::new(192, 0, 2, n).into()];
-            must(Command::Host(HostCommand::Set { name: host.clone(), addresses }));
-            must(Command::Name(NameCommand::Add { name: name.clone(), host, from_ms: None }));
-            let (host, ttl_s, addresses) = (Some(n.into()), 60, Vec::new());
-            must(Command::Name(NameCommand::Observed { name, host, ttl_s, addresses }));
+        let mut lookups = stream::iter(domains).map(one).buffer_unordered(LOOKUPS_MAX);
+        while let Some((customer, domain, lookup)) = lookups.next().await {
+            findings.entry(customer).or_default().push((domain, lookup));
         }
-        let (retire, introduce) = (vec!["mx1.relay.test".to_owned()], Vec::new());
-        let (ends_ms, text) = (9 * DAY_MS, String::new());
-        must(Command::Migration(MigrationCommand::Plan { retire, introduce, ends_ms, text }));
-        state
+        findings.values_mut().for_each(|found| found.sort_by(|one, other| one.0.cmp(&other.0)));
+        findings
     }
 
-    #[tokio::test]
-    async fn aliases_and_addresses_of_mx_names_are_recognized() {
-        let name = |text: &str| Name::from_ascii(format!("{text}.")).unwrap();
-        let mx = |host: &str| RData::MX(MX::new(10, name(host)));
-        let alias = |of: &str| Zone::Has(vec![RData::CNAME(CNAME(name(of)))]);
-        let at = |n: u8| Zone::Has(vec![RData::A(A(Ipv4Addr::new(192, 0, 2, n)))]);
-        let zones = HashMap::from(
-            [
-                ("mx1.relay.test", at(1)),
-                ("mx2.relay.test", at(2)),
-                ("plain.test", Zone::Has(vec![mx("MX1.relay.test")])),
-                ("alias.test", Zone::Has(vec![mx("mx.alias.test")])),
-                ("mx.alias.test", alias("hop.alias.test")),
-                ("hop.alias.test", alias("Mx1.Relay.Test")),
-                ("address.test", Zone::Has(vec![mx("mx.address.test")])),
-                ("mx.address.test", at(1)),
-                ("bare.test", at(1)),
-                ("half.test", Zone::Has(vec![mx("mx2.relay.test"), mx("mx.alias.test")])),
-                ("moved.test", Zone::Has(vec![mx("mx.moved.test")])),
-                ("mx.moved.test", alias("mx2.relay.test")),
-                ("other.test", Zone::Has(vec![mx("mx.other.test"), mx("gone.other.test")])),
-                ("mx.other.test", at(99)),
-                ("null.test", Zone::Has(vec![RData::MX(MX::new(0, Name::root()))])),
-                ("broken.test", Zone::Has(vec![mx("mx.broken.test")])),
-                ("mx.broken.test", Zone::ServFail),
-            ]
-            .map(|(name, zone)| (name.to_owned(), zone)),
-        );
-        let (address, _) = serve(zones).await;
-        let dns = Dns::new(&[address], &Limits::default());
-        let state = state();
-        let names = Names::new(&state, state.migrations().newest().unwrap());
-        for (domain, expected) in [
-            ("plain.test", Some(Whose::Old)),
-            ("alias.test", Some(Whose::Old)),
-            ("address.test", Some(Whose::Old)),
-            ("bare.test", Some(Whose::Old)),
-            ("half.test", Some(Whose::Old)),
-            ("moved.test", Some(Whose::Ours)),
-            ("other.test", Some(Whose::Others)),
-            ("null.test", Some(Whose::Others)),
-            ("nowhere.test", Some(Whose::Others)),
-            ("broken.test", None),
-        ] {
-            let found = look_up(&dns, &names, domain).await.ok();
-            assert_eq!(found.map(|records| records.whose), expected, "{domain}");
+    async fn look_up_one(&self, state: &State, domain: &str, progress: &Progress) -> Lookup {
+        if progress.is_abandoned.load(Ordering::Relaxed) {
+            let (name, why) = (domain.to_owned(), "the DNS servers do not answer".to_owned());
+            return Err(LookupError { name, why, is_silence: true, is_slow_name: false });
         }
+        let replies = self.dns.replies();
+        let lookup = look_up(&self.dns, &self.router, state, domain).await;
+        let is_silence = lookup.as_ref().is_err_and(|error| error.is_silence);
+        if is_silence && self.dns.replies() == replies && !self.dns.responds().await {
+            progress.is_abandoned.store(true, Ordering::Relaxed);
+        }
+        lookup
     }
+
+    /// Record everything. Returns the number of customers that got other names.
+    pub async fn record(&self, findings: &Findings) -> Result<u64, SurveyError> {
+        let reassigned = self.record_names(findings).await?;
+        if open_migration(&self.cluster.view()).is_some() {
+            self.record_steps(findings).await?;
+        }
+        Ok(reassigned)
+    }
+
+    /// Assign customers the names that they use. Returns the number of those that had others.
+    pub async fn record_names(&self, findings: &Findings) -> Result<u64, SurveyError> {
+        let state = self.cluster.view();
+        if !state.follows_dns() {
+            return Ok(0);
+        }
+        let adviser = Adviser::planning(&state);
+        let rows = findings.iter().map(|(id, lookups)| used_names(&adviser, id, lookups));
+        let rows: Vec<_> = rows.filter(|row| state.names().is_changed_by(row)).collect();
+        let mut reassigned = 0;
+        for rows in rows.chunks(BATCH) {
+            let command = Command::UsedNames { rows: rows.to_vec() };
+            reassigned += self.cluster.change(ACTOR, wall_ms(), command).await??;
+        }
+        if reassigned > 0 {
+            tracing::info!(reassigned, "assigned customers the MX names that their domains use");
+        }
+        Ok(reassigned)
+    }
+
+    /// Record what the findings mean for the newest migration.
+    pub async fn record_steps(&self, findings: &Findings) -> Result<(), SurveyError> {
+        let (state, at_ms) = (self.cluster.view(), wall_ms());
+        let Some(migration) = state.migrations().newest() else { return Ok(()) };
+        let adviser = Adviser::planning(&state);
+        let mut disallowed = self.disallowed(policy_checks(&state, &adviser, findings)).await;
+        let rows = findings.iter().map(|(customer, lookups)| SurveyRow {
+            customer: customer.clone(),
+            survey: summarize(&adviser, lookups, at_ms),
+            adopted: adopted(&adviser, lookups, &migration.introduce),
+            disallowed_by: disallowed.remove(customer).unwrap_or_default(),
+        });
+        let rows: Vec<SurveyRow> = rows.collect();
+        for rows in rows.chunks(BATCH) {
+            let command =
+                MigrationCommand::Surveyed { migration: migration.id, rows: rows.to_vec() };
+            self.cluster.change(ACTOR, at_ms, command).await??;
+        }
+        Ok(())
+    }
+
+    /// The domains by customer whose MTA-STS policy does not allow their names.
+    async fn disallowed(&self, checks: Vec<PolicyCheck>) -> BTreeMap<String, Vec<String>> {
+        let one = |check: PolicyCheck| async move {
+            (self.policies.allows(&check.domain, &check.names).await, check)
+        };
+        let mut results = stream::iter(checks).map(one).buffer_unordered(LOOKUPS_MAX);
+        let mut disallowed: BTreeMap<String, Vec<String>> = BTreeMap::new();
+        while let Some((is_allowed, check)) = results.next().await {
+            if !is_allowed {
+                let domains = disallowed.entry(check.customer).or_default();
+                domains.push(check.domain);
+                domains.sort();
+                domains.truncate(DOMAINS_MAX);
+            }
+        }
+        disallowed
+    }
+}
+
+/// Names that the MTA-STS policy of a domain must allow.
+struct PolicyCheck {
+    customer: String,
+    domain: String,
+    names: Vec<String>,
+}
+
+/// The names that are new in the records of each domain: those that it still has to add, and those
+/// of the migration that it has added.
+fn policy_checks(state: &State, adviser: &Adviser<'_>, findings: &Findings) -> Vec<PolicyCheck> {
+    let new = state.migrations().newest().map_or(&[][..], |migration| &migration.introduce);
+    let check = |(domain, lookup): &(String, Lookup)| {
+        let row = state.domains().get(domain)?;
+        let advice = adviser.advise(row, lookup);
+        let is_new = |name: &String| match advice.now.iter().any(|(_, has)| has == name) {
+            true => new.contains(name),
+            false => advice.has_leaving,
+        };
+        let names = advice.wanted.iter().flatten().map(|(_, name)| name.clone());
+        let names: Vec<String> = names.filter(is_new).collect();
+        let (customer, domain) = (row.customer.clone(), domain.clone());
+        (!names.is_empty()).then_some(PolicyCheck { customer, domain, names })
+    };
+    findings.values().flatten().filter_map(check).collect()
+}
+
+fn all_customers(state: &State) -> Vec<String> {
+    state.customers().iter().map(|row| row.id.clone()).collect()
+}
+
+/// The names that customers can use.
+fn names(state: &State) -> impl Iterator<Item = &String> {
+    state.names().iter().filter(|row| row.desired_host().is_some()).map(|row| &row.name)
+}
+
+fn open_migration(state: &State) -> Option<&Migration> {
+    state.migrations().newest().filter(|migration| migration.is_open())
 }

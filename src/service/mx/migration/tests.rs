@@ -5,13 +5,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mxfleet_cluster::{
-    Cluster, ClusterCommand, Command, Customer, CustomerCommand, CustomerStatus, HostCommand,
-    HostId, MigrationCommand, NameCommand, Request, SettingCommand, Survey, SurveyRow, random_id,
+    Cluster, ClusterCommand, Command, Customer, CustomerCommand, CustomerStatus, Domain,
+    DomainCommand, HostCommand, HostId, MigrationCommand, NameCommand, Request, SettingCommand,
+    Survey, SurveyRow, random_id,
 };
 
-use super::due;
 use super::notifier::MigrationNotifier;
+use super::{PolicyReader, Surveyor, due, letter};
+use crate::base::resolver::Dns;
 use crate::base::system::clock::wall_ms;
+use crate::delivery::client::{self, Roots};
+use crate::delivery::route::Router;
 use crate::delivery::worker::tests::{World, limits, wait_until};
 use crate::fleet::tests::new_host;
 use crate::inbound::policy::contacts::contacts;
@@ -44,7 +48,13 @@ impl Bench {
             deliveries: world.deliveries.clone(),
             hostname: "mx1.relay.test".to_owned(),
         };
-        let notifier = MigrationNotifier { cluster: world.cluster.clone(), mailer };
+        // No name server answers, so the records of all domains are unknown.
+        let (cluster, dns) =
+            (world.cluster.clone(), Dns::new(&[([127, 0, 0, 1], 1).into()], &limits()));
+        let router = Router::new(cluster.clone(), dns.clone(), Default::default(), 25, &limits());
+        let (tls, allowed) = (client::verified(&Roots::System).unwrap(), Default::default());
+        let surveyor = Surveyor::new(cluster.clone(), router, PolicyReader { dns, tls, allowed });
+        let notifier = MigrationNotifier { cluster, mailer, surveyor };
         let bench = Self { world, notifier };
         bench.set("service.address", "support@relay.example").await;
         for n in 1..=2_u8 {
@@ -106,6 +116,18 @@ impl Bench {
         let (name, status) = (id.to_owned(), CustomerStatus::Active);
         let customer = Customer { id: id.to_owned(), name, contacts, status };
         self.must(Command::Customer(CustomerCommand::Add(customer))).await;
+        let domain = Domain::new(&format!("{id}.test"), id, "127.0.0.1:9".parse().unwrap());
+        self.must(Command::Domain(DomainCommand::Add(domain))).await;
+    }
+
+    /// Queue the next letter to acme, without a record of it.
+    async fn write_to_acme(&self) {
+        let state = self.world.cluster.view();
+        let (migration, acme) =
+            (state.migrations().newest().unwrap(), state.customers().get("acme").unwrap());
+        let found = self.notifier.surveyor.look_up(vec![acme.id.clone()]).await;
+        let letter = letter::draft(&state, migration, acme, &found["acme"]);
+        self.notifier.mailer.queue(&state, &contacts(acme), &letter).await.unwrap();
     }
 
     async fn published(&self, name: &str, host: HostId) {
@@ -168,11 +190,8 @@ async fn every_customer_gets_one_letter_once_the_new_name_is_in_dns() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_letter_that_was_not_recorded_is_sent_again_with_the_same_message_id() {
     let bench = Bench::announced().await;
-    let state = bench.world.cluster.view();
-    let (migration, acme) =
-        (state.migrations().newest().unwrap(), state.customers().get("acme").unwrap());
     for _ in 0..2 {
-        bench.notifier.queue(&state, migration, acme, &contacts(acme)).await.unwrap();
+        bench.write_to_acme().await;
     }
     assert!(bench.due().contains(&"acme".to_owned()), "there is no record of it");
     let letters = bench.letters().await;
@@ -189,13 +208,13 @@ fn surveyed(customer: &str, survey: Survey) -> SurveyRow {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_reminder_goes_to_late_customers_and_a_first_letter_to_those_without_one() {
     let bench = Bench::announced().await;
-    let moved = surveyed("acme", Survey::Moved { at_ms: 1 });
-    bench.change(MigrationCommand::Surveyed { migration: 1, rows: vec![moved] }).await;
     bench.notified(1, &[], &["acme", "bolt"]).await;
     bench.change(MigrationCommand::Remind).await;
     assert_eq!(bench.due(), ["acme", "bolt"]);
     bench.notified(2, &["acme", "bolt"], &[]).await;
     assert!(bench.due().is_empty());
+    let moved = surveyed("acme", Survey::Moved { at_ms: 1 });
+    bench.change(MigrationCommand::Surveyed { migration: 1, rows: vec![moved] }).await;
     bench.change(MigrationCommand::Remind).await;
     assert_eq!(bench.due(), ["bolt"]);
 }
@@ -217,10 +236,7 @@ async fn a_letter_lists_the_names_that_are_assigned_when_it_is_written() {
             names: vec![STAYS.into()],
         }))
         .await;
-    let state = bench.world.cluster.view();
-    let (migration, acme) =
-        (state.migrations().newest().unwrap(), state.customers().get("acme").unwrap());
-    bench.notifier.queue(&state, migration, acme, &contacts(acme)).await.unwrap();
+    bench.write_to_acme().await;
     let text = bench.letters().await.remove(0);
     assert!(text.contains(STAYS) && !text.contains(NEW), "{text}");
 }

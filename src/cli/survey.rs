@@ -1,0 +1,71 @@
+//! `mxfleet survey`, and the progress of other commands that wait for a survey.
+
+use std::io::IsTerminal as _;
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::time::Duration;
+
+use mxfleet_cluster::some_of;
+use serde::de::DeserializeOwned;
+
+use super::Output;
+use super::output::{StatusLine, clean, counted, write_json, write_out};
+use crate::interface::admin::call::Call;
+use crate::interface::admin::client::AdminClient;
+use crate::interface::admin::survey::{SurveyCall, SurveyReport};
+
+/// How often the progress is shown on a terminal.
+const REFRESH: Duration = Duration::from_millis(250);
+/// The same elsewhere, where each report is a new line.
+const REPORT_EVERY: Duration = Duration::from_secs(2);
+
+pub(super) fn run(call: SurveyCall, client: &AdminClient, output: Output) -> anyhow::Result<()> {
+    let all = call.all;
+    let report: SurveyReport = with_progress(client, &Call::Survey(call))?;
+    if output == Output::Json {
+        return write_json(&report);
+    }
+    let SurveyReport { domains, elsewhere, unknown, reassigned, .. } = &report;
+    let ours = domains - elsewhere.len() - unknown.len();
+    let mut lines = vec![format!("{ours} of {domains} domains lead to the fleet")];
+    for (what, list) in [("not to the fleet", elsewhere), ("unknown, a lookup failed", unknown)] {
+        let list: Vec<&str> = list.iter().map(String::as_str).collect();
+        let shown =
+            if all { format!("\n  {}", list.join("\n  ")) } else { format!(" {}", some_of(&list)) };
+        lines.extend((!list.is_empty()).then(|| format!("{what} ({}):{shown}", list.len())));
+    }
+    lines.push(format!("{} got other MX names", counted(*reassigned, "customer")));
+    write_out(&clean(&lines.join("\n")))
+}
+
+/// Make a call, and show how far its survey has come meanwhile.
+pub(super) fn with_progress<T: DeserializeOwned + 'static>(
+    client: &AdminClient,
+    call: &Call,
+) -> anyhow::Result<T> {
+    let (running, ended) = mpsc::channel::<()>();
+    std::thread::scope(|scope| {
+        scope.spawn(move || {
+            let (status, is_terminal) =
+                (StatusLine::new(Output::Table), std::io::stderr().is_terminal());
+            let pause = if is_terminal { REFRESH } else { REPORT_EVERY };
+            while ended.recv_timeout(pause) == Err(RecvTimeoutError::Timeout) {
+                match progress(client) {
+                    Some(text) if is_terminal => status.show(&text),
+                    Some(text) => eprintln!("{text}"),
+                    None => {}
+                }
+            }
+            status.clear();
+        });
+        let answer = client.call(call);
+        drop(running);
+        answer
+    })
+}
+
+/// `None` if no survey runs, or the node does not answer: the call itself reports that.
+fn progress(client: &AdminClient) -> Option<String> {
+    let call = Call::Survey(SurveyCall { all: false, progress: true });
+    let SurveyReport { domains, done, .. } = client.call(&call).ok()?;
+    (domains > 0).then(|| format!("looking up MX records: {done} of {domains} domains"))
+}

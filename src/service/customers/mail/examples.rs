@@ -1,0 +1,117 @@
+//! Made-up variables: templates are tried with them, and previews use them if there are no others.
+
+use mxfleet_cluster::ProblemKind;
+
+use super::LetterKind;
+use super::facts::{
+    DomainRecords, Facts, HostAddress, Incident, Incidents, Migration, Record, Time, Variables,
+};
+
+const WHEN: Time = Time(1_906_416_000_000);
+/// No customer page opens with it.
+const LINK: &str = "https://status.relay.example/customer/EXAMPLE";
+const PROBLEMS: [ProblemKind; 6] = [
+    ProblemKind::Down,
+    ProblemKind::RejectsRelay,
+    ProblemKind::RejectsRecipients,
+    ProblemKind::Slow,
+    ProblemKind::Loop,
+    ProblemKind::Incompatible,
+];
+
+/// How much an example has, so that together they reach the branches of a template.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Extent {
+    /// Whatever can be empty is.
+    Least,
+    Usual,
+    /// Nothing is empty.
+    Most,
+}
+
+/// The facts of a usual letter about this domain.
+pub fn example(kind: LetterKind, domain: &str) -> Facts {
+    facts(kind, domain, Extent::Usual)
+}
+
+/// Variables for all cases that a template must handle.
+pub(super) fn cases(kind: LetterKind) -> [Variables; 3] {
+    [Extent::Usual, Extent::Most, Extent::Least].map(|extent| Variables {
+        customer: "Example Inc.".to_owned(),
+        customer_id: "example".to_owned(),
+        service: "Mail relay".to_owned(),
+        site_url: if extent > Extent::Least { "https://status.relay.example" } else { "" }.into(),
+        replies_are_read: extent > Extent::Least,
+        facts: facts(kind, "customer.example", extent),
+    })
+}
+
+fn facts(kind: LetterKind, domain: &str, extent: Extent) -> Facts {
+    let more_domains = usize::from(extent == Extent::Most);
+    match kind {
+        LetterKind::Incident => Facts::Incident(incidents(domain, extent)),
+        LetterKind::IncidentEnded => {
+            Facts::IncidentEnded { domains: vec![domain.to_owned()], more_domains }
+        }
+        LetterKind::LoginLink => Facts::LoginLink { link: LINK.to_owned(), ends: WHEN },
+        LetterKind::Migration
+        | LetterKind::MigrationCanceled
+        | LetterKind::MigrationEnded
+        | LetterKind::MigrationReminder => Facts::Migration(migration(domain, extent)),
+    }
+}
+
+/// The items if the example has at least the extent `from`.
+fn from<T>(from: Extent, extent: Extent, items: impl IntoIterator<Item = T>) -> Vec<T> {
+    items.into_iter().filter(|_| extent >= from).collect()
+}
+
+fn migration(domain: &str, extent: Extent) -> Migration {
+    let [old, kept, new] = ["a", "b", "c"].map(|label| format!("mx-{label}.relay.example"));
+    let record = |preference, name: &String| Record { preference, name: name.clone() };
+    let records = |is_backup| DomainRecords {
+        name: domain.to_owned(),
+        is_backup,
+        records: vec![record(10, &new), record(20, &kept)],
+    };
+    let mut domains = from(Extent::Usual, extent, [records(false)]);
+    domains.extend(from(Extent::Most, extent, [records(true)]));
+    Migration {
+        ends: WHEN,
+        reason: match extent {
+            Extent::Least => "",
+            Extent::Usual => "We are moving to another data center.",
+            Extent::Most => "A reason\nof two lines.",
+        }
+        .to_owned(),
+        old_names: from(Extent::Usual, extent, [old]),
+        new_names: from(Extent::Usual, extent, [new.clone()]),
+        names: from(Extent::Usual, extent, [new.clone(), kept.clone()]),
+        domains,
+        unchecked_domains: from(Extent::Most, extent, [records(false), records(true)]),
+        more_domains: usize::from(extent == Extent::Most),
+        mta_sts_domains: from(Extent::Most, extent, [domain.to_owned()]),
+    }
+}
+
+fn incidents(domain: &str, extent: Extent) -> Incidents {
+    let count = if extent == Extent::Most { PROBLEMS.len() } else { 1 };
+    let problems: Vec<_> = PROBLEMS.into_iter().take(count).map(ProblemKind::as_str).collect();
+    let incident = |problem: &&'static str| Incident {
+        domain: domain.to_owned(),
+        problem,
+        since: WHEN,
+        details: "connection refused".to_owned(),
+    };
+    let address = HostAddress { address: "192.0.2.1".to_owned(), host: "mx1".to_owned() };
+    Incidents {
+        incidents: problems.iter().map(incident).collect(),
+        more_domains: usize::from(extent == Extent::Most),
+        problems,
+        is_partial: extent == Extent::Most,
+        addresses: from(Extent::Usual, extent, [address]),
+        lifetime: "5 days".to_owned(),
+        lifetime_hours: 120,
+        expires: Time(WHEN.0 + 120 * 3_600_000),
+    }
+}

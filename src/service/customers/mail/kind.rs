@@ -1,0 +1,76 @@
+//! The kinds of letters, and their built-in templates.
+
+use clap::ValueEnum;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// A kind of letter to customers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema, ValueEnum)]
+#[serde(rename_all = "kebab-case")]
+pub enum LetterKind {
+    Incident,
+    IncidentEnded,
+    LoginLink,
+    Migration,
+    MigrationCanceled,
+    MigrationEnded,
+    MigrationReminder,
+}
+
+/// A template that consists of these files and the closing.
+macro_rules! template {
+    ($($file:literal),+) => {
+        concat!(
+            $(include_str!(concat!("templates/", $file, ".txt")),)+
+            include_str!("templates/closing.txt")
+        )
+    };
+}
+
+impl LetterKind {
+    /// All of them, in order of name.
+    pub fn all() -> impl Iterator<Item = Self> {
+        Self::value_variants().iter().copied()
+    }
+
+    /// Its name in commands and files.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Incident => "incident",
+            Self::IncidentEnded => "incident-ended",
+            Self::LoginLink => "login-link",
+            Self::Migration => "migration",
+            Self::MigrationCanceled => "migration-canceled",
+            Self::MigrationEnded => "migration-ended",
+            Self::MigrationReminder => "migration-reminder",
+        }
+    }
+
+    /// When it is sent.
+    pub fn about(self) -> &'static str {
+        match self {
+            Self::Incident => "the customer's mail server fails",
+            Self::IncidentEnded => "it works again",
+            Self::LoginLink => "somebody requests a login link",
+            Self::Migration => "the customer must change its MX records",
+            Self::MigrationCanceled => "the migration is canceled",
+            Self::MigrationEnded => "the customer is resumed after the migration",
+            Self::MigrationReminder => "you run `migration remind`",
+        }
+    }
+
+    /// The template that is used unless an operator has set another.
+    pub fn built_in(self) -> &'static str {
+        match self {
+            Self::Incident => template!("incident"),
+            Self::IncidentEnded => template!("incident-ended"),
+            Self::LoginLink => template!("login-link"),
+            Self::Migration => template!("migration", "deadline", "records", "mta-sts"),
+            Self::MigrationCanceled => template!("migration-canceled", "records"),
+            Self::MigrationEnded => template!("migration-ended", "records", "mta-sts"),
+            Self::MigrationReminder => {
+                template!("migration-reminder", "deadline", "records", "mta-sts")
+            }
+        }
+    }
+}

@@ -1,0 +1,160 @@
+//! Checks and fills templates of letters, which are written in Jinja. Pure.
+//!
+//! The result is a line `Subject: ...`, an empty line, and the body. A template writes no other
+//! field, and can read nothing but its variables.
+
+use jiff::Timestamp;
+use jiff::fmt::strtime;
+use minijinja::syntax::SyntaxConfig;
+use minijinja::value::Serde;
+use minijinja::{AutoEscape, Environment, Error, ErrorKind, UndefinedBehavior, Value};
+use mxfleet_cluster::TEMPLATE_BYTES_MAX;
+
+use super::facts::{Facts, Variables};
+use super::letter::MOMENT;
+use super::{LetterKind, examples, paragraph};
+
+/// Bounds time and memory: an instruction or 64 bytes cost one. The longest built-in letter needs
+/// less than a tenth.
+const FUEL: u64 = 500_000;
+/// The length of a letter. The most records with the longest names have half of it.
+const TEXT_BYTES_MAX: usize = 1 << 20;
+/// The engine recurses once for each operator in a chain such as `1+1+1`, and a stack overflow ends
+/// the node. This is enough for the longest template. Only what is used takes memory.
+const STACK_BYTES: usize = 256 << 20;
+/// A longer subject is a mistake, such as a paragraph in its place.
+const SUBJECT_BYTES_MAX: usize = 500;
+/// The part of a line that an error quotes, in characters.
+const QUOTED_MAX: usize = 100;
+
+/// Why a template cannot be used.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{}{reason}", line.map(|line| format!("line {line}: ")).unwrap_or_default())]
+pub struct TemplateError {
+    /// The line in the template, from 1.
+    pub line: Option<usize>,
+    /// It may quote the value of a variable, such as a login link.
+    pub reason: String,
+}
+
+impl TemplateError {
+    fn new(line: Option<usize>, reason: impl Into<String>) -> Self {
+        Self { line, reason: reason.into() }
+    }
+
+    fn of_engine(error: &Error, template: &str) -> Self {
+        let reason = match (error.kind(), error.detail()) {
+            (ErrorKind::OutOfFuel, _) => "the template takes too many steps".to_owned(),
+            (ErrorKind::UndefinedError, None) => "no such variable, field or entry".to_owned(),
+            (kind, Some(detail)) => format!("{kind}: {detail}"),
+            (kind, None) => kind.to_string(),
+        };
+        let quoted = error.line().and_then(|line| template.lines().nth(line.checked_sub(1)?));
+        let quoted: String = quoted.unwrap_or_default().trim().chars().take(QUOTED_MAX).collect();
+        let place = if quoted.is_empty() { quoted } else { format!(", in `{quoted}`") };
+        Self::new(error.line(), reason + &place)
+    }
+}
+
+/// Whether a template works for a kind of letter, as far as examples can show it.
+pub fn check(kind: LetterKind, template: &str) -> Result<(), TemplateError> {
+    if template.len() > TEMPLATE_BYTES_MAX {
+        return Err(TemplateError::new(None, "a template has at most 32 KiB"));
+    }
+    with_large_stack(|| try_examples(kind, template))
+}
+
+fn with_large_stack<T: Send>(
+    work: impl FnOnce() -> Result<T, TemplateError> + Send,
+) -> Result<T, TemplateError> {
+    std::thread::scope(|scope| {
+        let thread = std::thread::Builder::new().stack_size(STACK_BYTES).spawn_scoped(scope, work);
+        let thread = thread.map_err(|e| TemplateError::new(None, format!("no thread: {e}")))?;
+        thread.join().unwrap_or_else(|_| Err(TemplateError::new(None, "the engine has failed")))
+    })
+}
+
+fn try_examples(kind: LetterKind, template: &str) -> Result<(), TemplateError> {
+    let (cases, of_engine) = (examples::cases(kind), |e| TemplateError::of_engine(&e, template));
+    let engine = engine().map_err(of_engine)?;
+    let used = engine.template_from_str(template).map_err(of_engine)?.undeclared_variables(false);
+    let known = Value::from(Serde(&cases[0])).try_iter().map_err(of_engine)?;
+    let mut known: Vec<String> = known.map(|name| name.to_string()).collect();
+    known.sort();
+    let is_known = |name: &String| known.contains(name) || engine.globals().any(|(f, _)| f == name);
+    // This also finds those in branches that no example reaches.
+    let unknown = used.iter().filter(|name| !is_known(name));
+    if let Some((line, name)) = unknown.map(|name| (line_of(name, template), name)).min() {
+        let (kind, known) = (kind.name(), known.join(", "));
+        let reason = format!("there is no variable {name}; the letter {kind} has {known}");
+        return Err(TemplateError::new(line, reason));
+    }
+    cases.iter().try_for_each(|variables| fill(template, variables).map(drop))
+}
+
+/// The first line that has this word in a tag.
+fn line_of(word: &str, template: &str) -> Option<usize> {
+    let mut starts = template.match_indices(word).map(|(at, _)| template.split_at(at));
+    let is_part = |c: char| c.is_alphanumeric() || matches!(c, '_' | '"' | '\'');
+    let (before, _) = starts.find(|(before, rest)| {
+        let last = |marks: [&str; 2]| marks.map(|mark| before.rfind(mark)).into_iter().max();
+        last(["{{", "{%"]) > last(["}}", "%}"])
+            && !before.ends_with(|c| is_part(c) || c == '.')
+            && !rest[word.len()..].starts_with(is_part)
+    })?;
+    Some(1 + before.matches('\n').count())
+}
+
+/// The subject and the body.
+pub(super) fn fill(template: &str, values: &Variables) -> Result<(String, String), TemplateError> {
+    let text = with_large_stack(|| {
+        let text = engine().and_then(|engine| engine.render_str(template, Serde(values)));
+        text.map_err(|error| TemplateError::of_engine(&error, template))
+    })?;
+    if text.len() > TEXT_BYTES_MAX {
+        return Err(TemplateError::new(None, "the letter would be longer than 1 MiB"));
+    }
+    let place = template.lines().position(|line| line.contains("Subject:"));
+    let in_header = |reason| Err(TemplateError::new(Some(place.unwrap_or(0) + 1), reason));
+    let mut lines = text.trim().lines();
+    let Some(subject) = lines.next().and_then(|line| line.strip_prefix("Subject:")) else {
+        return in_header("a letter must begin with `Subject: ` and its subject");
+    };
+    if subject.trim().is_empty() || subject.len() > SUBJECT_BYTES_MAX {
+        return in_header("the subject must have 1 to 500 bytes");
+    }
+    if lines.next().is_none_or(|line| !line.trim().is_empty()) {
+        return in_header(
+            "an empty line and the text must follow the subject; it has one line, and there are \
+             no other header fields",
+        );
+    }
+    let body: String = lines.flat_map(|line| [line, "\n"]).collect();
+    if matches!(&values.facts, Facts::LoginLink { link, .. } if !body.contains(link)) {
+        return Err(TemplateError::new(None, "the text must contain {{ link }}"));
+    }
+    Ok((subject.trim().to_owned(), body))
+}
+
+fn engine<'a>() -> Result<Environment<'a>, Error> {
+    let mut engine = Environment::new();
+    // A line with only a tag such as `{% if %}` leaves nothing in the letter.
+    engine.set_syntax(SyntaxConfig::builder().trim_blocks(true).lstrip_blocks(true).build()?);
+    engine.set_auto_escape_callback(|_| AutoEscape::None);
+    engine.set_undefined_behavior(UndefinedBehavior::Strict);
+    engine.set_fuel(Some(FUEL));
+    engine.add_filter("wrap", wrap);
+    engine.add_filter("date", date);
+    Ok(engine)
+}
+
+/// The filter that makes a paragraph of short lines.
+fn wrap(text: &str) -> String {
+    paragraph(text) + if text.ends_with('\n') { "\n" } else { "" }
+}
+
+/// The filter that formats a time in UTC, as `strftime` does.
+fn date(time: &str, format: Option<&str>) -> Result<String, Error> {
+    let text = time.parse().and_then(|at: Timestamp| strtime::format(format.unwrap_or(MOMENT), at));
+    text.map_err(|error| Error::new(ErrorKind::InvalidOperation, error.to_string()))
+}

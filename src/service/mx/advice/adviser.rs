@@ -1,0 +1,196 @@
+//! Judges the MX records that were found for a domain. Pure.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use mxfleet_cluster::{
+    Domain, HostId, Migration, MigrationStage, MxName, NameStage, Need, Route, State,
+};
+
+use super::{Exchanger, Lookup, MxRecord, NoOwnServer, Owner, wanted};
+use crate::service::mx::mta_sts::ask_to_wait;
+
+/// What the MX records of a domain are, and should be.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Advice {
+    /// Those that it has.
+    pub now: Vec<MxRecord>,
+    /// The names in them that lead to other servers.
+    pub others: Vec<String>,
+    /// Whether one of them stops working, or is given up to balance the load.
+    pub has_leaving: bool,
+    /// Those that it should have.
+    pub wanted: Result<Vec<MxRecord>, Obstacle>,
+}
+
+impl Advice {
+    /// Whether the records work as they are.
+    pub fn is_correct(&self) -> bool {
+        !self.now.is_empty() && self.wanted.as_ref() == Ok(&self.now)
+    }
+}
+
+/// Why there is no advice. The texts are for customers.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum Obstacle {
+    #[error(transparent)]
+    NoOwnServer(#[from] NoOwnServer),
+    /// The lookup of this name failed.
+    #[error("The name servers of {0} do not answer, or report an error.")]
+    Failed(String),
+    /// Subdomains cannot be listed.
+    #[error("There is no wildcard MX record, so each subdomain needs records of its own.")]
+    NoWildcard,
+}
+
+/// Knows which names lead to the fleet, and for how long.
+#[derive(Debug)]
+pub struct Adviser<'a> {
+    state: &'a State,
+    migration: Option<&'a Migration>,
+    /// The names that the migration retires.
+    retire: &'a [String],
+    /// Addresses of hosts that have only such names.
+    retired_at: BTreeSet<IpAddr>,
+}
+
+impl<'a> Adviser<'a> {
+    /// For customers, who know nothing of a plan before it is announced.
+    pub fn public(state: &'a State) -> Self {
+        let newest = state.migrations().newest();
+        Self::new(state, newest.filter(|newest| newest.stage != MigrationStage::Planned))
+    }
+
+    /// For the newest migration, even if it is only planned.
+    pub fn planning(state: &'a State) -> Self {
+        Self::new(state, state.migrations().newest())
+    }
+
+    fn new(state: &'a State, migration: Option<&'a Migration>) -> Self {
+        let retire = migration.filter(|row| !row.is_cancelled()).map_or(&[][..], |row| &row.retire);
+        let mut adviser = Self { state, migration, retire, retired_at: BTreeSet::new() };
+        let hosts = |is_retired: bool| -> BTreeSet<HostId> {
+            let names = state.names().iter().filter(|row| retire.contains(&row.name) == is_retired);
+            names.filter_map(|row| adviser.host_of(&row.name)).collect()
+        };
+        let left = &hosts(true) - &hosts(false);
+        let left = left.into_iter().filter_map(|host| state.hosts().get(host));
+        adviser.retired_at = left.flat_map(|host| host.addresses.iter().copied()).collect();
+        adviser
+    }
+
+    /// The host of a name that is in DNS, or will be when the migration is announced.
+    fn host_of(&self, name: &str) -> Option<HostId> {
+        let row = self.state.names().get(name)?;
+        let is_planned = self.migration.is_some_and(Migration::is_open) && self.is_new(name);
+        row.desired_host().or(is_planned.then_some(row.home))
+    }
+
+    fn is_new(&self, name: &str) -> bool {
+        self.migration.is_some_and(|migration| migration.introduce.iter().any(|new| new == name))
+    }
+
+    fn stays(&self, name: &str) -> bool {
+        let is_retiring = |row: &MxName| matches!(row.stage, NameStage::Retiring { .. });
+        self.host_of(name).is_some()
+            && !self.state.names().get(name).is_some_and(is_retiring)
+            && !self.retire.iter().any(|retired| retired == name)
+    }
+
+    /// The names for a customer's new records, in order of preference.
+    pub fn names_of(&self, customer: &str) -> Vec<String> {
+        let is_planned = self.migration.is_some_and(|row| row.stage == MigrationStage::Planned);
+        let planned = self.state.migrations().step(customer).filter(|_| is_planned);
+        let names = planned.map_or(self.state.names().of_customer(customer), |step| &step.after);
+        names.iter().filter(|name| self.stays(name)).cloned().collect()
+    }
+
+    /// The MX name that a record leads to, also through aliases.
+    pub fn name_in<'e>(&self, exchanger: &'e Exchanger) -> Option<&'e String> {
+        let mut names = [&exchanger.record.1].into_iter().chain(&exchanger.aliases);
+        // A canceled migration deletes its names.
+        names.find(|name| self.state.names().get(name).is_some() || self.is_new(name))
+    }
+
+    /// Whether a record leads to the fleet.
+    pub fn is_ours(&self, exchanger: &Exchanger) -> bool {
+        exchanger.is_at_fleet || self.name_in(exchanger).is_some() || self.is_retired(exchanger)
+    }
+
+    /// Whether it is not known where a record leads.
+    pub fn is_unknown(&self, exchanger: &Exchanger) -> bool {
+        exchanger.has_failed && !self.is_ours(exchanger)
+    }
+
+    /// Whether a record leads to a name or a host that the migration retires.
+    pub fn is_retired(&self, exchanger: &Exchanger) -> bool {
+        match self.name_in(exchanger) {
+            Some(name) => self.retire.contains(name),
+            None => exchanger.addresses.iter().any(|address| self.retired_at.contains(address)),
+        }
+    }
+
+    fn owner(&self, exchanger: &Exchanger, customer: &str) -> Owner {
+        let migrations = self.state.migrations();
+        let is_given_up = |name: &String| {
+            let step = migrations.step(customer);
+            self.migration.is_some_and(|row| row.is_open() && row.retire.is_empty())
+                && step.is_some_and(|step| step.before.contains(name) && !step.after.contains(name))
+                && migrations.need(customer) != Need::Nothing
+        };
+        match self.name_in(exchanger) {
+            Some(name) if !self.stays(name) || is_given_up(name) => Owner::Leaving,
+            _ if self.is_retired(exchanger) => Owner::Leaving,
+            _ if self.is_ours(exchanger) => Owner::Fleet,
+            _ => Owner::Customer,
+        }
+    }
+
+    /// The advice for a domain with these records.
+    pub fn advise(&self, domain: &Domain, lookup: &Lookup) -> Advice {
+        let found = lookup.as_deref().unwrap_or_default();
+        let owned: Vec<(&Exchanger, Owner)> =
+            found.iter().map(|found| (found, self.owner(found, &domain.customer))).collect();
+        let has_leaving = owned.iter().any(|(_, owner)| *owner == Owner::Leaving);
+        // An address in place of MX records counts only as long as it works.
+        let owned = owned.iter().filter(|(at, owner)| !at.is_implicit || *owner == Owner::Fleet);
+        let now: Vec<(MxRecord, Owner)> =
+            owned.map(|(found, owner)| (found.record.clone(), *owner)).collect();
+        let unknown = found.iter().find(|found| self.is_unknown(found)).filter(|_| !has_leaving);
+        let wanted = match (lookup, unknown) {
+            (Err(_), _) => Err(Obstacle::Failed(domain.name.clone())),
+            (Ok(_), Some(unknown)) => Err(Obstacle::Failed(unknown.record.1.clone())),
+            (Ok(found), None) if found.is_empty() => Err(Obstacle::NoWildcard),
+            (Ok(found), None) => {
+                let names = self.names_for(&domain.customer, found);
+                wanted(&now, &names, domain.route == Route::Mx).map_err(Obstacle::from)
+            }
+        };
+        let others = now.iter().filter(|(_, owner)| *owner == Owner::Customer);
+        let others = others.map(|((_, name), _)| name.clone()).collect();
+        let now = now.into_iter().map(|(record, _)| record).collect();
+        Advice { now, others, has_leaving, wanted }
+    }
+
+    /// Why the customer must not follow this advice yet: cached MTA-STS policies lack its names.
+    pub fn wait(&self, domain: &Domain, advice: &Advice, now_ms: u64) -> Option<String> {
+        let (wait, _) = self.state.mta_sts().wait_of_domain(domain, now_ms)?;
+        (!advice.is_correct()).then(|| ask_to_wait(wait))
+    }
+
+    /// The customer's names, those first that are best in place of leaving ones: on another host
+    /// than the records that stay, and new to the customer.
+    fn names_for(&self, customer: &str, found: &[Exchanger]) -> Vec<String> {
+        let mut names = self.names_of(customer);
+        if found.iter().any(|found| self.is_ours(found)) {
+            let kept = found.iter().filter(|found| self.owner(found, customer) == Owner::Fleet);
+            let hosts: Vec<_> = kept.filter_map(|kept| self.host_of(self.name_in(kept)?)).collect();
+            let step = self.state.migrations().step(customer);
+            names.sort_by_key(|name| {
+                let is_beside = self.host_of(name).is_some_and(|host| hosts.contains(&host));
+                (is_beside, step.is_some_and(|step| step.before.contains(name)))
+            });
+        }
+        names
+    }
+}

@@ -1,0 +1,69 @@
+//! Looks up the MX records of a domain, and where their names lead.
+
+use std::net::IpAddr;
+use std::time::Duration;
+
+use mxfleet_cluster::{State, wildcard_parent};
+use tokio::time::{Instant, timeout_at};
+
+use super::MxRecord;
+use crate::base::resolver::{Dns, LookupError};
+use crate::delivery::route::Router;
+
+/// Records of a domain that are considered. Real ones have fewer than ten.
+const RECORDS_MAX: usize = 64;
+/// Other names than ours whose addresses are looked up. Where the rest leads is unknown.
+const HOSTS_MAX: usize = 16;
+/// The time for the addresses of all of them, so that one domain does not delay a survey.
+const HOSTS_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The MX records of a domain, in order.
+pub type Lookup = Result<Vec<Exchanger>, LookupError>;
+
+/// An MX record, and where it leads.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Exchanger {
+    pub record: MxRecord,
+    /// The domain has no MX record, so its own address is used (RFC 5321 section 5.1).
+    pub is_implicit: bool,
+    /// The targets of CNAME records.
+    pub aliases: Vec<String>,
+    /// Its addresses; they are not looked up for an MX name of the fleet.
+    pub addresses: Vec<IpAddr>,
+    /// Whether it has the hostname or an address of one of our hosts.
+    pub is_at_fleet: bool,
+    /// Whether the lookup of its addresses failed.
+    pub has_failed: bool,
+}
+
+/// Look up the records of a domain. For a wildcard these are the records of the name `*`, which
+/// every subdomain without records of its own gets (RFC 4592).
+pub async fn look_up(dns: &Dns, router: &Router, state: &State, domain: &str) -> Lookup {
+    let is_ours = |name: &str| state.names().get(name).is_some();
+    let mut records = dns.exchangers(domain).await?;
+    records.sort_by_cached_key(|record| (!is_ours(&record.1), record.clone()));
+    records.truncate(RECORDS_MAX);
+    records.sort();
+    let is_implicit = records.is_empty() && wildcard_parent(domain).is_none();
+    if is_implicit {
+        records.push((0, domain.to_owned()));
+    }
+    let (mut found, mut hosts) = (Vec::new(), 0);
+    let until = Instant::now() + HOSTS_TIMEOUT;
+    for record in records {
+        let mut exchanger = Exchanger { record, is_implicit, ..Exchanger::default() };
+        let name = exchanger.record.1.as_str();
+        if !name.is_empty() && !is_ours(name) {
+            hosts += 1;
+            let answer = match hosts <= HOSTS_MAX {
+                true => timeout_at(until, dns.leads_to(name)).await.ok().and_then(Result::ok),
+                false => None,
+            };
+            exchanger.has_failed = answer.is_none();
+            (exchanger.aliases, exchanger.addresses) = answer.unwrap_or_default();
+            exchanger.is_at_fleet = router.is_fleet(name, &exchanger.addresses);
+        }
+        found.push(exchanger);
+    }
+    Ok(found)
+}

@@ -1,0 +1,149 @@
+//! The MX records that a customer's domain should have. Pages and letters show this advice.
+//!
+//! **Invariant:** a record that works stays as it is, whichever of our names it has.
+//!
+//! A domain without a record that leads to the fleet gets the customer's MX names. If the fleet is
+//! its backup MX, it delivers only to hosts that are preferred to itself (RFC 5321 section 5.1). So
+//! the customer's own records must stay, and ours follow them.
+
+mod adviser;
+mod lookup;
+
+pub use self::adviser::{Advice, Adviser, Obstacle};
+pub use self::lookup::{Exchanger, Lookup, look_up};
+use super::records::preferences;
+
+/// An MX record: preference and name.
+pub type MxRecord = (u16, String);
+
+/// The records of a backup MX follow this preference if the customer's own are unknown. Common ones
+/// are between 0 and 50.
+const USUAL_PREFERENCE_MAX: u16 = 100;
+
+/// Where an MX record leads.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Owner {
+    /// To the fleet, by an MX name or by another name.
+    Fleet,
+    /// To the fleet, but not for long, or no longer.
+    Leaving,
+    /// To another server.
+    Customer,
+}
+
+/// A backup MX has nowhere to deliver to, wherever its names are put.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "We are the backup MX of this domain, but it has no MX record that we can deliver to. Add one \
+     for your own mail server, with a lower preference number than all records that lead to us. \
+     If we should be your only MX, please send us the address of your server."
+)]
+pub struct NoOwnServer;
+
+/// Our records of a domain of which no records are known.
+pub fn from_scratch(names: &[String], is_backup: bool) -> Vec<MxRecord> {
+    behind(if is_backup { USUAL_PREFERENCE_MAX } else { 0 }, names).unwrap_or_default()
+}
+
+/// All records that a domain should have, in order. `names` take the places of leaving ones.
+fn wanted(
+    now: &[(MxRecord, Owner)],
+    names: &[String],
+    is_backup: bool,
+) -> Result<Vec<MxRecord>, NoOwnServer> {
+    let mut spare = names.iter().filter(|name| now.iter().all(|((_, there), _)| there != *name));
+    let (mut records, mut ours) = (Vec::new(), Vec::new());
+    // The null MX (RFC 7505) is no server, and must be the only record.
+    for (record, owner) in now.iter().filter(|((_, name), _)| !name.is_empty()) {
+        match owner {
+            Owner::Customer => records.push(record.clone()),
+            Owner::Fleet => ours.push(record.clone()),
+            Owner::Leaving => ours.extend(spare.next().map(|name| (record.0, name.clone()))),
+        }
+    }
+    let is_new = now.iter().all(|(_, owner)| *owner == Owner::Customer);
+    if is_backup {
+        let numbers = |records: &[MxRecord]| Vec::from_iter(records.iter().map(|record| record.0));
+        let best = numbers(&records).into_iter().min().ok_or(NoOwnServer)?;
+        let (ahead, right): (Vec<_>, Vec<_>) = ours.into_iter().partition(|ours| ours.0 <= best);
+        records.extend(right);
+        let last = numbers(&records).into_iter().max().unwrap_or(best);
+        let ahead: Vec<String> = ahead.into_iter().map(|(_, name)| name).collect();
+        let rest = if is_new { names } else { &ahead };
+        ours = behind(last, rest).or_else(|| behind(best, rest)).ok_or(NoOwnServer)?;
+    } else if is_new {
+        return Ok(from_scratch(names, false));
+    }
+    records.extend(ours);
+    records.sort();
+    Ok(records)
+}
+
+/// Records with higher preference numbers than `last`; `None` if there are not enough of those.
+fn behind(last: u16, names: &[String]) -> Option<Vec<MxRecord>> {
+    let record = |(step, name): MxRecord| Some((last.checked_add(step)?, name));
+    preferences().zip(names.iter().cloned()).map(record).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The advice for records such as `10 mail, 20 mx-a`. The customer's names are mx-a and mx-b.
+    fn advice(now: &str, is_backup: bool) -> Option<String> {
+        let record = |text: &str| {
+            let (preference, name) = text.split_once(' ').unwrap();
+            let owner = match name {
+                _ if name.starts_with("old") => Owner::Leaving,
+                _ if name.starts_with("mx-") => Owner::Fleet,
+                _ => Owner::Customer,
+            };
+            ((preference.parse().unwrap(), name.to_owned()), owner)
+        };
+        let now: Vec<_> = now.split_terminator(", ").map(record).collect();
+        let records = wanted(&now, &["mx-a", "mx-b"].map(str::to_owned), is_backup).ok()?;
+        let lines = records.iter().map(|(preference, name)| format!("{preference} {name}"));
+        Some(lines.collect::<Vec<_>>().join(", "))
+    }
+
+    fn assert_advice(is_backup: bool, cases: &[(&str, &str)]) {
+        for (now, expected) in cases {
+            assert_eq!(advice(now, is_backup).as_deref(), Some(*expected), "{now}");
+            assert_eq!(advice(expected, is_backup).as_deref(), Some(*expected), "it is enough");
+        }
+    }
+
+    #[test]
+    fn records_that_work_stay_and_only_leaving_names_are_replaced() {
+        let cases = [
+            ("", "10 mx-a, 20 mx-b"),
+            ("0 ", "10 mx-a, 20 mx-b"),
+            ("5 mail", "10 mx-a, 20 mx-b"),
+            ("7 mx-other", "7 mx-other"),
+            ("1 mx-b, 1 mx-other, 90 mail", "1 mx-b, 1 mx-other, 90 mail"),
+            ("5 old, 8 mx-a", "5 mx-b, 8 mx-a"),
+            ("1 old1, 2 old2, 3 old3", "1 mx-a, 2 mx-b"),
+        ];
+        assert_advice(false, &cases);
+    }
+
+    #[test]
+    fn own_records_stay_and_those_of_a_backup_mx_follow_them() {
+        let cases = [
+            ("10 mail", "10 mail, 20 mx-a, 30 mx-b"),
+            ("10 mail, 50 spare", "10 mail, 50 spare, 60 mx-a, 70 mx-b"),
+            ("5 mail, 7 mx-other, 9 spare", "5 mail, 7 mx-other, 9 spare"),
+            ("5 mail, 10 old, 20 mx-b", "5 mail, 10 mx-a, 20 mx-b"),
+            ("10 mx-a, 20 mx-b, 20 mail", "20 mail, 30 mx-a, 40 mx-b"),
+            ("10 mail, 65535 spare", "10 mail, 20 mx-a, 30 mx-b, 65535 spare"),
+        ];
+        assert_advice(true, &cases);
+    }
+
+    #[test]
+    fn no_records_are_advised_without_a_server_to_deliver_to() {
+        for now in ["", "0 ", "10 mx-a", "5 old, 10 mx-a", "65535 mail"] {
+            assert_eq!(advice(now, true), None, "{now}");
+        }
+    }
+}

@@ -123,7 +123,7 @@ fn summary(row: &MigrationRow) -> String {
     let unknown = count(&|customer| customer.must_act.is_none());
     if unknown > 0 {
         lines.push(format!(
-            "{} could not be checked because a lookup failed; the email asks them to check",
+            "{} could not be checked (`mxfleet survey` lists the domains); they get an email",
             counted(unknown as u64, "customer")
         ));
     }

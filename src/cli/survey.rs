@@ -27,7 +27,7 @@ pub(super) fn run(call: SurveyCall, client: &AdminClient, output: Output) -> any
     let SurveyReport { domains, elsewhere, unknown, reassigned, .. } = &report;
     let ours = domains - elsewhere.len() - unknown.len();
     let mut lines = vec![format!("{ours} of {domains} domains lead to the fleet")];
-    for (what, list) in [("not to the fleet", elsewhere), ("unknown, a lookup failed", unknown)] {
+    for (what, list) in [("not to the fleet", elsewhere), ("could not be checked", unknown)] {
         let list: Vec<&str> = list.iter().map(String::as_str).collect();
         let shown =
             if all { format!("\n  {}", list.join("\n  ")) } else { format!(" {}", some_of(&list)) };

@@ -33,7 +33,7 @@ pub struct SurveyReport {
     pub done: usize,
     /// Domains with no record that leads to the fleet.
     pub elsewhere: Vec<String>,
-    /// Domains for which a lookup failed.
+    /// Domains for which a lookup failed, and wildcards without a wildcard record.
     pub unknown: Vec<String>,
     /// The number of customers that were assigned the names that they use, in place of others.
     pub reassigned: u64,

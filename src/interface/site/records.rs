@@ -15,7 +15,7 @@ use crate::base::system::clock::wall_ms;
 use crate::interface::admin::domain_name;
 use crate::interface::http::Visitor;
 use crate::service::customers::mail::moment;
-use crate::service::mx::advice::{Advice, Adviser, MxRecord, Obstacle, from_scratch};
+use crate::service::mx::advice::{Advice, Adviser, MxRecord, Obstacle, from_scratch, look_up};
 use crate::service::probe::LimitExceeded;
 
 /// Records of a domain that are shown.
@@ -55,7 +55,9 @@ pub(super) async fn answer(
         return refusal(&shared, StatusCode::NOT_FOUND, NOT_SERVED);
     };
     let adviser = Adviser::public(&tables);
-    let advice = adviser.advise(row, &shared.probes.local().records(&domain).await);
+    let prober = shared.probes.local();
+    let advice =
+        adviser.advise(row, &look_up(prober.dns(), prober.router(), &tables, &domain).await);
     let (names, is_backup) = (adviser.names_of(&row.customer), row.route == Route::Mx);
     let content = html! {
         (introduction(Some(&domain)))

@@ -33,7 +33,6 @@ use crate::base::system::source_address::source_for;
 use crate::delivery::client::{Client, ClientError, Hop, Question, Roots};
 use crate::delivery::route::{RouteFailure, Router, proof_name, resolve};
 use crate::fleet::peers::{QUERY_TIMEOUT, QueryAll, QueryHandler};
-use crate::service::mx::advice::{Lookup, look_up};
 
 pub use limiter::{LimitExceeded, TestLimiter, TestPermit};
 pub use report::{Details, Finding, Report, Requester, ServerReport, TestRequest, Tool};
@@ -258,9 +257,9 @@ impl Prober {
         &self.router
     }
 
-    /// The MX records of a domain, and where they lead.
-    pub async fn records(&self, domain: &str) -> Lookup {
-        look_up(&self.dns, &self.router, &self.cluster.view(), domain).await
+    /// Its resolver.
+    pub fn dns(&self) -> &Dns {
+        &self.dns
     }
 }
 

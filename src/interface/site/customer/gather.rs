@@ -17,7 +17,7 @@ use crate::base::system::clock::wall_ms;
 use crate::fleet::peers::NodeAnswer;
 use crate::interface::admin::domains::OwnershipRow;
 use crate::service::customers::portal::{MailSummary, SummaryQuery};
-use crate::service::mx::advice::{Advice, Adviser, NoOwnServer, Obstacle};
+use crate::service::mx::advice::{self, Advice, Adviser, NoOwnServer, Obstacle};
 use crate::service::mx::mta_sts::AliasRow;
 use crate::service::probe::Prober;
 
@@ -205,7 +205,8 @@ async fn check(prober: &Prober, tables: &Tables, name: &str) -> Option<Checked> 
     if adviser.names_of(&row.customer).is_empty() {
         return None; // a customer without MX names must not remove its records
     }
-    let lookup = timeout(TIMEOUT, prober.records(name)).await;
+    let lookup =
+        timeout(TIMEOUT, advice::look_up(prober.dns(), prober.router(), tables, name)).await;
     let advice = lookup.map(|lookup| adviser.advise(row, &lookup));
     if let Some(why) = advice.as_ref().ok().and_then(|advice| adviser.wait(row, advice, wall_ms()))
     {

@@ -14,9 +14,15 @@ fn exchangers(lookups: &Lookups) -> impl Iterator<Item = &Exchanger> {
     lookups.iter().flat_map(|(_, lookup)| lookup.iter().flatten())
 }
 
-/// Whether it is not known where some records of a domain lead.
-pub fn is_incomplete(adviser: &Adviser<'_>, lookup: &Lookup) -> bool {
+/// Whether a lookup for a domain has failed.
+fn has_failed(adviser: &Adviser<'_>, lookup: &Lookup) -> bool {
     lookup.as_ref().map_or(true, |found| found.iter().any(|found| adviser.is_unknown(found)))
+}
+
+/// Whether it is not known where mail for a domain goes. A wildcard without records has
+/// subdomains with their own.
+pub fn is_incomplete(adviser: &Adviser<'_>, lookup: &Lookup) -> bool {
+    has_failed(adviser, lookup) || lookup.as_ref().is_ok_and(Vec::is_empty)
 }
 
 /// The MX names in the records of any domain. The name that most domains prefer comes first.
@@ -36,7 +42,7 @@ pub(super) fn used_names(adviser: &Adviser<'_>, customer: &str, lookups: &Lookup
     UsedNames {
         customer: customer.to_owned(),
         names: names.into_iter().take(USED_NAMES_MAX).map(|(_, name)| name).collect(),
-        is_incomplete: lookups.iter().any(|(_, lookup)| is_incomplete(adviser, lookup)),
+        is_incomplete: lookups.iter().any(|(_, lookup)| has_failed(adviser, lookup)),
     }
 }
 
@@ -158,6 +164,7 @@ mod tests {
             ("null.test", Survey::Elsewhere { at_ms }),
             ("nowhere.test", Survey::Elsewhere { at_ms }),
             ("broken.test", Survey::Unknown),
+            ("*.nowhere.test", Survey::Unknown),
         ] {
             let found = [(domain.to_owned(), look_up(&dns, &router, &state, domain).await)];
             assert_eq!(summarize(&adviser, &found, at_ms), expected, "{domain}");

@@ -140,8 +140,9 @@ impl Policies {
 }
 
 async fn certificate_problem(prober: &Prober, state: &State, host: &str) -> Option<String> {
-    let router = prober.router();
-    if !router.is_name_of_fleet(host) && router.leading_to_fleet(&[host]).await.is_empty() {
+    // If the lookup fails, the test of TLS reports that.
+    let addresses = prober.dns().addresses(host).await.unwrap_or_default();
+    if !prober.router().is_fleet(host, &addresses) {
         return prober.tls_problem(host).await;
     }
     let has_one =

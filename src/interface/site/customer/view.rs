@@ -2,8 +2,8 @@
 
 use maud::{Markup, html};
 use mxfleet_cluster::{
-    CustomerStatus, MigrationStage, MigrationStep, NameStage, NameStatus, Need, Notified, Route,
-    State as Tables, Survey, settings,
+    CustomerStatus, Migration, MigrationStage, MigrationStep, NameStage, NameStatus, Need,
+    Notified, Route, State as Tables, Survey, settings,
 };
 
 use super::super::board::{Board, Level};
@@ -92,22 +92,20 @@ fn addresses(login: &Login, now_ms: u64) -> Markup {
     }
 }
 
+/// The announced migration, if it concerns a customer or did so.
+fn open_step<'a>(tables: &'a Tables, id: &str) -> Option<(&'a Migration, &'a MigrationStep)> {
+    let (migration, step) = tables.migrations().newest().zip(tables.migrations().step(id))?;
+    let is_announced = matches!(migration.stage, MigrationStage::Announced { .. });
+    let has_changed = step.is_notified() || !step.disallowed_by.is_empty();
+    let is_concerned = has_changed || tables.migrations().need(id) != Need::Nothing;
+    (is_announced && is_concerned).then_some((migration, step))
+}
+
 /// The changes that the current migration requires.
 fn to_do(login: &Login, now_ms: u64) -> Markup {
     let tables = &login.tables;
-    let step = tables.migrations().newest().zip(tables.migrations().step(&login.customer.id));
+    let Some((migration, step)) = open_step(tables, &login.customer.id) else { return html! {} };
     let need = tables.migrations().need(&login.customer.id);
-    let open = step.filter(|(migration, step)| {
-        let has_changed = step.is_notified() || !step.disallowed_by.is_empty();
-        matches!(migration.stage, MigrationStage::Announced { .. })
-            && (need != Need::Nothing || has_changed)
-    });
-    let Some((migration, step)) = open else {
-        return html! {};
-    };
-    if tables.mta_sts().wait_of_customer(&login.customer.id, now_ms).is_some() {
-        return html! {}; // no action is required yet
-    }
     let ending: Vec<&String> =
         step.before.iter().filter(|name| migration.retire.contains(name)).collect();
     let last = |name: &str| tables.names().last_use(&login.customer.id, name);

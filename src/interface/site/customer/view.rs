@@ -105,6 +105,9 @@ fn open_step<'a>(tables: &'a Tables, id: &str) -> Option<(&'a Migration, &'a Mig
 fn to_do(login: &Login, now_ms: u64) -> Markup {
     let tables = &login.tables;
     let Some((migration, step)) = open_step(tables, &login.customer.id) else { return html! {} };
+    if tables.mta_sts().wait_of_customer(&login.customer.id, now_ms).is_some() {
+        return html! {}; // no action is required yet
+    }
     let need = tables.migrations().need(&login.customer.id);
     let ending: Vec<&String> =
         step.before.iter().filter(|name| migration.retire.contains(name)).collect();

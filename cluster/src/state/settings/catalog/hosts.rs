@@ -59,7 +59,8 @@ super::settings! {
             kind: SettingKind::Servers { max: 1 },
             about: "name server that accepts dynamic updates (RFC 2136) of mx.zone, as \
                     address:port",
-            caution: "when empty, publish the output of `mxfleet name zone` yourself",
+            caution: "hosts with the option dns.command use that instead; with neither, publish \
+                      the output of `mxfleet name zone` yourself",
         }
         DNS_SERVERS: Vec<SocketAddr> {
             name: "mx.dns_servers", default: "",

@@ -18,7 +18,7 @@ mod schedule;
 mod sets;
 mod update;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::Duration;
 
@@ -178,7 +178,7 @@ impl DnsController {
             names.partition(|(name, _)| state.names().get(name).is_some());
         let all = errors.all.as_ref().map(ToString::to_string).or(of_zone.into_values().next());
         if !state.names().has_dns_faults(all.as_deref(), &names) {
-            for error in all.iter().chain(names.values()) {
+            for error in all.iter().chain(names.values()).collect::<BTreeSet<_>>() {
                 tracing::warn!("DNS is out of sync: {error}");
             }
             if errors.is_empty() {

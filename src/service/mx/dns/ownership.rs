@@ -70,14 +70,16 @@ impl Ownership {
     }
 
     /// Drop the foreign records of new names that are not to be published any more: they stay in
-    /// DNS.
+    /// DNS, and so do the TLSA records of such a name.
     pub(super) fn ignore_foreign(&self, desired: &Sets, found: &mut Sets) {
         let stays = |(name, set): (&SetName, &Set)| {
             (!set.data.is_empty()).then(|| name.mx_name().to_owned())
         };
         let stay: BTreeSet<String> = desired.iter().filter_map(stays).collect();
+        let taken = found.iter().filter(|(name, is)| self.is_foreign(name, is));
+        let taken: BTreeSet<String> = taken.map(|(name, _)| name.mx_name().to_owned()).collect();
         for (name, is) in found {
-            if !stay.contains(name.mx_name()) && self.is_foreign(name, is) {
+            if !stay.contains(name.mx_name()) && taken.contains(name.mx_name()) {
                 *is = Set::default();
             }
         }

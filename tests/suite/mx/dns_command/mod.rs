@@ -19,7 +19,8 @@ const NAME: &str = "mx-a.relay.test";
 const ADAPTERS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/ops/dns");
 /// Records of others, also where the fleet needs to publish.
 const FOREIGN: &str = "@ MX 10 www\n@ TXT \"v=spf1 -all\"\nwww 77 A 127.0.0.80\n* A 127.0.0.80\n\
-                       www HINFO \"a\" \"b\"\n_acme-challenge.mx-a 77 TXT \"another; client\"";
+                       www HINFO \"a\" \"b\"\n_acme-challenge.mx-a 77 TXT \"another; client\"\n\
+                       _25._tcp.www TLSA 3 1 1 abcd";
 
 /// The provider, and the files of the operator.
 struct Provider {

@@ -8,9 +8,10 @@ use crate::support::{SOON, eventually, unpacked};
 fn life_of_names(provider: &Provider, command: Vec<String>) {
     let (server, before) = (&provider.server, provider.server.records());
     assert!(before.iter().any(|record| record.contains("another; client")), "{before:?}");
-    let fleet = provider.fleet(3, &provider.setup(command));
+    let mut fleet = provider.fleet(3, &provider.setup(command));
     let node = &fleet.nodes[1];
     let (under_wildcard, taken) = ("mx-b.relay.test", "www.relay.test");
+    node.admin(&["settings", "set", "mx.tlsa", "publish"]);
     node.admin(&["name", "add", taken, "--host", "mx1"]);
     await_words(node, &["name", "list"], "records of www.relay.test that are not the fleet's");
     node.admin(&["name", "remove", taken]);
@@ -28,7 +29,13 @@ fn life_of_names(provider: &Provider, command: Vec<String>) {
         let (_, hash) = served_certificate(node, &root, name).unwrap();
         assert_eq!(tlsa(server, name), [hash]);
     }
-    node.admin(&["name", "point", NAME, "mx2"]);
+    // A new leader knows nothing of the earlier runs.
+    let leader = fleet.await_leader();
+    fleet.nodes[leader].terminate();
+    fleet.await_leader();
+    fleet.nodes[leader].restart();
+    let node = &fleet.nodes[1];
+    eventually("a move", SOON, || node.try_admin(&["name", "point", NAME, "mx2"]).status.success());
     await_host(node, NAME, "mx2");
     assert_eq!([server.ask(NAME, "A"), server.ask(NAME, "AAAA")], ["127.0.0.12", ""]);
     eventually("the usual TTL", SOON * 2, || server.ttl(NAME) == Some(2));

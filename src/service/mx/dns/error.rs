@@ -30,7 +30,10 @@ pub(in crate::service::mx) enum SyncError {
     ByHand { host: String, difference: Difference },
     #[error("dns.command on {host} {failure}{}", after(": ", .output))]
     Command { host: String, failure: Failure, output: String },
-    #[error("dns.command on {host} exited with 0, but {difference}{}", after("; output: ", .output))]
+    #[error(
+        "dns.command on {host} exited with 0, but {difference}{}",
+        after("; output: ", .output)
+    )]
     NoEffect { host: String, difference: Difference, output: String },
 }
 

@@ -7,7 +7,6 @@ use std::net::IpAddr;
 use hickory_proto::rr::RecordType;
 use mxfleet_cluster::{NameStage, State};
 
-use super::observed::Observed;
 use super::sets::{Data, Set, SetName, Sets};
 
 /// The beginning of the fleet's only lasting TXT record (RFC 8461 section 3.1).
@@ -47,9 +46,13 @@ impl Ownership {
     }
 
     /// The desired sets with the texts of others that any server has. Those keep their TTL.
-    pub(super) fn with_foreign_texts(&self, desired: &Sets, observed: &Observed) -> Sets {
+    pub(super) fn with_foreign_texts<'a>(
+        &self,
+        desired: &Sets,
+        observed: impl Iterator<Item = (&'a SetName, &'a Set)>,
+    ) -> Sets {
         let mut sets = desired.clone();
-        for (name, found) in observed.sets() {
+        for (name, found) in observed {
             let Some(set) = sets.get_mut(name) else { continue };
             for data in &found.data {
                 if matches!(data, Data::Text(text) if !text.starts_with(&self.text)) {

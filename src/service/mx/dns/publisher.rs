@@ -128,7 +128,7 @@ impl Publisher {
             Way::Command(_) | Way::ByHand => target.servers.clone(),
         };
         let (found, mut unread) = Observed::read(&sources, desired, watched, ownership).await;
-        let desired = ownership.with_foreign_texts(desired, &found);
+        let desired = ownership.with_foreign_texts(desired, found.sets());
         let mut changeable = desired.clone();
         changeable.retain(|set, _| found.of(set).next().is_some());
         changeable.retain(|set, _| !unread.names.contains_key(set.mx_name()));

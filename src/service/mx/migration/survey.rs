@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use futures_util::{StreamExt as _, stream};
 use mxfleet_cluster::{
-    Cluster, Command, CommandError, Migration, MigrationCommand, ProposeError, State, SurveyRow,
-    settings,
+    Cluster, Command, CommandError, Migration, MigrationCommand, MtaStsMode, ProposeError, State,
+    SurveyRow, settings,
 };
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
@@ -243,7 +243,9 @@ struct PolicyCheck {
 fn policy_checks(state: &State, adviser: &Adviser<'_>, findings: &Findings) -> Vec<PolicyCheck> {
     let new = state.migrations().newest().map_or(&[][..], |migration| &migration.introduce);
     let check = |(domain, lookup): &(String, Lookup)| {
-        let row = state.domains().get(domain)?;
+        // The fleet keeps the policies that it hosts up to date.
+        let is_own = state.mta_sts().mode(domain) == MtaStsMode::Off;
+        let row = state.domains().get(domain).filter(|_| is_own)?;
         let advice = adviser.advise(row, lookup);
         let is_new = |name: &String| match advice.now.iter().any(|(_, has)| has == name) {
             true => new.contains(name),

@@ -202,6 +202,7 @@ proptest! {
                 prop_assert!(senders.iter().all(|s| s.policy.patterns.iter().any(allows)), "{n}");
             }
         }
-        prop_assert_eq!(rebuilt(&bench.state).mta_sts().policy(DOMAIN, bench.now_ms), bench.policy());
+        let restored = rebuilt(&bench.state).mta_sts().policy(DOMAIN, bench.now_ms);
+        prop_assert_eq!(restored, bench.policy());
     }
 }

@@ -1,8 +1,9 @@
 //! Cost of the trace: `cargo bench --bench trace [-- --messages N --days N --dir DIR]`.
 //!
 //! Records delivered messages of one day, and copies that day. Prints the CPU time and the disk
-//! space per message, and how long the first page of each kind of search takes. The records remain
-//! in DIR, so that the searches can be repeated through a node.
+//! space per message, on this host and on the one that keeps its journal, and how long the first
+//! page of each kind of search takes. The records remain in DIR, so that the searches can be
+//! repeated through a node.
 
 #![expect(clippy::unwrap_used, reason = "a benchmark that cannot go on should stop")]
 #![expect(clippy::cast_precision_loss, reason = "for people")]
@@ -44,7 +45,8 @@ fn main() {
     let temporary = tempfile::tempdir().unwrap();
     let dir = option("--dir").map_or_else(|| temporary.path().to_owned(), PathBuf::from);
     std::fs::create_dir_all(&dir).unwrap();
-    let trace = Trace::start(&dir, LIMITS).unwrap();
+    let trace = Trace::start(&dir, &dir.join("history"), LIMITS).unwrap();
+    trace.share(1).unwrap();
     for number in 0..messages {
         deliver(&trace, number, messages);
         if number.is_multiple_of(20_000) {
@@ -53,6 +55,7 @@ fn main() {
     }
     assert!(trace.flush(Duration::from_secs(60)));
     let cpu = cpu_of_writer().as_secs_f64() * 1e6 / messages as f64;
+    keep(&trace, messages);
     drop(trace);
     std::thread::sleep(Duration::from_secs(1)); // the writer closes its database
     let day = dir.join("2026-11-24.sqlite");
@@ -61,7 +64,7 @@ fn main() {
     for earlier in 1..days {
         copy(&day, &dir, earlier);
     }
-    let trace = Trace::start(&dir, LIMITS).unwrap();
+    let trace = Trace::start(&dir, &dir.join("history"), LIMITS).unwrap();
     let text = |text: &str| Some(text.to_owned());
     let filter = || Filter { limit: 50, ..Filter::default() };
     let own = OwnDomain { name: "customer-7.example".to_owned(), since_us: 0, until_us: u64::MAX };
@@ -88,6 +91,30 @@ fn main() {
         let (ms, rows) = (start.elapsed().as_secs_f64() * 1000.0, found.rows.len());
         println!("{ms:8.0} ms, {rows} rows: {what} {}", found.problems.join("; "));
     }
+}
+
+/// Send the journal to another host, and print what that costs there.
+fn keep(origin: &Trace, messages: u64) {
+    let dir = tempfile::tempdir().unwrap();
+    let keeper = Trace::start(dir.path(), &dir.path().join("history"), LIMITS).unwrap();
+    let cpu_ns = || -> u64 {
+        std::thread::yield_now(); // the kernel updates the number
+        let times = std::fs::read_to_string("/proc/thread-self/schedstat").unwrap();
+        times.split(' ').next().unwrap().parse().unwrap()
+    };
+    let mut spent_ns = 0;
+    for (stream, length) in &origin.archive().holdings()[&1].lengths {
+        let mut at = 0;
+        while at < *length {
+            let (piece, data) = origin.archive().read(1, *stream, at).unwrap();
+            let before = cpu_ns();
+            at = keeper.archive().append(piece, &data).unwrap();
+            spent_ns += cpu_ns() - before;
+        }
+    }
+    let bytes = dir.path().join("history/1/2026-11-24.journal").metadata().unwrap().len();
+    let [cpu, bytes] = [spent_ns / 1000, bytes].map(|all| all as f64 / messages as f64);
+    println!("on the keeper: {cpu:.1} us of CPU and {bytes:.0} bytes each");
 }
 
 fn sender(number: u64) -> String {

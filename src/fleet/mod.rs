@@ -1,8 +1,9 @@
-//! What hosts do together: copies of queued mail, the shared limit of connections, and queries to
-//! all nodes. This file starts the node's part of the cluster.
+//! What hosts do together: copies of queued mail and of the trace, the shared limit of connections,
+//! and queries to all nodes. This file starts the node's part of the cluster.
 
 pub mod connections;
 pub mod copies;
+pub mod history;
 pub mod messages;
 pub mod outbound;
 pub mod peers;

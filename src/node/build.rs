@@ -22,6 +22,7 @@ use crate::delivery::route::{Aliases, HostIdentity, Router, interface_addresses}
 use crate::delivery::worker::QueueManager;
 use crate::fleet::JoinedCluster;
 use crate::fleet::copies::{self, Copies};
+use crate::fleet::history::History;
 use crate::fleet::peers::QueryAll;
 use crate::inbound::callout::{self, Callout};
 use crate::inbound::connection::{self, Accepted, Inbound, Serving, TlsIdentity};
@@ -51,6 +52,7 @@ pub(super) struct Node {
     pub(super) spool: Spool,
     pub(super) inbound: Arc<Inbound<Spool>>,
     pub(super) copies: Copies,
+    pub(super) history: History,
     pub(super) delivery: Delivery,
     pub(super) blacklist: EventRecorder,
     pub(super) admin: Arc<Admin>,
@@ -130,9 +132,11 @@ impl Node {
             spool: spool.clone(),
             node: node_id,
             dir: config.node.data_dir.join("copies"),
+            trace: trace.clone(),
             ended_bytes_max: limits.ended_bytes_max,
         };
         let copies = Copies::new(parts, &recovered);
+        let history = History::new(cluster.clone(), trace.clone(), node_id);
         let log = delivery_log(config)?.with_observer(Arc::new(trace.clone()));
         let authenticator =
             Authenticator::new(cluster.clone(), dns.clone(), hostname, Arc::clone(&limits));
@@ -204,6 +208,7 @@ impl Node {
             allowed: allowed_addresses(config),
             tls: Arc::clone(&tls),
             copies: copies.clone(),
+            history: history.clone(),
         });
         let filters = Filters::new(
             cluster.clone(),
@@ -236,6 +241,7 @@ impl Node {
             trace: trace.clone(),
             queue: queue.clone(),
             copies: copies.clone(),
+            history: history.clone(),
             turns: Turns::default(),
         };
         let traces = QueryAll::new(cluster.clone(), name, traces);
@@ -278,6 +284,7 @@ impl Node {
             spool,
             inbound: Arc::new(inbound),
             copies,
+            history,
             delivery,
             blacklist,
             admin: Arc::new(admin),
@@ -319,7 +326,7 @@ fn trace(data_dir: &Path, limits: &Limits) -> std::io::Result<Trace> {
         // The spool stops accepting mail at this reserve, so the trace has to stop before.
         reserve_bytes: limits.disk_reserve_bytes.saturating_mul(2),
     };
-    Trace::start(&data_dir.join("trace"), limits)
+    Trace::start(&data_dir.join("trace"), &data_dir.join("history"), limits)
 }
 
 /// Receives each message that is durable in the spool.

@@ -173,6 +173,7 @@ impl Node {
         let (queue, serving) = (self.delivery.queue.clone(), self.serving.clone());
         let is_leaving = move || !serving.is_serving();
         spawn(Box::pin(self.copies.clone().run(queue, is_leaving, stop.clone())));
+        spawn(Box::pin(self.history.clone().run(stop.clone())));
         spawn(Box::pin(verp::rotate(cluster.clone(), stop.clone())));
         spawn(Box::pin(self.site.clone().run(stop.clone())));
         spawn(Box::pin(self.retention.clone().run(stop.clone())));
@@ -233,6 +234,10 @@ impl Node {
         let (log, trace) = (self.log.clone(), self.trace.clone());
         let flush = move || {
             log.flush(timeout);
+            // Nobody will ask their owners any more whether they are safe.
+            for owner in trace.witnessed().into_keys() {
+                trace.settle(owner, |_| false, Duration::ZERO);
+            }
             if !trace.flush(timeout) {
                 tracing::error!("cannot write the last records of the trace");
             }

@@ -36,12 +36,15 @@ pub struct Retention {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Forget {
     pub address: String,
+    /// The number of this erasure in the replicated state, if the cluster version has them.
+    #[serde(default)]
+    pub number: Option<u64>,
 }
 
 /// Number of records that a node has deleted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Erased {
-    /// In the trace.
+    /// In the trace, with the records that the node keeps for other hosts.
     pub trace: u64,
     /// Days of the trace that were deleted with all their records, because they were damaged and
     /// might have named the address.
@@ -75,8 +78,9 @@ impl Retention {
         self.returns.expire()
     }
 
-    fn erase(&self, address: &str, answered: u64) -> io::Result<Erased> {
-        let ErasedRecords { records, damaged_days } = self.trace.erase(address)?;
+    fn erase(&self, request: &Forget, answered: u64) -> io::Result<Erased> {
+        let Forget { address, number } = request;
+        let ErasedRecords { records, damaged_days } = self.trace.erase(address, *number)?;
         Ok(Erased { trace: records, damaged_days, returns: self.returns.erase(address)?, answered })
     }
 }
@@ -92,7 +96,7 @@ impl QueryHandler for Retention {
         // A store that fails has logged why, and it keeps only a hash of the address.
         let answered = self.store.remove(Table::AutoReplies, &author).await.unwrap_or(false);
         let this = self.clone();
-        let erase = move || this.erase(&question.address, answered.into());
+        let erase = move || this.erase(&question, answered.into());
         let erased = tokio::task::spawn_blocking(erase).await.map_err(|error| error.to_string())?;
         erased.map_err(|error| error.to_string())
     }

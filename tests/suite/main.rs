@@ -55,6 +55,7 @@ mod fleet {
     mod connection_limit;
     mod copies;
     mod failover;
+    mod history;
     mod identity;
     mod membership;
     mod monitoring;

@@ -28,12 +28,6 @@ pub(super) fn run(call: TraceCall, client: &AdminClient, output: Output) -> anyh
         let limit = call.limit;
         eprintln!("mxfleet: only the newest {limit} results; increase --limit to see more");
     }
-    if output == Output::Table && found.may_be_counted_only {
-        eprintln!(
-            "mxfleet: some rejections have no recorded recipient, because their clients caused \
-             many; `mxfleet trace --status rejected` lists them"
-        );
-    }
     match output {
         Output::Json => write_json(&found)?,
         Output::Table if !found.histories.is_empty() => {
@@ -77,14 +71,14 @@ fn cells(found: &OnHost<TraceRow>) -> Vec<String> {
 }
 
 /// The conditions in words.
-fn searched(call: &TraceCall, is_complete: bool) -> String {
+fn searched(call: &TraceCall, found: &FleetTrace) -> String {
     if let Some(id) = &call.id {
-        let host = match &call.host {
-            _ if !is_complete => "no host that answered has a",
-            None => "no host has a",
-            Some(host) => &format!("{host} has no"),
+        return match &call.host {
+            Some(host) if found.problems.is_empty() => {
+                format!("{host} has no record of message {id}")
+            }
+            _ => found.no_history(id).to_string(),
         };
-        return format!("{host} record of message {id}");
     }
     let status: Vec<&str> = call.status.iter().map(|status| status.as_str()).collect();
     let mut text = match status.as_slice() {
@@ -108,18 +102,22 @@ fn searched(call: &TraceCall, is_complete: bool) -> String {
             text += &format!(" {word} {value}");
         }
     }
-    text + if is_complete { " was found" } else { " was found on the hosts that answered" }
+    text + " was found" + found.scope()
 }
 
 /// Why there is no result, and what to try.
 fn nothing(call: &TraceCall, found: &FleetTrace) -> String {
-    let mut text = searched(call, found.problems.is_empty());
+    let mut text = searched(call, found);
     if let Some(records) = found.records() {
         text += &format!("; {records}");
     }
     if !found.rows.is_empty() {
-        text += ". Only the domains of rejected senders are recorded, so the rejections may be \
-                 about others";
+        text += ". The rejections are of several senders in that domain, who are not recorded";
+    }
+    // They may be about any address, so they matter only if nothing else was found.
+    if found.may_be_counted_only {
+        text += ". Some rejections have no recorded recipient, because their clients caused many; \
+                 `mxfleet trace --status rejected` lists them";
     }
     if !found.similar.is_empty() {
         text += &format!(". Similar addresses: {}", found.similar.join(", "));

@@ -112,7 +112,12 @@ impl Holder {
                 Ok(CallAnswer::Done)
             }
             Call::Active { ids } => self.activate(owner, ids),
-            Call::Release { ids, ended } => self.release_all(owner, ids, ended).await,
+            Call::Release { ids, ended, results } => {
+                if let Some(results) = results {
+                    inner.trace.witness(owner, results);
+                }
+                self.release_all(owner, ids, ended).await
+            }
             Call::Operated { held, released, ended } => {
                 self.operated(owner, [held, released, ended]).await
             }

@@ -10,6 +10,7 @@ use tokio::sync::mpsc;
 use super::evidence::{Activity, Found};
 use super::record::Takeover;
 use crate::fleet::messages::SentMessage;
+use crate::reports::trace::FinalResults;
 use crate::spool::{EntryId, RecipientState};
 
 /// Messages in one call that changes them, so that it is answered in time.
@@ -30,8 +31,13 @@ pub(super) enum Call {
     /// The caller delivers these messages now. Of which do you have no copy?
     Active { ids: Vec<EntryId> },
     /// Delete the copies of `ids`, which the caller has, and of messages that have `ended`. Record
-    /// these ends, also of messages without a copy.
-    Release { ids: Vec<EntryId>, ended: Vec<EntryId> },
+    /// these ends, also of messages without a copy, and witness their `results`.
+    Release {
+        ids: Vec<EntryId>,
+        ended: Vec<EntryId>,
+        #[serde(default)]
+        results: Option<FinalResults>,
+    },
     /// An operator has changed these messages. Answer when that is on stable storage.
     Operated { held: Vec<EntryId>, released: Vec<EntryId>, ended: Vec<EntryId> },
     /// No host has these messages: deliver them. `is_possible`: they may have been delivered.

@@ -80,6 +80,7 @@ use self::transfer::Transfer;
 use crate::base::system::random::random_u64;
 use crate::base::telemetry::metrics::METRICS;
 use crate::delivery::worker::QueueManager;
+use crate::reports::trace::Trace;
 use crate::spool::{EntryId, Hold, Recovered, Replica, Spool};
 
 /// Large messages that are sent while they arrive. Others are sent when they are complete.
@@ -105,6 +106,8 @@ pub struct Parts {
     pub node: HostId,
     /// For the records that must survive a restart.
     pub dir: PathBuf,
+    /// Has the results of ended messages, and witnesses those of others.
+    pub trace: Trace,
     /// The limit `ended_bytes_max`.
     pub ended_bytes_max: u64,
 }
@@ -119,6 +122,7 @@ struct Inner {
     process: AtomicU64,
     /// Grows when this host has copies of which their owner does not know.
     version: AtomicU64,
+    trace: Trace,
     records: Records,
     restart: Restart,
     ended: Ended,
@@ -167,7 +171,7 @@ impl Copies {
 
     /// `newest_us`: the time of the newest message on the disk. `writers`: the hosts that wrote it.
     fn open(parts: Parts, newest_us: u64, writers: &BTreeSet<HostId>) -> Self {
-        let Parts { cluster, spool, node, dir, ended_bytes_max } = parts;
+        let Parts { cluster, spool, node, dir, trace, ended_bytes_max } = parts;
         // An alert needs the value before the first increase.
         METRICS.message_copies_total.with_label_values(&["possible_duplicate"]);
         let records = Records { dir: dir.clone() };
@@ -192,6 +196,7 @@ impl Copies {
             node,
             process: AtomicU64::new(random_u64()),
             version: AtomicU64::new(0),
+            trace,
             records,
             restart,
             ended,

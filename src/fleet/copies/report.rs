@@ -207,7 +207,8 @@ impl Reporter<'_> {
             self.inner.list_again(holder); // their copies may be the only ones now
         }
         if !ids.is_empty() || !ended.is_empty() {
-            let call = Call::Release { ids: ids.clone(), ended: ended.clone() };
+            let results = self.inner.trace.final_results(&ended);
+            let call = Call::Release { ids: ids.clone(), ended: ended.clone(), results };
             self.inner.ask(holder, &call).await?;
             let mut ledger = self.inner.ledger.lock();
             ledger.confirm(holder, &ids, Release::Surplus);

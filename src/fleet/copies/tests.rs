@@ -32,8 +32,11 @@ async fn holder_on(fs: &SimFs) -> (Arc<Holder>, World) {
 pub(crate) fn settled(world: &World) -> Copies {
     let (cluster, spool) = (world.cluster.clone(), world.spool.clone());
     let (dir, ended_bytes_max) = (world.dir.path().join("copies"), 1 << 20);
-    let copies =
-        Copies::open(Parts { cluster, spool, node: 1, dir, ended_bytes_max }, 0, &[].into());
+    let copies = Copies::open(
+        Parts { cluster, spool, node: 1, dir, trace: world.trace.clone(), ended_bytes_max },
+        0,
+        &[].into(),
+    );
     copies.inner.is_reviewed.store(true, Ordering::Relaxed);
     copies
 }
@@ -94,12 +97,16 @@ async fn copies_are_stored_once_and_deleted_only_for_their_owner() {
     }
     assert!(METRICS.message_copies_total.with_label_values(&["repeated"]).get() >= 2);
     let ids = vec![one.id];
-    for other in [Call::Release { ids: ids.clone(), ended: Vec::new() }, deliver(one.id)] {
+    for other in
+        [Call::Release { ids: ids.clone(), ended: Vec::new(), results: None }, deliver(one.id)]
+    {
         call(&holder, 3, &other, &[]).await.unwrap();
     }
     world.spool.flush().await.unwrap();
     assert_eq!(world.spool.stats().copies, 2, "host 3 is not the owner");
-    call(&holder, 2, &Call::Release { ids: Vec::new(), ended: ids }, &[]).await.unwrap();
+    call(&holder, 2, &Call::Release { ids: Vec::new(), ended: ids, results: None }, &[])
+        .await
+        .unwrap();
     call(&holder, 2, &deliver(two.id), &[]).await.unwrap();
     world.spool.flush().await.unwrap();
     assert_eq!((world.spool.hold_of(one.id), world.spool.hold_of(two.id)), (None, Some(Hold::No)));

@@ -1,7 +1,7 @@
 //! The call that erases all records about a person.
 
 use clap::Args;
-use mxfleet_cluster::BlacklistCommand;
+use mxfleet_cluster::{BlacklistCommand, HistoryCommand};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -9,6 +9,7 @@ use super::protocol::{ApiError, CallOptions};
 use super::{Admin, Answer};
 use crate::base::smtp::Address;
 use crate::fleet::peers::QUERY_TIMEOUT;
+use crate::reports::trace::address_hash;
 use crate::service::retention::{Erased, Forget};
 
 /// Records that `forget` does not erase, and when they expire.
@@ -58,7 +59,14 @@ pub(super) async fn forget(
         .map_err(|error| ApiError::invalid(format!("{}: {error}", call.address.escape_debug())))?;
     let command = BlacklistCommand::Erase { address: address.canonical() };
     let shared = admin.propose(command, options).await?;
-    let request = Forget { address: address.to_string() };
+    // Otherwise a host that is down now would later hand the address over to others.
+    let mut number = None;
+    if admin.view().history().is_shared() {
+        let command = HistoryCommand::Erase { hash: address_hash(address.as_str()) };
+        let options = CallOptions { request_id: None, ..options.clone() };
+        number = Some(admin.propose(command, &options).await?);
+    }
+    let request = Forget { address: address.to_string(), number };
     let mut replies = admin.retention.ask(&request, QUERY_TIMEOUT).receiver;
     let mut nodes = Vec::new();
     while let Some(reply) = replies.recv().await {

@@ -113,7 +113,7 @@ pub(crate) fn results(found: &FleetTrace, link: impl Fn(&TraceRow) -> Option<Str
         @if !found.is_found {
             p role="status" {
                 "No mail was found"
-                @if !found.problems.is_empty() { " on the hosts that answered" }
+                (found.scope())
                 @if let Some(records) = found.records() { "; " (records) }
                 "."
                 @if !found.similar.is_empty() {
@@ -124,8 +124,7 @@ pub(crate) fn results(found: &FleetTrace, link: impl Fn(&TraceRow) -> Option<Str
                     "many."
                 }
                 @if !found.rows.is_empty() {
-                    " Only the domains of rejected senders are recorded, so these rejections may "
-                    "be about others:"
+                    " These rejections are of several senders in that domain, who are not recorded:"
                 }
             }
         }

@@ -1,12 +1,18 @@
 //! The events of less than a second, by message. Most messages are delivered in that time, so they
 //! are written only once.
+//!
+//! Journals store these types as JSON, and other hosts read them: new fields need a default.
 
 use std::collections::HashMap;
+use std::net::IpAddr;
 use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
 
 use super::record::{Notification, Outcome};
 use super::rejections::RejectionRow;
-use crate::base::smtp::{Enhanced, Envelope, FailureKind};
+use super::value;
+use crate::base::smtp::{Address, Enhanced, Envelope, Recipient};
 use crate::spool::EntryId;
 
 /// A message was accepted, here or by another host.
@@ -26,34 +32,101 @@ pub(super) struct Attempted {
 }
 
 /// The result of an attempt for one recipient.
+#[derive(Clone, Serialize, Deserialize)]
 pub(super) struct AttemptResult {
     /// The position of the recipient in the envelope.
     pub(super) recipient: u32,
     pub(super) at_us: u64,
     pub(super) outcome: Outcome,
-    pub(super) dsn: Enhanced,
-    pub(super) failure: Option<FailureKind>,
+    /// See [`value::result_code`].
+    pub(super) code: i64,
     pub(super) server: Option<String>,
     pub(super) reply: String,
+    /// If it stands for several attempts: the time of the first one, and their number.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) repeated: Option<(u64, u64)>,
 }
 
 /// The sender of a message was notified about a recipient, or not.
+#[derive(Serialize, Deserialize)]
 pub(super) struct Notified {
     pub(super) id: EntryId,
-    /// The recipient's address.
+    /// The recipient's address, as it is stored.
     pub(super) to: String,
     pub(super) dsn: Enhanced,
     pub(super) notification: Notification,
 }
 
+/// What the trace keeps of an envelope. Addresses are as they are stored.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct Head {
+    pub(super) from: String,
+    /// The address in the From field, unless it is the sender's.
+    pub(super) author: Option<String>,
+    pub(super) author_name: Option<String>,
+    pub(super) client: Option<IpAddr>,
+    pub(super) helo: Option<String>,
+    pub(super) tls: Option<String>,
+    pub(super) message_id: Option<String>,
+    /// The header fields that were added.
+    pub(super) fields: Option<String>,
+    pub(super) to: Vec<To>,
+}
+
+/// A recipient.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct To {
+    pub(super) address: String,
+    /// The address that the client gave, if it is in an alias domain.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) original: Option<String>,
+    /// The wildcard that it was accepted for.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) wildcard: Option<String>,
+}
+
+impl Head {
+    fn of(envelope: &Envelope) -> Self {
+        let Envelope { mail_from, recipients, origin, .. } = envelope;
+        let stored = |address: &str| value::stored_address(address).into_owned();
+        let mail_from = mail_from.as_ref().map_or("", Address::as_str);
+        let (name, author) = value::author(origin.from.as_deref().unwrap_or_default());
+        let to = |to: &Recipient| To {
+            address: stored(to.address.as_str()),
+            original: to.original.as_ref().map(|given| stored(given.as_str())),
+            wildcard: to.wildcard.as_deref().map(str::to_owned),
+        };
+        Self {
+            from: stored(mail_from),
+            author: author.filter(|author| !author.eq_ignore_ascii_case(mail_from)).map(stored),
+            author_name: name.map(str::to_owned),
+            client: origin.ip,
+            helo: origin.ip.map(|_| origin.helo.clone()),
+            tls: origin.tls.clone(),
+            message_id: origin.message_id.clone(),
+            fields: Some(envelope.added_fields()).filter(|fields| !fields.is_empty()),
+            to: recipients.iter().map(to).collect(),
+        }
+    }
+}
+
 /// What is new about a message.
+#[derive(Serialize, Deserialize)]
 pub(super) struct Change {
-    pub(super) envelope: Arc<Envelope>,
+    pub(super) id: EntryId,
+    pub(super) head: Head,
     /// The size, if it was accepted now.
     pub(super) accepted: Option<u64>,
     /// The last results of the host that had it before.
     pub(super) earlier: Vec<AttemptResult>,
     pub(super) results: Vec<AttemptResult>,
+}
+
+impl Change {
+    pub(super) fn new(id: EntryId, envelope: &Envelope) -> Self {
+        let head = Head::of(envelope);
+        Self { id, head, accepted: None, earlier: Vec::new(), results: Vec::new() }
+    }
 }
 
 /// Changes that are written together.
@@ -66,18 +139,24 @@ pub(super) struct Batch {
 impl Batch {
     pub(super) fn accepted(&mut self, accepted: Accepted) {
         let Accepted { id, envelope, bytes, earlier } = accepted;
-        let change = self.change(id, envelope);
-        (change.accepted, change.earlier) = (Some(bytes), earlier);
+        let change = self.change(id, &envelope);
+        change.accepted = Some(bytes);
+        change.earlier.extend(earlier);
     }
 
     pub(super) fn attempted(&mut self, attempted: Attempted) {
         let Attempted { id, envelope, result } = attempted;
-        self.change(id, envelope).results.push(result);
+        self.change(id, &envelope).results.push(result);
     }
 
-    fn change(&mut self, id: EntryId, envelope: Arc<Envelope>) -> &mut Change {
-        let new = || Change { envelope, accepted: None, earlier: Vec::new(), results: Vec::new() };
-        self.changes.entry(id).or_insert_with(new)
+    /// Add the results of another host.
+    pub(super) fn witnessed(&mut self, mut change: Change) {
+        let results = std::mem::take(&mut change.results);
+        self.changes.entry(change.id).or_insert(change).earlier.extend(results);
+    }
+
+    fn change(&mut self, id: EntryId, envelope: &Envelope) -> &mut Change {
+        self.changes.entry(id).or_insert_with(|| Change::new(id, envelope))
     }
 }
 
@@ -85,7 +164,7 @@ impl Batch {
 #[derive(Default)]
 pub(super) struct DayRecords {
     /// In order of their IDs, so that neighbors are written together.
-    pub(super) changes: Vec<(EntryId, Change)>,
+    pub(super) changes: Vec<Change>,
     pub(super) notified: Vec<Notified>,
     pub(super) rejections: Vec<RejectionRow>,
 }

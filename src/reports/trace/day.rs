@@ -6,7 +6,7 @@
 
 use std::path::Path;
 
-use rusqlite::{Connection, OpenFlags, OptionalExtension as _, params};
+use rusqlite::{Connection, ErrorCode, OpenFlags, OptionalExtension as _, params};
 
 use super::batch::DayRecords;
 use super::writing::{Names, Writing};
@@ -97,6 +97,10 @@ CREATE INDEX rejection_recipient ON rejection (recipient);
 CREATE INDEX rejection_last ON rejection (last);
 ";
 
+/// Only in a database that is made of a journal: the lines of each stream that it has.
+const REPLAYED: &str =
+    "CREATE TABLE IF NOT EXISTS replayed (stream INTEGER PRIMARY KEY, lines INTEGER NOT NULL)";
+
 /// Keeps the index of the write-ahead log in memory. In a file, which SQLite maps into memory, a
 /// write without disk space can kill the process. Only one process can open such a database.
 const VFS: &str = "unix-excl";
@@ -104,6 +108,17 @@ const VFS: &str = "unix-excl";
 /// Connect to the database at `path`. All connections must be made here.
 pub(super) fn connect(path: &Path, flags: OpenFlags) -> rusqlite::Result<Connection> {
     Connection::open_with_flags_and_vfs(path, flags, VFS)
+}
+
+/// Whether the database itself is the reason.
+pub(super) fn is_damage(error: &rusqlite::Error) -> bool {
+    match error {
+        rusqlite::Error::InvalidQuery => true,
+        error => matches!(
+            error.sqlite_error_code(),
+            Some(ErrorCode::DatabaseCorrupt | ErrorCode::NotADatabase)
+        ),
+    }
 }
 
 /// An open database.
@@ -144,6 +159,26 @@ impl Day {
         transaction.commit()
     }
 
+    /// The number of lines of a journal's stream that were written.
+    pub(super) fn replayed(&self, stream: u64) -> rusqlite::Result<u64> {
+        self.db.execute_batch(REPLAYED)?;
+        let find = "SELECT ifnull(max(lines), 0) FROM replayed WHERE stream = ?";
+        self.db.query_row(find, [stream], |row| row.get(0))
+    }
+
+    /// Write the next lines of a journal's stream, up to the position `next`, or nothing.
+    pub(super) fn replay(
+        &mut self,
+        records: &DayRecords,
+        stream: u64,
+        next: u64,
+    ) -> rusqlite::Result<()> {
+        let transaction = self.db.transaction()?;
+        Writing::new(&transaction, &mut self.names, self.start_us)?.replay(records)?;
+        transaction.execute("INSERT OR REPLACE INTO replayed VALUES (?, ?)", [stream, next])?;
+        transaction.commit()
+    }
+
     /// Erase an address from all records. Returns the number of records that named it.
     pub(super) fn erase(&mut self, address: &str) -> rusqlite::Result<u64> {
         self.names = Names::default();
@@ -165,6 +200,9 @@ impl Day {
             erased += db.execute(&clear, [address, &*stored].map(value::contains))?;
         }
         db.execute("UPDATE message SET message_id_hash = NULL WHERE message_id IS NULL", [])?;
+        let senders = "SELECT count(*) FROM rejection JOIN word ON id = sender WHERE value = ?";
+        erased += db.query_row(senders, [&stored], |row| row.get::<_, usize>(0))?;
+        db.execute("UPDATE word SET value = '(erased ' || id || ')' WHERE value = ?", [&stored])?;
         let find = "SELECT id FROM address WHERE value = ?";
         let id: Option<i64> = db.query_row(find, [&stored], |row| row.get(0)).optional()?;
         if let Some(id) = id {

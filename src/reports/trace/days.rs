@@ -4,8 +4,9 @@ use std::fs::File;
 use std::io;
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
-use crate::base::system::clock::timestamp;
+use crate::base::system::clock::{millis, timestamp};
 use crate::spool::EntryId;
 
 pub(super) const DAY_US: u64 = 86_400 * 1_000_000;
@@ -55,18 +56,41 @@ pub(super) fn path(dir: &Path, start_us: u64) -> PathBuf {
 
 /// All days with a database, oldest first, with their starts.
 pub(super) fn all(dir: &Path) -> io::Result<Vec<(u64, PathBuf)>> {
+    with_suffix(dir, SUFFIX)
+}
+
+/// The same for another kind of file.
+pub(super) fn with_suffix(dir: &Path, suffix: &str) -> io::Result<Vec<(u64, PathBuf)>> {
     let mut days = Vec::new();
     for entry in std::fs::read_dir(dir)? {
         let path = entry?.path();
         let name = path.file_name().and_then(|name| name.to_str());
-        let Some(day) = name.and_then(|name| name.strip_suffix(SUFFIX)) else { continue };
-        let start = format!("{day}T00:00:00Z").parse::<jiff::Timestamp>();
-        if let Some(start) = start.ok().and_then(|at| u64::try_from(at.as_microsecond()).ok()) {
-            days.push((start, path));
+        if let Some(start_us) = name.and_then(|name| start(name.strip_suffix(suffix)?)) {
+            days.push((start_us, path));
         }
     }
     days.sort();
     Ok(days)
+}
+
+/// The start of the day with this name.
+pub(super) fn start(name: &str) -> Option<u64> {
+    let start = format!("{name}T00:00:00Z").parse::<jiff::Timestamp>().ok()?;
+    u64::try_from(start.as_microsecond()).ok()
+}
+
+/// The start of the first day whose records are kept: microseconds since 1970, UTC.
+pub fn first_kept_us(now_ms: u64, retention: Duration) -> u64 {
+    day_start(now_ms.saturating_sub(millis(retention)).saturating_mul(1000))
+}
+
+/// Fail unless the disk has more free space than is reserved for mail.
+pub(super) fn check_space(dir: &Path, reserve_bytes: u64) -> io::Result<()> {
+    let stat = rustix::fs::statvfs(dir)?;
+    match stat.f_bavail.saturating_mul(stat.f_frsize) > reserve_bytes {
+        true => Ok(()),
+        false => Err(io::Error::other("the free disk space is reserved for mail")),
+    }
 }
 
 /// Create an empty file, if there is none, that only the node's user can read.
@@ -113,7 +137,7 @@ pub(super) fn set_aside(path: &Path) -> io::Result<PathBuf> {
 }
 
 fn remove_logs(path: &Path) {
-    for suffix in ["-wal", "-shm"] {
+    for suffix in ["-wal", "-shm", "-journal"] {
         let _ = std::fs::remove_file(beside(path, suffix)); // there may be none
     }
 }

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::path::Path;
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
+use mxfleet_cluster::HostId;
 use rusqlite::{Connection, params};
 use serde::{Deserialize, Serialize};
 
@@ -26,6 +27,8 @@ const NEWEST: &str = "SELECT n.at, n.message, s.value, a.value, n.reply FROM not
 pub struct FailureQuery<'a> {
     /// The domains of the recipients.
     pub domains: &'a [&'a str],
+    /// Hosts that have left, and whose records on this one are read as well.
+    pub inherited: &'a [HostId],
     /// Whether the newest failures include those that the sender was notified of.
     pub with_bounces: bool,
     /// Maximum number of newest failures.
@@ -63,11 +66,16 @@ pub struct Failure {
 }
 
 /// Read the failures from the newest day to the oldest.
-pub(super) fn failures(dir: &Path, query: &FailureQuery<'_>) -> io::Result<Failures> {
+pub(super) fn failures(
+    dirs: impl Iterator<Item = PathBuf>,
+    query: &FailureQuery<'_>,
+) -> io::Result<Failures> {
     let deadline = Instant::now() + query.timeout;
     let mut failures = Failures::default();
     let mut first_day = String::new();
-    for (start_us, path) in days::all(dir)?.into_iter().rev().take(query.days_max) {
+    let mut all = dirs.map(|dir| days::all(&dir)).collect::<io::Result<Vec<_>>>()?.concat();
+    all.sort();
+    for (start_us, path) in all.into_iter().rev().take(query.days_max) {
         if Instant::now() >= deadline {
             failures.since = Some(first_day);
             break;

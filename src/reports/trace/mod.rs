@@ -6,19 +6,25 @@
 //!
 //! A message belongs to the day on which it was accepted, and so do all its attempts. Its queue ID
 //! therefore names the database and the row.
+//!
+//! In a fleet, the thread also writes a journal for other hosts (`archive/`).
 
 mod address_list;
+mod archive;
 mod batch;
 mod day;
 mod days;
+mod ends;
 mod failures;
 mod history;
 mod indirect;
+mod lines;
 mod live;
 mod notifications;
 mod record;
 mod rejections;
 mod search;
+mod shared;
 #[cfg(test)]
 mod tests;
 mod value;
@@ -39,16 +45,21 @@ use crate::base::telemetry::delivery_log::{
 use crate::base::telemetry::metrics::METRICS;
 use crate::spool::EntryId;
 
+pub use archive::{Archive, Coverage, Holding, LINES_BYTES_MAX, Lengths, Piece, Stream};
+pub use days::first_kept_us;
+pub use ends::FinalResults;
 pub use failures::{Failure, FailureQuery, Failures};
+pub use lines::address_hash;
 pub use live::Events;
 pub use record::{
     Filter, Found, MessageHistory, Notification, Outcome, OwnDomain, PastAttempt, RecipientHistory,
     TraceRow,
 };
 
-pub use value::stored_address;
+pub use value::{portable_address, stored_address};
 
-use batch::{Accepted, AttemptResult, Attempted, Notified};
+use batch::{Accepted, AttemptResult, Attempted, Change, Notified};
+use ends::Ends;
 use live::Live;
 use rejections::Rejections;
 use writer::Writer;
@@ -62,6 +73,8 @@ pub struct Trace {
     requests: mpsc::SyncSender<Request>,
     rejections: Arc<Rejections>,
     live: Arc<Live>,
+    archive: Arc<Archive>,
+    ends: Arc<Ends>,
     dir: PathBuf,
 }
 
@@ -69,7 +82,8 @@ pub struct Trace {
 pub struct TraceLimits {
     /// Events that wait to be written; more are dropped and counted.
     pub events_max: usize,
-    /// Size of all databases. The oldest day is deleted if they are larger.
+    /// Size of all databases, and that of all journals. The oldest day is deleted if they are
+    /// larger.
     pub bytes_max: u64,
     /// Free disk space that is left to mail.
     pub reserve_bytes: u64,
@@ -89,22 +103,28 @@ enum Request {
     Accepted(Box<Accepted>),
     Attempted(Box<Attempted>),
     Notified(Box<Notified>),
-    Flush(mpsc::Sender<()>),
-    Erase(String, mpsc::Sender<io::Result<ErasedRecords>>),
+    Witnessed(Vec<Change>),
+    /// Write the events about messages.
+    Sync(mpsc::Sender<u64>),
+    /// Write rejections as well.
+    Flush(mpsc::Sender<u64>),
+    Erase(String, Option<u64>, mpsc::Sender<io::Result<ErasedRecords>>),
     Expire(String),
 }
 
 impl Trace {
-    /// Open the trace in `dir`.
-    pub fn start(dir: &Path, limits: TraceLimits) -> io::Result<Self> {
+    /// Open the trace in `dir`, with the journals of this host and others in `journals`.
+    pub fn start(dir: &Path, journals: &Path, limits: TraceLimits) -> io::Result<Self> {
         std::fs::create_dir_all(dir)?;
         let (requests, received) = mpsc::sync_channel(limits.events_max.max(1));
         let rejections = Arc::new(Rejections::default());
-        let mut writer = Writer::new(dir, limits, Arc::clone(&rejections));
+        let archive = Arc::new(Archive::open(journals, dir, limits));
+        let mut writer = Writer::new(dir, limits, Arc::clone(&rejections), Arc::clone(&archive));
         std::thread::Builder::new()
             .name("trace".to_owned())
             .spawn(move || writer.run(&received))?;
-        Ok(Self { requests, rejections, live: Arc::default(), dir: dir.to_owned() })
+        let (live, ends) = (Arc::default(), Arc::default());
+        Ok(Self { requests, rejections, live, archive, ends, dir: dir.to_owned() })
     }
 
     /// Find messages and rejected recipients, newest first. Blocks.
@@ -127,22 +147,28 @@ impl Trace {
     /// Failed mail to some domains. Blocks.
     pub fn failures(&self, query: &FailureQuery<'_>) -> io::Result<Failures> {
         self.flush(FLUSH_TIMEOUT);
-        failures::failures(&self.dir, query)
+        let inherited = query.inherited.iter().map(|origin| self.archive.folder(*origin));
+        let dirs = inherited.filter(|dir| dir.exists()).chain([self.dir.clone()]);
+        failures::failures(dirs, query)
     }
 
     /// The sender of a message was notified about a recipient, or not. `dsn`: the status code.
     pub fn notified(&self, id: EntryId, to: &Address, dsn: Enhanced, notification: Notification) {
         let reply = record::cut(&notification.reply).to_owned();
         let notification = Notification { reply, ..notification };
-        let to = to.to_string();
+        let to = stored_address(to.as_str()).into_owned();
         self.send(Request::Notified(Box::new(Notified { id, to, dsn, notification })));
     }
 
-    /// Erase an address from all records. Blocks.
-    pub fn erase(&self, address: &str) -> io::Result<ErasedRecords> {
+    /// Erase an address from all records, also those of other hosts. `number`: that of this
+    /// erasure in the replicated state. Blocks.
+    pub fn erase(&self, address: &str, number: Option<u64>) -> io::Result<ErasedRecords> {
+        self.ends.erase(address)?;
         let (done, erased) = mpsc::channel();
         let stopped = || io::Error::other("the trace has stopped");
-        self.requests.send(Request::Erase(address.to_owned(), done)).map_err(|_| stopped())?;
+        self.requests
+            .send(Request::Erase(address.to_owned(), number, done))
+            .map_err(|_| stopped())?;
         erased.recv().map_err(|_| stopped())?
     }
 
@@ -182,8 +208,8 @@ impl Observer for Trace {
             recipient: result.recipient,
             at_us: result.at_us,
             outcome: result.status.into(),
-            dsn: result.dsn,
-            failure: None,
+            code: value::result_code(result.dsn, None),
+            repeated: None,
             server: None,
             reply: record::cut(result.reply).to_owned(),
         });
@@ -198,19 +224,21 @@ impl Observer for Trace {
     fn attempted(&self, attempt: &Attempt<'_>) {
         self.live.attempted(attempt);
         let Ok(id) = attempt.id.parse() else { return };
-        self.send(Request::Attempted(Box::new(Attempted {
+        let attempted = Attempted {
             id,
             envelope: Arc::clone(attempt.envelope),
             result: AttemptResult {
                 recipient: attempt.recipient,
                 at_us: wall_us(),
                 outcome: attempt.status.into(),
-                dsn: attempt.dsn,
-                failure: attempt.failure,
+                code: value::result_code(attempt.dsn, attempt.failure),
+                repeated: None,
                 server: attempt.relay.map(str::to_owned),
                 reply: record::cut(attempt.reply).to_owned(),
             },
-        })));
+        };
+        self.ends.attempted(&attempted);
+        self.send(Request::Attempted(Box::new(attempted)));
     }
 
     fn rejected(&self, rejection: &Rejection<'_>) {

@@ -169,8 +169,8 @@ pub struct TraceRow {
     pub at_us: u64,
     /// The queue ID; `None` if it was rejected.
     pub id: Option<String>,
-    /// The sender's address; empty is the null reverse-path. Of rejections only the domain is
-    /// recorded: `*@partner.test`. `*` stands for several senders.
+    /// The sender's address; empty is the null reverse-path. In rejections, `*@partner.test`
+    /// stands for several senders in this domain, and `*` for several in any.
     pub from: String,
     /// The recipient's address; `None` for rejections that were only counted.
     pub to: Option<String>,
@@ -198,10 +198,12 @@ pub struct TraceRow {
 }
 
 impl TraceRow {
-    /// Whether it may be about another sender than `from`, the one that was searched for: only the
-    /// domains of rejected senders are recorded.
+    /// Whether it may be about another sender than `from`, the one that was searched for: of several
+    /// rejected senders, only the domain is recorded.
     pub fn is_vague(&self, from: Option<&str>) -> bool {
-        self.id.is_none() && from.is_some_and(|from| !from.is_empty() && value::is_whole(from))
+        self.id.is_none()
+            && self.from.starts_with("*@")
+            && from.is_some_and(|from| !from.is_empty() && value::is_whole(from))
     }
 
     /// Its size in an answer, at most.

@@ -1,12 +1,15 @@
 //! Counts rejected recipients before they are written. Attacks cause thousands in a second, so only
 //! some of each client are recorded one by one.
 
+use std::borrow::Cow;
 use std::collections::HashMap;
 use std::net::IpAddr;
 
 use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
 
 use super::record::cut;
+use super::value;
 use crate::base::telemetry::delivery_log::Rejection;
 
 /// Rejections of a client that are recorded with their recipients, in one interval.
@@ -15,18 +18,18 @@ const PER_CLIENT_MAX: usize = 8;
 const CLIENTS_MAX: usize = 500;
 
 /// Rejections with the same client, sender domain, recipient and reason.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct RejectionRow {
     /// `None` stands for many clients.
     pub(super) client: Option<IpAddr>,
-    /// The domain of the sender.
+    /// The sender; only its domain if there were several.
     pub(super) sender: String,
     /// `None` stands for many recipients.
     pub(super) recipient: Option<String>,
     /// The row that the recipient belongs to, unless that is its domain.
     pub(super) row: Option<String>,
     /// The name of the check.
-    pub(super) reason: &'static str,
+    pub(super) reason: Cow<'static, str>,
     /// The last reply.
     pub(super) reply: String,
     pub(super) count: u64,
@@ -44,7 +47,7 @@ impl Rejections {
     /// Count a rejected recipient. Other rejections are in the delivery log only.
     pub(super) fn record(&self, rejection: &Rejection<'_>, at_us: u64) {
         let Some((from, to)) = rejection.addresses else { return };
-        let sender = from.rsplit_once('@').map_or("", |(_, domain)| domain);
+
         let mut clients = self.clients.lock();
         let client = Some(rejection.client);
         let client =
@@ -53,9 +56,15 @@ impl Rejections {
         let reason = rejection.kind.name;
         let is_same = |row: &&mut RejectionRow| {
             row.reason == reason
-                && row.recipient.as_deref().is_none_or(|known| known == to && row.sender == sender)
+                && row
+                    .recipient
+                    .as_deref()
+                    .is_none_or(|known| known == to && domain(&row.sender) == domain(from))
         };
         if let Some(row) = rows.iter_mut().find(is_same) {
+            if row.recipient.is_some() && row.sender != from && row.sender.contains('@') {
+                domain(from).clone_into(&mut row.sender);
+            }
             row.count += 1;
             row.last_us = at_us;
             return;
@@ -64,10 +73,10 @@ impl Rejections {
         let is_alone = client.is_some() && rows.len() < PER_CLIENT_MAX;
         rows.push(RejectionRow {
             client,
-            sender: if is_alone { sender.to_owned() } else { String::new() },
+            sender: if is_alone { from.to_owned() } else { String::new() },
             recipient: is_alone.then(|| to.to_owned()),
             row: rejection.row.filter(|_| is_alone).map(str::to_owned),
-            reason,
+            reason: reason.into(),
             reply: if is_alone { cut(rejection.reply).to_owned() } else { String::new() },
             count: 1,
             first_us: at_us,
@@ -82,7 +91,20 @@ impl Rejections {
 
     /// Take all rejections since the last call.
     pub(super) fn take(&self) -> Vec<RejectionRow> {
-        let mut clients = self.clients.lock();
-        std::mem::take(&mut *clients).into_values().flatten().collect()
+        let clients = std::mem::take(&mut *self.clients.lock());
+        let stored = |row: RejectionRow| RejectionRow {
+            sender: match row.sender.contains('@') {
+                true => value::stored_address(&row.sender).into_owned(),
+                false => value::stored_domain(&row.sender).into_owned(),
+            },
+            recipient: row.recipient.map(|to| value::stored_address(&to).into_owned()),
+            ..row
+        };
+        clients.into_values().flatten().map(stored).collect()
     }
+}
+
+/// The domain of a sender, which may be a domain already.
+fn domain(sender: &str) -> &str {
+    sender.rsplit_once('@').map_or(sender, |(_, domain)| domain)
 }

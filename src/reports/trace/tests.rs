@@ -7,6 +7,7 @@ use crate::base::smtp::{DsnKind, Envelope, Origin, RejectionKind};
 use crate::base::telemetry::delivery_log::{Delays, Status};
 
 mod indirect;
+mod journals;
 mod rejections;
 
 const LIMITS: TraceLimits =
@@ -23,7 +24,7 @@ struct World {
 impl World {
     fn new() -> Self {
         let dir = tempfile::tempdir().unwrap();
-        Self { trace: Trace::start(dir.path(), LIMITS).unwrap(), dir }
+        Self { trace: Trace::start(dir.path(), &dir.path().join("history"), LIMITS).unwrap(), dir }
     }
 
     fn envelope(from: &str, to: &[&str], message_id: &str) -> Arc<Envelope> {
@@ -245,7 +246,10 @@ fn a_damaged_day_is_set_aside_and_the_others_still_answer() {
     let path = days::path(dir.path(), days::day_start(START_US + DAY_US));
     std::fs::write(&path, "this is no database, but long enough to look like one".repeat(100))
         .unwrap();
-    let world = World { trace: Trace::start(dir.path(), LIMITS).unwrap(), dir };
+    let world = World {
+        trace: Trace::start(dir.path(), &dir.path().join("history"), LIMITS).unwrap(),
+        dir,
+    };
     let found = world.trace.search(&Filter { limit: 9, ..Filter::default() });
     assert_eq!((found.rows.len(), found.problems.len()), (1, 1), "{found:?}");
     world.accept(86_400, "carol@partner.test", &["new@acme.test"]);
@@ -253,7 +257,7 @@ fn a_damaged_day_is_set_aside_and_the_others_still_answer() {
     let damaged = path.with_extension("sqlite.damaged");
     assert!(damaged.exists());
     let erased = ErasedRecords { records: 1, damaged_days: 1 };
-    assert_eq!(world.trace.erase("new@acme.test").unwrap(), erased);
+    assert_eq!(world.trace.erase("new@acme.test", None).unwrap(), erased);
     assert!(!damaged.exists(), "it may name the address");
 }
 
@@ -272,7 +276,7 @@ fn an_address_is_erased_from_all_days() {
     let unreadable = days::path(world.dir.path(), START_US - 86_400_000_000);
     std::fs::write(&unreadable, "jane@acme.test, but not in a database".repeat(100)).unwrap();
     let erased = ErasedRecords { records: 5, damaged_days: 1 };
-    assert_eq!(world.trace.erase("Jane@acme.test").unwrap(), erased);
+    assert_eq!(world.trace.erase("Jane@acme.test", None).unwrap(), erased);
     assert!(!unreadable.exists(), "nothing can be erased from it but the whole");
     for name in std::fs::read_dir(world.dir.path()).unwrap() {
         let bytes = std::fs::read(name.unwrap().path()).unwrap();
@@ -288,7 +292,10 @@ fn a_full_disk_and_a_full_day_drop_records_only() {
     let day = TraceLimits { bytes_max: 200_000, ..LIMITS };
     for (limits, messages, at_least) in [(disk, 1, 0), (day, 1000, 100)] {
         let dir = tempfile::tempdir().unwrap();
-        let world = World { trace: Trace::start(dir.path(), limits).unwrap(), dir };
+        let world = World {
+            trace: Trace::start(dir.path(), &dir.path().join("history"), limits).unwrap(),
+            dir,
+        };
         let before = METRICS.trace_records_dropped_total.get();
         for second in 0..messages {
             world.accept(second, "carol@partner.test", &["info@acme.test"]);
@@ -344,7 +351,7 @@ fn international_addresses_are_found_in_each_spelling() {
     }
     let own = OwnDomain { name: "xn--gre-6ka8l.test".to_owned(), since_us: 0, until_us: u64::MAX };
     assert_eq!(world.find(Filter { domains: Some(vec![own]), ..Filter::default() }).len(), 2);
-    assert_eq!(world.trace.erase(unicode).unwrap().records, 1);
+    assert_eq!(world.trace.erase(unicode, None).unwrap().records, 1);
     assert_eq!(world.find(Filter { to: text("j\u{fc}rgen"), ..Filter::default() }), []);
 }
 
@@ -461,6 +468,7 @@ fn failures_are_counted_by_domain_and_the_newest_are_shown() {
         }
     }
     let query = FailureQuery {
+        inherited: &[],
         domains: &["acme.test", "other.test"],
         with_bounces: false,
         newest_max: 2,

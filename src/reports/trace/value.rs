@@ -6,6 +6,14 @@ use std::net::IpAddr;
 use crate::base::smtp::address::domain_to_ascii;
 use crate::base::smtp::{Cause, DsnKind, Enhanced, FailureKind, Stage};
 
+/// Stands for an address that was erased. In a database, each has a number as well.
+pub(super) const ERASED: &str = "(erased)";
+
+/// An address without what distinguishes erased ones in a database.
+pub fn portable_address(stored: &str) -> &str {
+    if stored.starts_with("(erased ") { ERASED } else { stored }
+}
+
 /// An address as its 4 or 16 bytes.
 pub(super) fn client_bytes(ip: IpAddr) -> Vec<u8> {
     match ip.to_canonical() {

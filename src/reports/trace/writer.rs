@@ -7,10 +7,9 @@ use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
-use rusqlite::ErrorCode;
-
+use super::archive::Archive;
 use super::batch::{Batch, DayRecords};
-use super::day::Day;
+use super::day::{Day, is_damage};
 use super::rejections::Rejections;
 use super::{ErasedRecords, Request, TraceLimits, days};
 use crate::base::system::clock::wall_us;
@@ -29,24 +28,43 @@ const OPEN_MAX: usize = 6;
 /// Later than every day.
 const END_OF_DAYS: &str = "~";
 
+/// Those who wait until a batch is written.
+#[derive(Default)]
+struct Waiting {
+    /// Each gets the time until which rejections are written.
+    answers: Vec<mpsc::Sender<u64>>,
+    /// One of them needs all rejections.
+    with_rejections: bool,
+}
+
 /// The state of the thread.
 pub(super) struct Writer {
     dir: PathBuf,
     limits: TraceLimits,
     rejections: Arc<Rejections>,
     rejections_written: Instant,
+    /// Earlier rejections are written: microseconds since 1970, UTC.
+    rejections_us: u64,
+    archive: Arc<Archive>,
     open: BTreeMap<u64, Day>,
     /// Whether records are being dropped, which is logged once.
     is_dropping: bool,
 }
 
 impl Writer {
-    pub(super) fn new(dir: &Path, limits: TraceLimits, rejections: Arc<Rejections>) -> Self {
+    pub(super) fn new(
+        dir: &Path,
+        limits: TraceLimits,
+        rejections: Arc<Rejections>,
+        archive: Arc<Archive>,
+    ) -> Self {
         Self {
             dir: dir.to_owned(),
             limits,
             rejections,
             rejections_written: Instant::now(),
+            rejections_us: 0,
+            archive,
             open: BTreeMap::new(),
             is_dropping: false,
         }
@@ -55,42 +73,44 @@ impl Writer {
     /// Write until all senders are dropped.
     pub(super) fn run(&mut self, requests: &Receiver<Request>) {
         loop {
-            let (mut batch, mut flushes) = (Batch::default(), Vec::new());
+            let (mut batch, mut waiting) = (Batch::default(), Waiting::default());
             match requests.recv_timeout(REJECTIONS_EVERY) {
-                Ok(request) => self.process(request, &mut batch, &mut flushes),
+                Ok(request) => self.process(request, &mut batch, &mut waiting),
                 Err(RecvTimeoutError::Timeout) if self.rejections.is_empty() => continue,
                 Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => break,
             }
             let deadline = Instant::now() + COMMIT_EVERY;
-            while flushes.is_empty() && Instant::now() < deadline {
+            while waiting.answers.is_empty() && Instant::now() < deadline {
                 std::thread::sleep(POLL_EVERY);
                 for request in requests.try_iter() {
-                    self.process(request, &mut batch, &mut flushes);
+                    self.process(request, &mut batch, &mut waiting);
                 }
             }
-            self.commit(batch, !flushes.is_empty());
-            for done in flushes {
-                let _ = done.send(()); // the receiver may be gone
+            self.commit(batch, waiting.with_rejections);
+            for done in waiting.answers {
+                let _ = done.send(self.rejections_us); // the receiver may be gone
             }
         }
         self.commit(Batch::default(), true);
     }
 
-    fn process(
-        &mut self,
-        request: Request,
-        batch: &mut Batch,
-        flushes: &mut Vec<mpsc::Sender<()>>,
-    ) {
+    fn process(&mut self, request: Request, batch: &mut Batch, waiting: &mut Waiting) {
         match request {
             Request::Accepted(accepted) => batch.accepted(*accepted),
             Request::Attempted(attempted) => batch.attempted(*attempted),
             Request::Notified(notified) => batch.notified.push(*notified),
-            Request::Flush(done) => flushes.push(done),
-            Request::Erase(address, done) => {
+            Request::Witnessed(changes) => changes.into_iter().for_each(|one| batch.witnessed(one)),
+            Request::Sync(done) => waiting.answers.push(done),
+            Request::Flush(done) => {
+                waiting.answers.push(done);
+                waiting.with_rejections = true;
+            }
+            Request::Erase(address, number, done) => {
                 self.commit(std::mem::take(batch), true);
-                let _ = done.send(self.erase(&address)); // the receiver may be gone
+                let archive = Arc::clone(&self.archive);
+                let erased = archive.erase(&address, number, || self.erase(&address));
+                let _ = done.send(erased); // the receiver may be gone
             }
             Request::Expire(first_day) => {
                 if let Err(error) = self.expire(&first_day) {
@@ -103,19 +123,23 @@ impl Writer {
     fn commit(&mut self, batch: Batch, with_rejections: bool) {
         let mut days: BTreeMap<u64, DayRecords> = BTreeMap::new();
         for (id, change) in batch.changes {
-            days.entry(days::day_start(id.micros())).or_default().changes.push((id, change));
+            days.entry(days::day_start(id.micros())).or_default().changes.push(change);
         }
         for notified in batch.notified {
             days.entry(days::day_start(notified.id.micros())).or_default().notified.push(notified);
         }
+        let now_us = wall_us();
+        if self.rejections.is_empty() {
+            self.rejections_us = now_us;
+        }
         if with_rejections || self.rejections_written.elapsed() >= REJECTIONS_EVERY {
-            self.rejections_written = Instant::now();
+            (self.rejections_written, self.rejections_us) = (Instant::now(), now_us);
             for row in self.rejections.take() {
                 days.entry(days::day_start(row.first_us)).or_default().rejections.push(row);
             }
         }
         for (start_us, mut records) in days {
-            records.changes.sort_unstable_by_key(|(id, _)| *id);
+            records.changes.sort_unstable_by_key(|change| change.id);
             let result = self.write(start_us, &records);
             let records = records.changes.len() + records.notified.len() + records.rejections.len();
             match result {
@@ -139,14 +163,13 @@ impl Writer {
         if !self.open.contains_key(&start_us) {
             self.make_room()?;
         }
-        let stat = rustix::fs::statvfs(&self.dir)?;
-        if stat.f_bavail.saturating_mul(stat.f_frsize) <= self.limits.reserve_bytes {
-            return Err(io::Error::other("the free disk space is reserved for mail"));
-        }
+        days::check_space(&self.dir, self.limits.reserve_bytes)?;
         // Earlier days were deleted when this one began.
         if days::size(&days::path(&self.dir, start_us)) >= self.limits.bytes_max {
             return Err(io::Error::other("this day has reached limits.trace_bytes_max"));
         }
+        // First, so that after a crash the journal lacks nothing.
+        self.archive.record(start_us, records);
         let written = self.day(start_us).and_then(|day| day.write(records));
         let Err(error) = written else { return Ok(()) };
         self.open.remove(&start_us);
@@ -201,7 +224,7 @@ impl Writer {
                 self.remove(start_us, &path)?;
             }
         }
-        Ok(())
+        days::start(first_day).map_or(Ok(()), |first_us| self.archive.expire(first_us))
     }
 
     fn remove(&mut self, start_us: u64, path: &Path) -> io::Result<()> {
@@ -225,16 +248,5 @@ impl Writer {
             }
         }
         Ok(erased)
-    }
-}
-
-/// Whether the database itself is the reason.
-fn is_damage(error: &rusqlite::Error) -> bool {
-    match error {
-        rusqlite::Error::InvalidQuery => true,
-        error => matches!(
-            error.sqlite_error_code(),
-            Some(ErrorCode::DatabaseCorrupt | ErrorCode::NotADatabase)
-        ),
     }
 }

@@ -1,15 +1,17 @@
 //! Writes records into the database of a day.
 
+mod replay;
+
 use std::collections::HashMap;
 
 use rusqlite::{CachedStatement, OptionalExtension as _, Transaction, params};
 
 use super::address_list::Added;
-use super::batch::{AttemptResult, Change, DayRecords, Notified};
+use super::batch::{AttemptResult, Change, DayRecords, Notified, To};
 use super::record::Outcome;
 use super::rejections::RejectionRow;
 use super::{days, value};
-use crate::base::smtp::{Address, DsnKind, Envelope, Recipient};
+use crate::base::smtp::DsnKind;
 
 /// Results that did not change are counted, so that days of retries take little space.
 const REPEAT: &str = "UPDATE recipient \
@@ -80,14 +82,14 @@ impl<'a> Writing<'a> {
     }
 
     pub(super) fn all(mut self, records: &DayRecords) -> rusqlite::Result<()> {
-        for (id, change) in &records.changes {
-            self.change(days::row(*id), change)?;
+        for change in &records.changes {
+            self.change(days::row(change.id), change)?;
         }
         for notified in &records.notified {
             self.notified(notified)?;
         }
         for rejection in &records.rejections {
-            self.rejection(rejection)?;
+            self.rejection(ADD_REJECTION, rejection)?;
         }
         self.added.write(self.db)
     }
@@ -138,20 +140,26 @@ impl<'a> Writing<'a> {
 
     fn change(&mut self, row: i64, change: &Change) -> rusqlite::Result<()> {
         let mut results = change.results.as_slice();
-        if change.accepted.is_some() {
+        if change.accepted.is_some() || !change.earlier.is_empty() {
             results = self.message(row, change, results)?;
         }
-        for earlier in &change.earlier {
-            let recipient = params![row, earlier.recipient, earlier.outcome.code()];
-            if self.db.prepare_cached(IS_LATER)?.exists(recipient)? {
-                self.record(row, earlier, 0)?;
-            }
-        }
+        self.earlier(row, &change.earlier)?;
         for result in results {
             // The record of the acceptance may be lost, or on the host that accepted the message.
             if !self.result(row, result)? {
                 self.message(row, change, &[])?;
                 self.result(row, result)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Add the results of other hosts.
+    fn earlier(&mut self, row: i64, results: &[AttemptResult]) -> rusqlite::Result<()> {
+        for earlier in results {
+            let recipient = params![row, earlier.recipient, earlier.outcome.code()];
+            if self.db.prepare_cached(IS_LATER)?.exists(recipient)? {
+                self.record(row, earlier, 0)?;
             }
         }
         Ok(())
@@ -165,27 +173,25 @@ impl<'a> Writing<'a> {
         change: &Change,
         results: &'r [AttemptResult],
     ) -> rusqlite::Result<&'r [AttemptResult]> {
-        let Envelope { mail_from, recipients, origin, .. } = &*change.envelope;
-        let mail_from = mail_from.as_ref().map_or("", Address::as_str);
-        let (name, author) = value::author(origin.from.as_deref().unwrap_or_default());
-        let author = author.filter(|author| !author.eq_ignore_ascii_case(mail_from));
-        let sender = self.address(mail_from)?;
-        let author = author.map(|author| self.address(author)).transpose()?;
-        let helo = self.word(origin.ip.map(|_| origin.helo.as_str()))?;
-        let tls = self.word(origin.tls.as_deref())?;
-        let message_id = origin.message_id.as_deref();
+        let (head, recipients) = (&change.head, &change.head.to);
+        // In a journal, a text is empty if it had an address that was erased.
+        let [name, message_id, fields] = [&head.author_name, &head.message_id, &head.fields]
+            .map(|text| text.as_deref().filter(|text| !text.is_empty()));
+        let sender = self.address(&head.from)?;
+        let author = head.author.as_deref().map(|author| self.address(author)).transpose()?;
+        let (helo, tls) = (self.word(head.helo.as_deref())?, self.word(head.tls.as_deref())?);
         let is_added = self.add_message.execute(params![
             row,
             sender,
             author,
             name,
-            origin.ip.map(value::client_bytes),
+            head.client.map(value::client_bytes),
             helo,
             tls,
             change.accepted,
             message_id,
             message_id.map(value::message_id_hash),
-            Some(change.envelope.added_fields()).filter(|fields| !fields.is_empty()),
+            fields,
         ])? > 0;
         let (first, rest) = match results {
             [first, rest @ ..] if is_added && recipients.len() == 1 => (Some(first), rest),
@@ -196,7 +202,7 @@ impl<'a> Writing<'a> {
             None => None,
         };
         for (number, recipient) in recipients.iter().enumerate() {
-            let address = self.address(recipient.address.as_str())?;
+            let address = self.address(&recipient.address)?;
             self.indirect(row, number, recipient)?;
             let at = first.map(|(first, _)| self.ms(first.at_us));
             self.add_recipient.execute(params![
@@ -207,7 +213,7 @@ impl<'a> Writing<'a> {
                 at,
                 at,
                 i64::from(first.is_some()),
-                first.map(|(first, _)| value::result_code(first.dsn, first.failure)),
+                first.map(|(first, _)| first.code),
                 first.and_then(|(_, server)| server),
                 first.map(|(first, _)| first.reply.as_str()),
             ])?;
@@ -215,7 +221,7 @@ impl<'a> Writing<'a> {
         Ok(rest)
     }
 
-    fn indirect(&mut self, row: i64, number: usize, to: &Recipient) -> rusqlite::Result<()> {
+    fn indirect(&mut self, row: i64, number: usize, to: &To) -> rusqlite::Result<()> {
         let original =
             to.original.as_ref().map(|given| self.address(given.as_str())).transpose()?;
         let wildcard = self.word(to.wildcard.as_deref())?;
@@ -241,7 +247,7 @@ impl<'a> Writing<'a> {
         let AttemptResult { recipient, at_us, outcome, reply, .. } = result;
         let (at, server) = (self.ms(*at_us), self.word(result.server.as_deref())?);
         self.db.prepare_cached(KEEP_EARLIER)?.execute(params![row, recipient])?;
-        let (status, dsn) = (outcome.code(), value::result_code(result.dsn, result.failure));
+        let (status, dsn) = (outcome.code(), result.code);
         let result = params![row, recipient, status, at, dsn, server, reply, count];
         Ok(self.db.prepare_cached(RECORD)?.execute(result)? > 0)
     }
@@ -276,8 +282,8 @@ impl<'a> Writing<'a> {
                     recipient,
                     at_us: notification.at_us,
                     outcome: if is_bounced { Outcome::Bounced } else { Outcome::Failed },
-                    dsn: *dsn,
-                    failure: None,
+                    code: value::result_code(*dsn, None),
+                    repeated: None,
                     server: None,
                     reply: format!("returned later by the server: {}", notification.reply),
                 },
@@ -286,7 +292,7 @@ impl<'a> Writing<'a> {
         Ok(())
     }
 
-    fn rejection(&mut self, rejection: &RejectionRow) -> rusqlite::Result<()> {
+    fn rejection(&mut self, sql: &str, rejection: &RejectionRow) -> rusqlite::Result<()> {
         let RejectionRow { recipient, sender, reason, reply, count, .. } = rejection;
         let recipient = match recipient {
             Some(recipient) => Some(self.address(recipient)?),
@@ -295,14 +301,14 @@ impl<'a> Writing<'a> {
         let values = params![
             recipient,
             rejection.client.map(value::client_bytes),
-            self.word(Some(&value::stored_domain(sender)))?,
+            self.word(Some(sender))?,
             self.word(Some(reason))?,
             self.ms(rejection.first_us),
             self.ms(rejection.last_us),
             i64::try_from(*count).unwrap_or(i64::MAX),
             reply,
         ];
-        let id: i64 = self.db.prepare_cached(ADD_REJECTION)?.query_row(values, |row| row.get(0))?;
+        let id: i64 = self.db.prepare_cached(sql)?.query_row(values, |row| row.get(0))?;
         match self.word(rejection.row.as_deref())? {
             Some(row) => self.db.prepare_cached(SET_REJECTION_ROW)?.execute([id, row])?,
             None => self.db.prepare_cached(CLEAR_REJECTION_ROW)?.execute([id])?,

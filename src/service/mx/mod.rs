@@ -33,6 +33,7 @@ use crate::base::resolver::Dns;
 use crate::base::system::public_address::AllowedAddresses;
 use crate::delivery::route::Router;
 use crate::fleet::copies::Copies;
+use crate::fleet::history::History;
 use crate::inbound::connection::{Serving, TlsIdentity};
 use crate::reports::blacklist::EventRecorder;
 use crate::service::customers::mail::Mailer;
@@ -87,6 +88,8 @@ pub struct Parts {
     pub copies: Copies,
     /// The MTA-STS policies that the fleet hosts.
     pub mta_sts: Policies,
+    /// Knows whether other hosts have this one's trace.
+    pub history: History,
 }
 
 impl MxControllers {
@@ -94,7 +97,15 @@ impl MxControllers {
     pub fn new(parts: Parts) -> Self {
         let Parts { cluster, mailer, blacklist, serving, node, dns, .. } = parts;
         let (spool, copies) = (mailer.spool.clone(), parts.copies);
-        let service = Service { cluster: cluster.clone(), spool, copies, blacklist, serving, node };
+        let service = Service {
+            cluster: cluster.clone(),
+            spool,
+            copies,
+            history: parts.history,
+            blacklist,
+            serving,
+            node,
+        };
         service.update_service();
         let policies = PolicyReader { dns, tls: parts.https, allowed: parts.allowed };
         let surveyor = Surveyor::new(cluster.clone(), parts.router, policies);

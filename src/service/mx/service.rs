@@ -1,14 +1,17 @@
 //! Takes a host out of service: it stops accepting mail, and reports how much is left. Meanwhile
-//! `copies` transfers its queue.
+//! `copies` transfers its queue, and then `history` its trace.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use mxfleet_cluster::{Cluster, Command, HostCommand, HostId, HostState, Presence, State};
+use mxfleet_cluster::{
+    Cluster, Command, HistoryCommand, HostCommand, HostId, HostState, Presence, State,
+};
 use tokio::time::interval;
 
 use crate::base::system::clock::wall_ms;
 use crate::fleet::copies::Copies;
+use crate::fleet::history::History;
 use crate::inbound::connection::{Serving, ServingState};
 use crate::reports::blacklist::EventRecorder;
 use crate::spool::Spool;
@@ -26,6 +29,7 @@ pub(super) struct Service {
     pub(super) cluster: Cluster,
     pub(super) spool: Spool,
     pub(super) copies: Copies,
+    pub(super) history: History,
     /// Has the rejections that the fleet has not counted yet.
     pub(super) blacklist: EventRecorder,
     pub(super) serving: Serving,
@@ -37,7 +41,7 @@ impl Service {
     /// Accept mail or not, as the state requires, and report the size of the queue.
     pub(super) async fn run(&self) {
         let (mut check, mut changed) = (interval(CHECK_EVERY), self.cluster.watch());
-        let mut reported = Instant::now();
+        let (mut reported, mut empty_since) = (Instant::now(), None);
         loop {
             tokio::select! {
                 _ = check.tick() => {}
@@ -46,16 +50,38 @@ impl Service {
             // The queue is counted after this host has stopped accepting mail.
             let state = self.update_service();
             let (id, messages) = (self.node, self.remaining());
-            let is_outdated =
-                state.hosts().get(id).is_some_and(|host| is_outdated(&host.state, messages));
-            if is_outdated && !self.serving.is_serving() && reported.elapsed() >= REPORT_EVERY {
+            let Some(host) = state.hosts().get(id) else { continue };
+            let is_closed = !self.serving.is_serving();
+            let is_empty =
+                is_closed && messages == 0 && matches!(host.state, HostState::Draining(_));
+            empty_since = is_empty.then(|| empty_since.unwrap_or_else(Instant::now));
+            let waits_for = empty_since.and_then(|since| self.history.waits_for(since));
+            let handover = state.history().handover(id);
+            let mut reports = Vec::new();
+            // It comes first: a host with an empty queue is retired unless it waits for something.
+            if handover != waits_for.as_deref() {
+                reports.push(Command::from(HistoryCommand::Handover { id, waits_for }));
+            }
+            if is_closed && is_outdated(&host.state, messages) {
                 let applied = state.applied_index();
-                let report = HostCommand::QueueRemaining { id, messages, applied };
-                let command = Command::Host(report);
-                if let Err(error) = self.cluster.change(ACTOR, wall_ms(), command).await {
-                    tracing::debug!(%error, "cannot report the size of the queue");
-                }
+                // The other way around if the queue has new mail.
+                let at = if messages == 0 { reports.len() } else { 0 };
+                reports.insert(at, HostCommand::QueueRemaining { id, messages, applied }.into());
+            }
+            if !reports.is_empty() && reported.elapsed() >= REPORT_EVERY {
+                self.report(reports).await;
                 reported = Instant::now();
+            }
+        }
+    }
+
+    /// Apply commands in this order, up to the first one that fails.
+    async fn report(&self, commands: Vec<Command>) {
+        for command in commands {
+            match self.cluster.change(ACTOR, wall_ms(), command).await {
+                Ok(Ok(_)) => {}
+                Ok(Err(error)) => return tracing::debug!(%error, "a report was refused"),
+                Err(error) => return tracing::debug!(%error, "cannot report the drain's progress"),
             }
         }
     }
@@ -123,6 +149,7 @@ mod tests {
             cluster: world.cluster.clone(),
             spool: world.spool.clone(),
             copies: settled(&world),
+            history: History::new(world.cluster.clone(), world.trace.clone(), 2),
             blacklist: world.blacklist.clone(),
             serving: Serving::default(),
             node: 2,

@@ -115,6 +115,7 @@ fn look_up(queue: &QueueManager, trace: &Trace, view: &State, names: &HashSet<St
     found.frozen = frozen.map(|row| (row.domain.to_owned(), row.since_ms)).collect();
     let domains: Vec<&str> = names.iter().map(String::as_str).collect();
     let failures = trace.failures(&FailureQuery {
+        inherited: &[],
         domains: &domains,
         with_bounces: true,
         newest_max: FAILURES_MAX,

@@ -85,7 +85,7 @@ pub(crate) struct World {
     pub(crate) deliveries: QueueManager,
     pub(crate) delivery: Delivery,
     pub(crate) blacklist: EventRecorder,
-    trace: Trace,
+    pub(crate) trace: Trace,
     verp_records: VerpRecords,
     store: Store,
     lines: Lines,
@@ -172,7 +172,8 @@ impl World {
         let target = Target::Stream(Box::new(lines.clone()));
         let log = DeliveryLog::start(Format::Text, "mx1", target, 10_000).unwrap();
         let trace_limits = TraceLimits { events_max: 10_000, bytes_max: 1 << 30, reserve_bytes: 0 };
-        let trace = Trace::start(&dir.path().join("trace"), trace_limits).unwrap();
+        let [days, journals] = ["trace", "history"].map(|name| dir.path().join(name));
+        let trace = Trace::start(&days, &journals, trace_limits).unwrap();
         let log = log.with_observer(Arc::new(trace.clone()));
         let own =
             HostIdentity { names: HashSet::new(), allow_loopback: true, ..HostIdentity::default() };

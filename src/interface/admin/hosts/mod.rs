@@ -66,9 +66,10 @@ pub enum HostCall {
     /// Take a host out of service without losing mail, then retire it
     #[command(
         after_help = "First the MX names of the host move to other hosts. When the old DNS records \
-        have expired from caches, the host stops accepting mail, transfers its queue to others, \
-        and gives up its vote. Then it can be switched off. `mxfleet host resume` returns it to \
-        service at any time. Repeat the command to watch the progress or to change the deadline."
+        have expired from caches, the host stops accepting mail, transfers its queue and its \
+        trace to others, and gives up its vote. Then it can be switched off. `mxfleet host resume` \
+        returns it to service at any time. Repeat the command to watch the progress or to change \
+        the deadline."
     )]
     Drain {
         /// Name of the host
@@ -209,6 +210,7 @@ pub struct DrainRow {
 pub enum DrainStep {
     Names,
     Mail,
+    Trace,
     Votes,
 }
 

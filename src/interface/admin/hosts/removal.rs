@@ -7,8 +7,8 @@ use super::super::Admin;
 use super::super::availability::{DETECTION, POLL_INTERVAL, members, no_leader};
 use super::super::protocol::ApiError;
 
-/// Refuse to remove a host that could still transfer its mail, or whose vote may be needed. A host
-/// that was lost a moment ago is given the time to be detected as down.
+/// Refuse to remove a host that could still transfer its mail or its trace, or whose vote may be
+/// needed. A host that was lost a moment ago is given the time to be detected as down.
 pub(in crate::interface::admin) async fn check_removal(
     admin: &Admin,
     name: &str,
@@ -25,11 +25,25 @@ pub(in crate::interface::admin) async fn check_removal(
         let members = members(admin).await?;
         let member = members.iter().find(|member| member.name == name);
         match member.and_then(|member| objection(member, is_retired)) {
-            None => return Ok(()),
+            None => {
+                let running = member.filter(|member| !force && member.state == MemberState::Up);
+                let Some(member) = running else { return Ok(()) };
+                return check_trace(admin, member).await;
+            }
             Some(objection) if Instant::now() >= deadline => return Err(objection),
             Some(_) => sleep(POLL_INTERVAL).await,
         }
     }
+}
+
+/// A host that was retired by force, or with an older program, has not handed over its trace.
+async fn check_trace(admin: &Admin, member: &Member) -> Result<(), ApiError> {
+    let Some(what) = admin.trace.local().history.hand_over(member.id).await else { return Ok(()) };
+    Err(ApiError::conflict(format!(
+        "host {} has not handed over its trace, and waits for {what}; try again later, or use \
+         --force: then records may be lost",
+        member.name
+    )))
 }
 
 fn objection(member: &Member, is_retired: bool) -> Option<ApiError> {

@@ -89,6 +89,9 @@ fn drain_row(
             let what = waits_for(state, name, now_ms).unwrap_or_else(|| "its turn".to_owned());
             (DrainStep::Names, format!("{} waits for {what}", name.name))
         }
+        (None, Some(0)) if !is_down && let Some(what) = state.history().handover(host.id) => {
+            (DrainStep::Trace, what.to_owned())
+        }
         (None, Some(0)) if !is_down => {
             let what = vote_waits_for.unwrap_or("the fleet to record that its queue is empty");
             (DrainStep::Votes, what.to_owned())

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use mxfleet_cluster::{Cluster, Topic, domain_of};
+use mxfleet_cluster::{Cluster, HostId, Topic, domain_of};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
@@ -11,6 +11,7 @@ use tokio::sync::Semaphore;
 use crate::delivery::queue::RecipientStatus;
 use crate::delivery::worker::{OperateError, QueueManager};
 use crate::fleet::copies::Copies;
+use crate::fleet::history::History;
 use crate::fleet::peers::QueryHandler;
 use crate::reports::trace::{
     Events, Filter, Found, MessageHistory, Outcome, OwnDomain, Trace, TraceRow, stored_address,
@@ -32,6 +33,8 @@ pub struct TraceHandler {
     pub queue: QueueManager,
     /// Which queued messages have a copy.
     pub copies: Copies,
+    /// Who has the records of other hosts.
+    pub history: History,
     /// Limits searches, so that they do not slow down mail.
     pub turns: Turns,
 }
@@ -53,6 +56,9 @@ impl Default for Turns {
 pub struct TraceQuery {
     /// Only recipients in the domains of this customer.
     pub customer: Option<String>,
+    /// Not this host's records, but those that it keeps of another one.
+    #[serde(default)]
+    pub origin: Option<HostId>,
     /// What is wanted.
     pub subject: Subject,
 }
@@ -118,22 +124,22 @@ impl QueryHandler for TraceHandler {
     type Answer = TraceAnswer;
 
     async fn answer(&self, query: TraceQuery) -> Result<TraceAnswer, String> {
-        let TraceQuery { customer, subject } = query;
+        let TraceQuery { customer, origin, subject } = query;
         let own = customer.map(|customer| self.domains(&customer));
         match subject {
             Subject::Search(filter) => {
                 let filter = Filter { domains: own, ..filter };
-                let mut found = self.search(filter.clone()).await?;
+                let mut found = self.search(origin, filter.clone()).await?;
                 // A message may have been finished between the search and the look at the queue.
-                if found.rows.iter().any(is_unknown) {
-                    found = self.search(filter).await?;
+                if origin.is_none() && found.rows.iter().any(is_unknown) {
+                    found = self.search(origin, filter).await?;
                 }
                 Ok(TraceAnswer::Found(found))
             }
             Subject::History(id) => {
-                let mut known = self.history(id, own.as_deref()).await?;
-                if known.as_ref().is_some_and(KnownMessage::is_unknown) {
-                    known = self.history(id, own.as_deref()).await?;
+                let mut known = self.history(origin, id, own.as_deref()).await?;
+                if origin.is_none() && known.as_ref().is_some_and(KnownMessage::is_unknown) {
+                    known = self.history(origin, id, own.as_deref()).await?;
                 }
                 Ok(TraceAnswer::History(known))
             }
@@ -184,9 +190,13 @@ impl TraceHandler {
         read.await.map_err(|error| error.to_string())
     }
 
-    async fn search(&self, filter: Filter) -> Result<Found, String> {
+    async fn search(&self, origin: Option<HostId>, filter: Filter) -> Result<Found, String> {
         let is_customer = filter.domains.is_some();
-        let mut found = self.read(is_customer, move |trace| trace.search(&filter)).await?;
+        let search = move |trace: &Trace| match origin {
+            None => trace.search(&filter),
+            Some(origin) => trace.search_of(origin, &filter),
+        };
+        let mut found = self.read(is_customer, search).await?;
         for row in &mut found.rows {
             let id = row.id.as_ref().and_then(|id| id.parse().ok());
             row.is_queued = id.is_some_and(|id| self.queue.has(id));
@@ -202,10 +212,15 @@ impl TraceHandler {
     /// `own`: only recipients in these domains.
     async fn history(
         &self,
+        origin: Option<HostId>,
         id: EntryId,
         own: Option<&[OwnDomain]>,
     ) -> Result<Option<KnownMessage>, String> {
-        let read = self.read(own.is_some(), move |trace| trace.history(id)).await?;
+        let find = move |trace: &Trace| match origin {
+            None => trace.history(id),
+            Some(origin) => trace.history_of(origin, id),
+        };
+        let read = self.read(own.is_some(), find).await?;
         let Some(mut history) = read.map_err(|error| error.to_string())? else { return Ok(None) };
         if let Some(own) = own {
             history.recipients.retain(|to| {
@@ -219,7 +234,7 @@ impl TraceHandler {
                 return Ok(None);
             }
         }
-        let next = self.next(id, &history).await?;
+        let next = if origin.is_none() { self.next(id, &history).await? } else { Vec::new() };
         Ok(Some(KnownMessage { history, accepted_by: Some(self.accepted_by(id)), next }))
     }
 
@@ -227,7 +242,8 @@ impl TraceHandler {
     fn accepted_by(&self, id: EntryId) -> String {
         let view = self.cluster.view();
         let host = view.losses().successor(id.node());
-        view.hosts().get(host).map_or_else(|| format!("host {host}"), |host| host.name.clone())
+        let known = view.history().tenures().find(|known| known.id == host);
+        known.map_or_else(|| format!("host {host}"), |known| known.name)
     }
 
     fn domains(&self, customer: &str) -> Vec<OwnDomain> {

@@ -4,13 +4,15 @@ use std::cmp::Reverse;
 use std::collections::HashMap;
 
 use super::super::protocol::OnHost;
+use super::absent::Missing;
 use super::{FleetTrace, TraceAnswer, TraceCall};
 use crate::fleet::peers::NodeAnswer;
-use crate::reports::trace::{Events, Outcome, TraceRow};
+use crate::reports::trace::{Events, Outcome, TraceRow, portable_address};
 
 /// One answer for the fleet with at most `limit` rows.
 pub(super) fn merge(
     replies: Vec<NodeAnswer<TraceAnswer>>,
+    missing: Missing,
     call: &TraceCall,
     limit: usize,
 ) -> FleetTrace {
@@ -24,7 +26,9 @@ pub(super) fn merge(
                 fleet.may_be_counted_only |= found.may_be_counted_only;
                 let problems = found.problems.iter().map(|problem| format!("{host}: {problem}"));
                 fleet.problems.extend(problems);
-                fleet.first_days.insert(host, found.first_day);
+                // A removed host may have the name of a member.
+                let first = fleet.first_days.entry(host).or_default();
+                *first = first.take().into_iter().chain(found.first_day).min();
             }
             Ok(TraceAnswer::History(Some(message))) => {
                 fleet.histories.push(OnHost { host, row: message });
@@ -40,6 +44,7 @@ pub(super) fn merge(
             Err(error) => fleet.problems.push(format!("{host} {error}")),
         }
     }
+    add_missing(&mut fleet, missing);
     fleet.first_day = fleet.first_days.values().flatten().min().cloned();
     fleet.histories.sort_by_key(|OnHost { host, row }| {
         let first_us = row.history.first_us();
@@ -52,7 +57,7 @@ pub(super) fn merge(
     if !call.status.is_empty() {
         // The message is finished on another host, whose row has another status.
         fleet.rows.retain(|found| !is_lost(found));
-    } else if fleet.is_complete {
+    } else if call.host.is_none() && !fleet.may_change() {
         let lost = fleet.rows.iter_mut().filter(|found| is_lost(found));
         lost.for_each(|found| found.row.status = Outcome::Unknown);
     }
@@ -63,12 +68,28 @@ pub(super) fn merge(
     }
     fleet.similar.sort();
     fleet.similar.dedup();
-    fleet.is_found = fleet.rows.iter().any(|found| !found.row.is_vague(from.as_deref()));
+    let is_match = |found: &OnHost<TraceRow>| {
+        call.status.contains(&Outcome::Rejected) || !found.row.is_vague(from.as_deref())
+    };
+    fleet.is_found = fleet.rows.iter().any(is_match);
     if fleet.is_found {
         fleet.similar.clear();
     }
     fleet.problems.sort();
     fleet
+}
+
+fn add_missing(fleet: &mut FleetTrace, missing: Missing) {
+    let recipients = || fleet.histories.iter().flat_map(|host| &host.row.history.recipients);
+    let is_final =
+        |address: &String| recipients().any(|to| to.address == *address && to.status.is_final());
+    // A removed host cannot have changed the outcome of a message that has one.
+    let is_decided = !fleet.histories.is_empty() && recipients().all(|to| is_final(&to.address));
+    for (gap, text) in missing.gaps.into_iter().filter(|(gap, _)| !(gap.is_removed && is_decided)) {
+        fleet.gaps.push(gap);
+        fleet.problems.push(text);
+    }
+    fleet.problems.extend(missing.problems);
 }
 
 /// The rows, newest first. A message that was transferred between hosts has one row: that of the
@@ -79,8 +100,9 @@ fn newest(rows: Vec<OnHost<TraceRow>>, from: Option<&str>) -> Vec<OnHost<TraceRo
     let mut positions = HashMap::new();
     let mut merged: Vec<OnHost<TraceRow>> = Vec::with_capacity(rows.len());
     for found in rows {
-        let key =
-            found.row.id.clone().map(|id| (id, found.row.to.clone(), found.row.orig_to.clone()));
+        let to = [&found.row.to, &found.row.orig_to]
+            .map(|to| to.as_deref().map(|to| portable_address(to).to_owned()));
+        let key = found.row.id.clone().map(|id| (id, to));
         let Some(position) = key.map(|key| *positions.entry(key).or_insert(merged.len())) else {
             merged.push(found);
             continue;
@@ -141,7 +163,7 @@ mod tests {
         let silent = NodeAnswer { node: "mx3".to_owned(), answer: Err(QueryError::Silent) };
         let replies =
             vec![reply("mx2", two, "2010-05-31"), reply("mx1", one, "2010-05-30"), silent];
-        let fleet = merge(replies, &TraceCall::default(), 10);
+        let fleet = merge(replies, Missing::default(), &TraceCall::default(), 10);
         let rows: Vec<_> = fleet
             .rows
             .iter()
@@ -152,21 +174,27 @@ mod tests {
         let records = "the records begin on 2010-05-30, on mx2 on 2010-05-31";
         assert_eq!(fleet.records().as_deref(), Some(records));
         let silent = NodeAnswer { node: "mx3".to_owned(), answer: Err(QueryError::Silent) };
-        let fleet = merge(vec![silent], &TraceCall::default(), 10);
+        let fleet = merge(vec![silent], Missing::default(), &TraceCall::default(), 10);
         assert_eq!(fleet.records(), None, "nothing is known about them");
     }
 
     #[test]
     fn rejections_of_the_domain_are_no_match_for_an_address() {
         let message = row(1, "a", Some(2), Outcome::Delivered);
-        let rejection = TraceRow { id: None, ..row(5, "", None, Outcome::Rejected) };
+        let from = "*@partner.test".to_owned();
+        let rejection = TraceRow { id: None, from, ..row(5, "", None, Outcome::Rejected) };
         let similar = vec!["carol@partner.test".to_owned()];
         let merged = |from: &str, rows: &[&TraceRow]| {
             let rows = rows.iter().map(|row| (*row).clone()).collect();
             let found = Found { rows, similar: similar.clone(), ..Found::default() };
             let answer = Ok(TraceAnswer::Found(found));
             let call = TraceCall { from: Some(from.to_owned()), ..TraceCall::default() };
-            merge(vec![NodeAnswer { node: "mx1".to_owned(), answer }], &call, 10)
+            merge(
+                vec![NodeAnswer { node: "mx1".to_owned(), answer }],
+                Missing::default(),
+                &call,
+                10,
+            )
         };
         let found = merged("<carol@partner.test>", &[&rejection, &message]);
         assert_eq!((&found.rows[0].row, found.rows.len()), (&message, 2));

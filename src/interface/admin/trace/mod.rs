@@ -1,5 +1,7 @@
 //! Calls about the trace: what happened to mail, on all hosts.
 
+mod absent;
+mod gaps;
 mod handler;
 mod merge;
 pub mod story;
@@ -17,6 +19,7 @@ use crate::fleet::peers::{QUERY_TIMEOUT, QueryAll};
 use crate::reports::trace::{Filter, Outcome, TraceRow};
 use crate::spool::EntryId;
 
+pub use gaps::Gap;
 pub use handler::{
     KnownMessage, NextAttempt, Subject, TraceAnswer, TraceHandler, TraceQuery, Turns,
 };
@@ -91,10 +94,10 @@ fn default_limit() -> usize {
 /// What all hosts have found.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct FleetTrace {
-    /// Messages and rejections, newest first. If a sender's whole address was searched for, all
-    /// rejections of its domain are the last, because only the domain is recorded.
+    /// Messages and rejections, newest first. If a sender's whole address was searched for,
+    /// rejections of several senders in its domain are the last.
     pub rows: Vec<OnHost<TraceRow>>,
-    /// Whether there are other rows than such rejections.
+    /// Whether there are other rows than such rejections, or rejections were asked for.
     #[serde(default)]
     pub is_found: bool,
     /// Whether the address may be among rejections that were only counted: a client that causes
@@ -110,13 +113,16 @@ pub struct FleetTrace {
     /// The same for each host that answered; `null` if it has no records.
     #[serde(default)]
     pub first_days: BTreeMap<String, Option<String>>,
-    /// Whether all hosts were asked and have answered.
+    /// Whether all hosts were asked, and no records are missing.
     pub is_complete: bool,
     /// Where each host continues with new events.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub next: BTreeMap<String, u64>,
     /// Hosts and days that are missing from the results, with the reason.
     pub problems: Vec<String>,
+    /// The periods of which the records of absent hosts are missing. `problems` describes them.
+    #[serde(default)]
+    pub gaps: Vec<Gap>,
 }
 
 impl FleetTrace {
@@ -135,16 +141,33 @@ impl FleetTrace {
         Some(text)
     }
 
+    /// Whether asking again may find more: not only the records of removed hosts are missing.
+    pub fn may_change(&self) -> bool {
+        self.problems.len() > self.gaps.iter().filter(|gap| gap.is_removed).count()
+    }
+
+    /// Where was searched, as the end of a sentence; empty if nothing is missing.
+    pub fn scope(&self) -> &'static str {
+        match (self.problems.is_empty(), self.may_change()) {
+            (true, _) => "",
+            (false, true) => " on the hosts that answered",
+            (false, false) => " in the remaining records",
+        }
+    }
+
     /// Why there is no history of a message.
     pub fn no_history(&self, id: &str) -> ApiError {
-        let id = id.escape_debug();
-        if self.problems.is_empty() {
-            return ApiError::not_found(format!("no host has a record of message {id}"));
+        let (id, problems) = (id.escape_debug(), self.problems.join("; "));
+        match (self.problems.is_empty(), self.may_change()) {
+            (true, _) => ApiError::not_found(format!("no host has a record of message {id}")),
+            (false, true) => ApiError::unavailable(format!(
+                "no host that answered has a record of message {id}, but {problems}; try again \
+                 later"
+            )),
+            (false, false) => ApiError::not_found(format!(
+                "message {id} is not in the remaining records, but it may have existed: {problems}"
+            )),
         }
-        let problems = self.problems.join("; ");
-        ApiError::unavailable(format!(
-            "no host that answered has a record of message {id}, but {problems}; try again later"
-        ))
     }
 }
 
@@ -156,18 +179,27 @@ pub async fn search(
 ) -> Result<FleetTrace, ApiError> {
     let limit = call.limit.clamp(1, LIMIT_MAX);
     let customer = customer.map(str::to_owned);
-    let query = TraceQuery { customer, subject: subject(call, limit)? };
+    let query = TraceQuery { customer, origin: None, subject: subject(call, limit)? };
     let mut replies = match &call.host {
-        None => traces.ask(&query, QUERY_TIMEOUT),
-        Some(host) => traces
-            .ask_host(host, &query, QUERY_TIMEOUT)
-            .ok_or_else(|| ApiError::no_such("host", host, "host list"))?,
+        None => Some(traces.ask(&query, QUERY_TIMEOUT)),
+        Some(host) => traces.ask_host(host, &query, QUERY_TIMEOUT),
     };
+    if let Some(host) = call.host.as_deref().filter(|_| replies.is_none()) {
+        let state = traces.local().cluster.view();
+        let was_removed = state.history().tenures().any(|known| known.name == host)
+            || state.history().former_removals().any(|(name, _)| name == host);
+        if !was_removed || call.follow {
+            return Err(ApiError::no_such("host", host, "host list"));
+        }
+    }
     let mut answers = Vec::new();
-    while let Some(reply) = replies.receiver.recv().await {
+    while let Some(replies) = &mut replies
+        && let Some(reply) = replies.receiver.recv().await
+    {
         answers.push(reply);
     }
-    Ok(merge::merge(answers, call, limit))
+    let missing = absent::complete(traces, &query, call.host.as_deref(), &mut answers).await;
+    Ok(merge::merge(answers, missing, call, limit))
 }
 
 /// Whether a text is the queue ID of a message, on any host.

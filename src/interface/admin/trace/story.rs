@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 use mxfleet_cluster::round_duration;
 
 use super::super::protocol::OnHost;
+pub use super::gaps::time;
 use super::{FleetTrace, KnownMessage, NextAttempt};
 use crate::base::smtp::{Cause, DsnKind, FailureKind, Stage};
-use crate::base::system::clock::timestamp;
+
 use crate::reports::trace::{MessageHistory, Notification, Outcome, PastAttempt};
 
 /// The sentences about a message.
@@ -78,11 +79,6 @@ fn is_reported(hosts: &[OnHost<KnownMessage>], address: &str, result: &PastAttem
         recipients.filter(|one| one.address == address).flat_map(|one| &one.attempts);
     let is_final = result.status.is_final();
     result.count == 0 && attempts.any(|one| one.count > 0 && one.status.is_final() == is_final)
-}
-
-/// A time to the second, such as `2010-05-31 14:00:00 UTC`.
-pub fn time(at_us: u64) -> String {
-    timestamp(at_us / 1_000_000 * 1000).to_string().replace('T', " ").replace('Z', " UTC")
 }
 
 fn accepted(host: &str, message: &MessageHistory) -> Vec<String> {

@@ -63,14 +63,19 @@ pub(super) async fn message(
         Err(response) => return response,
     };
     let Some(history) = mail::history(&found) else {
-        return match found.problems.is_empty() {
-            true => refusal(&shared, StatusCode::NOT_FOUND, "Message not found."),
-            false => refusal(
-                &shared,
+        let problems = found.problems.join("; ");
+        let (status, text) = match (problems.is_empty(), found.may_change()) {
+            (true, _) => (StatusCode::NOT_FOUND, "Message not found.".to_owned()),
+            (false, true) => (
                 StatusCode::SERVICE_UNAVAILABLE,
-                "Message not found, but some servers did not answer. Please try again later.",
+                format!("Message not found, but {problems}. Please try again later."),
+            ),
+            (false, false) => (
+                StatusCode::NOT_FOUND,
+                format!("Message not found, but it may have existed: {problems}."),
             ),
         };
+        return refusal(&shared, status, &text);
     };
     let content = html! {
         h1 { "Message" }

@@ -25,13 +25,20 @@ impl Search<'_> {
         let mut values = Vec::new();
         // Writing to a String cannot fail.
         if let Some(from) = &self.filter.from {
-            // Only the domain of the sender is recorded.
+            // Of several senders in one domain, only that is recorded.
             let domain = from.rsplit_once('@').map_or(&**from, |(_, domain)| domain);
-            values.push(Value::Text(value::stored_domain(domain).into_owned()));
-            let number = values.len() + FIXED;
-            let _ = match value::is_whole(from) || from.starts_with('@') {
-                true => write!(sql, " AND s.value = ?{number}"),
-                false => write!(sql, " AND instr(s.value, ?{number})"),
+            let forms = [value::stored_address(from), value::stored_domain(domain)];
+            values.extend(forms.map(|form| Value::Text(form.into_owned())));
+            let (text, domain) = (values.len() + FIXED - 1, values.len() + FIXED);
+            let own = "substr(s.value, instr(s.value, '@') + 1)";
+            let _ = if value::is_whole(from) {
+                write!(sql, " AND s.value IN (?{text}, ?{domain})")
+            } else if from.starts_with('@') {
+                write!(sql, " AND {own} IN (?{text}, ?{domain})")
+            } else {
+                let part =
+                    format!("iif(instr(s.value, '@') AND instr(?{text}, '@'), ?{text}, ?{domain})");
+                write!(sql, " AND instr(s.value, {part})")
             };
             sql += " AND r.recipient IS NOT NULL";
         }
@@ -80,11 +87,13 @@ impl Search<'_> {
     }
 
     fn rejection(&self, row: &Row<'_>) -> rusqlite::Result<TraceRow> {
-        let (domain, reply): (String, String) = (row.get(1)?, row.get(3)?);
+        let (sender, reply): (String, String) = (row.get(1)?, row.get(3)?);
         let to: Option<String> = row.get(2)?;
-        let from = match (&to, domain.as_str()) {
+        let from = match (&to, sender.as_str()) {
             (None, _) => "*".to_owned(),
-            (Some(_), "") => String::new(),
+            (Some(_), sender) if sender.is_empty() || sender.contains(['@', '(']) => {
+                sender.to_owned()
+            }
             (Some(_), domain) => format!("*@{domain}"),
         };
         Ok(TraceRow {

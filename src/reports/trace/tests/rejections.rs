@@ -3,7 +3,7 @@
 use super::*;
 
 /// A recipient that is rejected because of the blacklist.
-fn rejection<'a>(client: u8, from: &'a str, to: &'a str) -> Rejection<'a> {
+pub(super) fn rejection<'a>(client: u8, from: &'a str, to: &'a str) -> Rejection<'a> {
     Rejection {
         row: None,
         id: None,
@@ -22,8 +22,8 @@ fn rejections_are_counted_by_recipient_and_attacks_as_a_whole() {
     let reject = |client, to: &str| {
         world.trace.rejected(&rejection(client, "carol@partner.test", to));
     };
-    for _ in 0..3 {
-        reject(9, "jane@acme.test");
+    for from in ["carol@partner.test", "carol@partner.test", "eve@partner.test"] {
+        world.trace.rejected(&rejection(9, from, "jane@acme.test"));
     }
     for guess in 0..1000 {
         reject(66, &format!("guess{guess}@acme.test"));
@@ -78,7 +78,9 @@ fn rejections_of_a_domain_do_not_hide_the_mail_of_an_address() {
         world.accept(day * 86_400, "jane@big.test", &["info@acme.test"]);
     }
     for client in 1..=9 {
-        world.trace.rejected(&rejection(client, "john@big.test", "info@acme.test"));
+        for from in ["john@big.test", "jim@big.test"] {
+            world.trace.rejected(&rejection(client, from, "info@acme.test"));
+        }
     }
     let find = |from: &str, limit| {
         let found = world.trace.search(&Filter { from: text(from), limit, ..Filter::default() });
@@ -89,4 +91,23 @@ fn rejections_of_a_domain_do_not_hide_the_mail_of_an_address() {
     assert_eq!(find("jane@big.test", 4), (2, 2, vec![]));
     assert_eq!(find("jnae@big.test", 4), (0, 4, vec!["jane@big.test".to_owned()]));
     assert_eq!(find("@big.test", 4), (0, 4, vec![]));
+}
+
+#[test]
+fn a_rejected_sender_is_found_by_its_address_until_it_is_erased() {
+    let world = World::new();
+    world.trace.rejected(&rejection(9, "HR@partner.test", "jane@acme.test"));
+    let senders = |from: &str| -> Vec<String> {
+        let found = world.trace.search(&Filter { from: text(from), limit: 9, ..Filter::default() });
+        assert!(found.rows.iter().all(|row| !row.is_vague(Some(from))), "{found:?}");
+        found.rows.into_iter().map(|row| row.from).collect()
+    };
+    for from in ["hr@partner.test", "@partner.test", "partner", "hr@", "hr@part"] {
+        assert_eq!(senders(from), ["hr@partner.test"], "{from}");
+    }
+    for from in ["it@partner.test", "@artner.test", "it@", ""] {
+        assert!(senders(from).is_empty(), "{from}");
+    }
+    assert_eq!(world.trace.erase("hr@partner.test", None).unwrap().records, 1);
+    assert!(senders("hr@").is_empty());
 }

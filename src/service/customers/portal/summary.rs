@@ -105,7 +105,15 @@ impl SummaryHandler {
         let is_waiting = |to: &Destination| to.relayed_domain().is_some_and(is_theirs);
         let mut summary = waiting(self.deliveries.destinations(is_waiting));
         let names: Vec<&str> = domains.iter().copied().collect();
+        // Hosts that have left are not asked, so one of their keepers counts for them.
+        let inherited = state.history().tenures().filter(|host| {
+            host.left_ms.is_some()
+                && state.losses().successor(host.id) == host.id
+                && state.history().keepers(host.id).first().copied() == self.cluster.node_id()
+        });
+        let inherited: Vec<_> = inherited.map(|host| host.id).collect();
         let failures = self.trace.failures(&FailureQuery {
+            inherited: &inherited,
             domains: &names,
             with_bounces: false,
             newest_max: NEWEST_MAX,

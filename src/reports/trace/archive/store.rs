@@ -1,0 +1,195 @@
+//! The journals on this host: a folder for each origin, with a file for each day.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::path::{Path, PathBuf};
+
+use mxfleet_cluster::HostId;
+use serde::{Deserialize, Serialize};
+
+use super::super::days;
+use super::journal::{Journal, JournalError};
+use super::{Coverage, Lengths, Stream};
+use crate::base::system::clock::wall_us;
+use crate::base::system::private;
+use crate::base::telemetry::metrics::METRICS;
+
+const SUFFIX: &str = ".journal";
+const FACTS: &str = "journals.json";
+
+/// What the files of the journals do not show.
+#[derive(Default, Clone, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Facts {
+    /// The ID of this host, once it writes a journal.
+    pub(super) own: Option<HostId>,
+    /// Days whose database has records that this host's journal lacks.
+    pub(super) unexported: BTreeSet<u64>,
+    /// The number of the last erasure that was carried out here.
+    pub(super) erased: u64,
+    /// Days before this one were deleted for lack of space.
+    pub(super) evicted_us: u64,
+    pub(super) coverage: BTreeMap<HostId, Coverage>,
+}
+
+/// All journals.
+pub(super) struct Store {
+    dir: PathBuf,
+    pub(super) facts: Facts,
+    pub(super) lengths: BTreeMap<HostId, Lengths>,
+    /// The stream to which this process adds its records.
+    pub(super) live: u64,
+    /// Days before this one have expired.
+    pub(super) expired_us: u64,
+    /// Today's files alone exceed the limit.
+    pub(super) is_full: bool,
+    /// The day that is being exported: its stream, and where that continues.
+    pub(super) exporting: Option<(Stream, super::export::Cursor)>,
+}
+
+impl Store {
+    /// What cannot be read is logged and left out: other hosts have it, too.
+    pub(super) fn open(dir: &Path) -> Self {
+        let facts = match std::fs::read(dir.join(FACTS)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Facts::default()),
+            read => read.and_then(|json| Ok(serde_json::from_slice(&json)?)),
+        };
+        let facts = facts.unwrap_or_else(|error| {
+            tracing::error!(%error, "cannot read {FACTS} in {}", dir.display());
+            Facts::default()
+        });
+        let mut store = Self {
+            dir: dir.to_owned(),
+            facts,
+            lengths: BTreeMap::new(),
+            live: wall_us(),
+            expired_us: 0,
+            is_full: false,
+            exporting: None,
+        };
+        for (origin, day_us) in store.files() {
+            if let Err(error) = store.reload(origin, day_us) {
+                tracing::error!(%error, origin, "cannot read a journal of the trace");
+                store.doubt(origin, day_us);
+            }
+        }
+        store
+    }
+
+    /// Read the lengths of a day's streams from its file.
+    pub(super) fn reload(&mut self, origin: HostId, day_us: u64) -> io::Result<()> {
+        let found = match self.path(origin, day_us).exists() {
+            true => self.with(origin, day_us, Journal::lengths)?,
+            false => Vec::new(),
+        };
+        let found: Lengths =
+            found.into_iter().map(|(number, lines)| (Stream { day_us, number }, lines)).collect();
+        let lengths = self.lengths.entry(origin).or_default();
+        let known: Lengths = lengths.extract_if(.., |stream, _| stream.day_us == day_us).collect();
+        lengths.extend(&found);
+        self.lengths.retain(|_, lengths| !lengths.is_empty());
+        if known.iter().any(|(stream, length)| found.get(stream) < Some(length)) {
+            self.doubt(origin, day_us); // somebody else has deleted the file
+        }
+        Ok(())
+    }
+
+    /// Change the facts, if that can be stored.
+    pub(super) fn update(&mut self, change: impl FnOnce(&mut Facts)) -> io::Result<()> {
+        let mut facts = self.facts.clone();
+        change(&mut facts);
+        std::fs::create_dir_all(&self.dir)?;
+        private::write_json(&self.dir.join(FACTS), &facts)?;
+        self.facts = facts;
+        Ok(())
+    }
+
+    /// The first day that is kept.
+    pub(super) fn first_us(&self) -> u64 {
+        self.expired_us.max(self.facts.evicted_us)
+    }
+
+    pub(super) fn folder(&self, origin: HostId) -> PathBuf {
+        self.dir.join(origin.to_string())
+    }
+
+    /// The origins with a folder.
+    pub(super) fn origins(&self) -> Vec<HostId> {
+        let entries = std::fs::read_dir(&self.dir).into_iter().flatten().flatten();
+        entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect()
+    }
+
+    /// Origin and day of each journal.
+    pub(super) fn files(&self) -> Vec<(HostId, u64)> {
+        let of = |origin| {
+            let days = days::with_suffix(&self.folder(origin), SUFFIX).unwrap_or_default();
+            days.into_iter().map(move |(day_us, _)| (origin, day_us))
+        };
+        self.origins().into_iter().flat_map(of).collect()
+    }
+
+    pub(super) fn path(&self, origin: HostId, day_us: u64) -> PathBuf {
+        self.folder(origin).join(days::name(day_us) + SUFFIX)
+    }
+
+    /// Use a journal. A damaged one is deleted, so that it is written or received again.
+    pub(super) fn with<T>(
+        &mut self,
+        origin: HostId,
+        day_us: u64,
+        work: impl FnOnce(&Journal) -> Result<T, JournalError>,
+    ) -> io::Result<T> {
+        let path = self.path(origin, day_us);
+        match Journal::open(&path).and_then(|journal| work(&journal)) {
+            Ok(done) => Ok(done),
+            Err(JournalError::Io(error)) => Err(error),
+            Err(error @ JournalError::Damaged(_)) => {
+                tracing::error!("deleted {}: {error}", path.display());
+                METRICS.trace_files_damaged_total.inc();
+                self.doubt(origin, day_us);
+                self.remove(origin, day_us)?;
+                Err(io::Error::new(io::ErrorKind::InvalidData, error))
+            }
+        }
+    }
+
+    /// A journal lacks records.
+    pub(super) fn doubt(&mut self, origin: HostId, day_us: u64) {
+        let mut is_new = self.facts.coverage.remove(&origin).is_some();
+        if self.facts.own == Some(origin) {
+            // Other hosts may have more lines of the streams so far.
+            (self.live, self.exporting) = (wall_us(), None);
+            is_new |= self.facts.unexported.insert(day_us);
+        }
+        if is_new && let Err(error) = self.update(|_| {}) {
+            tracing::warn!(%error, "cannot record that a journal of the trace is incomplete");
+        }
+    }
+
+    /// See [`Journal::append`].
+    pub(super) fn append(
+        &mut self,
+        origin: HostId,
+        stream: Stream,
+        first: Option<u64>,
+        lines: &[u8],
+    ) -> io::Result<u64> {
+        if self.is_full {
+            return Err(io::Error::other("the journals have reached limits.trace_bytes_max"));
+        }
+        std::fs::create_dir_all(self.folder(origin))?;
+        let append = |journal: &Journal| journal.append(stream.number, first, lines);
+        let length = self.with(origin, stream.day_us, append)?;
+        self.lengths.entry(origin).or_default().insert(stream, length);
+        Ok(length)
+    }
+
+    /// Delete a journal.
+    pub(super) fn remove(&mut self, origin: HostId, day_us: u64) -> io::Result<()> {
+        if let Some(lengths) = self.lengths.get_mut(&origin) {
+            lengths.retain(|stream, _| stream.day_us != day_us);
+        }
+        self.lengths.retain(|_, lengths| !lengths.is_empty());
+        days::remove(&self.path(origin, day_us))
+    }
+}

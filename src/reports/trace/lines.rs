@@ -1,0 +1,142 @@
+//! Records as lines of JSON, in which journals store them and hosts exchange them.
+
+use std::collections::{BTreeSet, HashSet};
+
+use memchr::memmem;
+use ring::digest::{SHA256, digest};
+use serde::{Deserialize, Serialize};
+
+use super::batch::{Change, DayRecords, Notified};
+use super::rejections::RejectionRow;
+use super::value::{self, ERASED};
+
+/// One line. It is written with references, and read with values.
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Line<C = Change, N = Notified, R = RejectionRow> {
+    Message(C),
+    Notified(N),
+    Rejection(R),
+}
+
+/// The hash by which the replicated state names an erased address.
+pub fn address_hash(address: &str) -> [u8; 32] {
+    let hash = digest(&SHA256, value::stored_address(address).as_bytes());
+    hash.as_ref().try_into().unwrap_or_default() // it has this length
+}
+
+pub(super) fn encode(records: &DayRecords) -> Vec<u8> {
+    let lines = (records.changes.iter().map(Line::Message))
+        .chain(records.notified.iter().map(Line::Notified))
+        .chain(records.rejections.iter().map(Line::Rejection));
+    let mut text = Vec::new();
+    lines.for_each(|line| write(&mut text, &line));
+    text
+}
+
+fn write(text: &mut Vec<u8>, line: &impl Serialize) {
+    let _ = serde_json::to_writer(&mut *text, line); // plain values in memory cannot fail
+    text.push(b'\n');
+}
+
+/// The lines of a text, each with its end.
+pub(super) fn split(text: &[u8]) -> impl Iterator<Item = &[u8]> {
+    let mut start = 0;
+    memchr::memchr_iter(b'\n', text)
+        .filter_map(move |end| text.get(std::mem::replace(&mut start, end + 1)..=end))
+}
+
+pub(super) fn decode(text: &[u8]) -> serde_json::Result<DayRecords> {
+    let mut records = DayRecords::default();
+    for line in split(text) {
+        match serde_json::from_slice::<Line>(line)? {
+            Line::Message(change) => records.changes.push(change),
+            Line::Notified(notified) => records.notified.push(notified),
+            Line::Rejection(rejection) => records.rejections.push(rejection),
+        }
+    }
+    Ok(records)
+}
+
+/// The same lines without an address, and the number of those that named it; `None` if none did.
+pub(super) fn erase(text: &[u8], address: &str) -> serde_json::Result<Option<(Vec<u8>, u64)>> {
+    let stored = value::stored_address(address);
+    let forms = [address.to_ascii_lowercase(), stored.to_string()];
+    // Few lines have the address, and a search takes much less time than parsing.
+    let escaped = forms.each_ref().map(|form| form.replace('\\', "\\\\").replace('"', "\\\""));
+    let may_name = |text: &[u8]| {
+        let text = text.to_ascii_lowercase();
+        escaped.iter().any(|form| memmem::find(&text, form.as_bytes()).is_some())
+    };
+    if !may_name(text) {
+        return Ok(None);
+    }
+    let (mut kept, mut count) = (Vec::with_capacity(text.len()), 0);
+    for line in split(text) {
+        if !may_name(line) {
+            kept.extend(line);
+            continue;
+        }
+        let (mut parsed, mut is_named): (Line, _) = (serde_json::from_slice(line)?, false);
+        if let Line::Message(Change { head, .. }) = &mut parsed
+            && (head.from == stored || head.author.as_deref() == Some(&*stored))
+        {
+            (head.author_name, head.fields) = (None, None);
+        }
+        let (addresses, texts) = parsed.personal();
+        for address in addresses.into_iter().filter(|address| **address == stored) {
+            ERASED.clone_into(address);
+            is_named = true;
+        }
+        for text in texts {
+            let lower = text.to_ascii_lowercase();
+            if forms.iter().any(|form| lower.contains(form)) {
+                text.clear();
+                is_named = true;
+            }
+        }
+        write(&mut kept, &parsed);
+        count += u64::from(is_named);
+    }
+    Ok((count > 0).then_some((kept, count)))
+}
+
+/// Add the addresses in lines that have one of these hashes.
+pub(super) fn find(
+    text: &[u8],
+    hashes: &HashSet<[u8; 32]>,
+    found: &mut BTreeSet<String>,
+) -> serde_json::Result<()> {
+    for line in split(text) {
+        let mut parsed: Line = serde_json::from_slice(line)?;
+        let (addresses, texts) = parsed.personal();
+        let is_border = |c: char| c.is_whitespace() || "<>()[],;:\"".contains(c);
+        let words = texts.iter().flat_map(|text| text.split(is_border));
+        let words = words.filter(|word| word.contains('@')).map(|word| word.trim_end_matches('.'));
+        let all = addresses.iter().map(|address| address.as_str()).chain(words);
+        found.extend(all.filter(|one| hashes.contains(&address_hash(one))).map(str::to_owned));
+    }
+    Ok(())
+}
+
+impl Line {
+    /// Its addresses, and its texts that may contain one.
+    fn personal(&mut self) -> (Vec<&mut String>, Vec<&mut String>) {
+        match self {
+            Self::Message(Change { head, earlier, results, .. }) => {
+                let to = head.to.iter_mut();
+                let to = to.flat_map(|to| std::iter::once(&mut to.address).chain(&mut to.original));
+                let senders = std::iter::once(&mut head.from).chain(&mut head.author);
+                let replies = earlier.iter_mut().chain(results).map(|result| &mut result.reply);
+                let fields = [&mut head.author_name, &mut head.message_id, &mut head.fields];
+                (senders.chain(to).collect(), fields.into_iter().flatten().chain(replies).collect())
+            }
+            Self::Notified(Notified { to, notification, .. }) => {
+                (vec![to], vec![&mut notification.reply])
+            }
+            Self::Rejection(RejectionRow { sender, recipient, reply, .. }) => {
+                (std::iter::once(sender).chain(recipient).collect(), vec![reply])
+            }
+        }
+    }
+}

@@ -1,0 +1,97 @@
+//! What the trace does for other hosts: journals, and the results of messages that end.
+
+use std::collections::HashMap;
+use std::io;
+use std::sync::mpsc;
+use std::time::{Duration, Instant};
+
+use mxfleet_cluster::HostId;
+
+use super::archive::Archive;
+use super::ends::FinalResults;
+use super::record::{Filter, Found, MessageHistory};
+use super::{FLUSH_TIMEOUT, Request, Trace, days, history, search};
+use crate::base::system::clock::wall_us;
+use crate::spool::EntryId;
+
+/// How long a search waits until a journal is unpacked. That continues afterwards.
+const UNPACK_TIMEOUT: Duration = Duration::from_secs(4);
+
+impl Trace {
+    /// The journals of this host and of others.
+    pub fn archive(&self) -> &Archive {
+        &self.archive
+    }
+
+    /// Write a journal for other hosts, as the host with this ID. Blocks.
+    pub fn share(&self, own: HostId) -> io::Result<()> {
+        self.ends.begin();
+        self.archive.begin(own)
+    }
+
+    /// Wait until earlier events about messages are written. Returns the time until which
+    /// rejections are, too: microseconds since 1970, UTC. Blocks.
+    pub fn sync(&self) -> io::Result<u64> {
+        let (now_us, (done, written)) = (wall_us(), mpsc::channel());
+        let busy = || io::Error::other("the trace is written too slowly");
+        self.requests.try_send(Request::Sync(done)).map_err(|_| busy())?;
+        Ok(written.recv_timeout(FLUSH_TIMEOUT).map_err(|_| busy())?.min(now_us))
+    }
+
+    /// Like [`Trace::search`], in the records of another host.
+    pub fn search_of(&self, origin: HostId, filter: &Filter) -> Found {
+        let period_us = filter.since_us..=filter.until_us.unwrap_or(u64::MAX);
+        let unpacked = self.archive.unpack(origin, &period_us, Instant::now() + UNPACK_TIMEOUT);
+        let folder = self.archive.folder(origin);
+        let mut found =
+            if folder.exists() { search::search(&folder, filter) } else { Found::default() };
+        found.problems.extend(match unpacked {
+            Ok(day_us) => day_us.map(|day_us| {
+                let day = days::name(day_us);
+                format!("{day} and earlier days are still being indexed; try again later")
+            }),
+            Err(error) => Some(format!("its records cannot be indexed: {error}")),
+        });
+        found
+    }
+
+    /// Like [`Trace::history`], in the records of another host.
+    pub fn history_of(&self, origin: HostId, id: EntryId) -> io::Result<Option<MessageHistory>> {
+        let deadline = Instant::now() + UNPACK_TIMEOUT;
+        match self.archive.unpack(origin, &(id.micros()..=id.micros()), deadline)? {
+            None => history::history(&self.archive.folder(origin), id),
+            Some(_) => Err(io::Error::other("the day is still being indexed")),
+        }
+    }
+
+    /// The results of messages that have just ended, for the host that deletes their copies.
+    pub fn final_results(&self, ids: &[EntryId]) -> Option<FinalResults> {
+        self.ends.results(ids)
+    }
+
+    /// Keep another host's results until [`Trace::settle`].
+    pub fn witness(&self, owner: HostId, results: FinalResults) {
+        if let Some(results) = self.ends.witness(owner, results) {
+            self.adopt(&results);
+        }
+    }
+
+    /// The owners of witnessed results, each with the age of its oldest ones.
+    pub fn witnessed(&self) -> HashMap<HostId, Duration> {
+        self.ends.owners()
+    }
+
+    /// Forget the witnessed results of `owner` at whose time it `is_safe`, and write those into
+    /// this host's trace that are at least as old as `patience`.
+    pub fn settle(&self, owner: HostId, is_safe: impl Fn(u64) -> bool, patience: Duration) {
+        self.ends.take(owner, |at_us, _| is_safe(at_us));
+        self.ends.take(owner, |_, age| age >= patience).iter().for_each(|one| self.adopt(one));
+    }
+
+    fn adopt(&self, results: &FinalResults) {
+        match results.changes() {
+            Ok(changes) => self.send(Request::Witnessed(changes)),
+            Err(_) => tracing::error!("another host has sent invalid results of messages"),
+        }
+    }
+}

@@ -1,0 +1,77 @@
+//! Writes the records of another host's journal. They may be repeated, or arrive out of order: a
+//! journal has all earlier records of a day once more if it began later than that day.
+
+use rusqlite::{OptionalExtension as _, params};
+
+use super::super::batch::{AttemptResult, DayRecords, Notified};
+use super::super::record::Outcome;
+use super::super::{days, value};
+use super::Writing;
+
+const LAST: &str = "SELECT status, first, last FROM recipient \
+    WHERE message = ? AND number = ? AND count > 0";
+const ADD_OLDER: &str = "INSERT OR IGNORE INTO attempt SELECT ?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9 \
+    WHERE NOT EXISTS (SELECT 1 FROM attempt \
+    WHERE message = ?1 AND number = ?2 AND first <= ?4 AND last >= ?3)";
+const SET_REPEATED: &str = "UPDATE recipient SET first = min(first, ?3), count = max(count, ?4) \
+    WHERE message = ?1 AND number = ?2";
+const SET_BYTES: &str = "UPDATE message SET bytes = ?2 WHERE id = ?1 AND bytes IS NULL";
+const IS_NOTIFIED: &str =
+    "SELECT 1 FROM notification WHERE message = ? AND address = ? AND at = ? AND kind = ?";
+/// Counts of periods that overlap are about the same rejections.
+const MERGE_REJECTION: &str = "INSERT INTO rejection VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8) \
+    ON CONFLICT DO UPDATE SET first = min(first, ?5), last = max(last, ?6), reply = ?8, \
+    count = iif(?5 > last OR ?6 < first, count + ?7, max(count, ?7)) RETURNING rowid";
+
+impl Writing<'_> {
+    /// Add what the day lacks of these records.
+    pub(in super::super) fn replay(mut self, records: &DayRecords) -> rusqlite::Result<()> {
+        for change in &records.changes {
+            let row = days::row(change.id);
+            self.message(row, change, &[])?;
+            self.db.prepare_cached(SET_BYTES)?.execute(params![row, change.accepted])?;
+            self.earlier(row, &change.earlier)?;
+            for result in &change.results {
+                self.merge(row, result)?;
+            }
+        }
+        for notified in &records.notified {
+            let Notified { id, to, notification, .. } = notified;
+            let (at, kind) = (self.ms(notification.at_us), value::dsn_code(notification.kind));
+            let key = [days::row(*id), self.address(to)?, at, kind];
+            if !self.db.prepare_cached(IS_NOTIFIED)?.exists(key)? {
+                self.notified(notified)?;
+            }
+        }
+        for rejection in &records.rejections {
+            self.rejection(MERGE_REJECTION, rejection)?;
+        }
+        self.added.write(self.db)
+    }
+
+    fn merge(&mut self, row: i64, result: &AttemptResult) -> rusqlite::Result<()> {
+        let AttemptResult { recipient, at_us, outcome, code, reply, .. } = result;
+        let (first_us, count) = result.repeated.unwrap_or((*at_us, 1));
+        let (first, at) = (self.ms(first_us), self.ms(*at_us));
+        let mut find = self.db.prepare_cached(LAST)?;
+        let known = find.query_row(params![row, recipient], |found| found.try_into());
+        let known: Option<(i64, i64, i64)> = known.optional()?;
+        if let Some((status, known_first, known_last)) = known {
+            let was_final = Outcome::from_code(status).is_some_and(Outcome::is_final);
+            if (outcome.is_final(), at) <= (was_final, known_last) {
+                if at < known_first {
+                    let (status, server) = (outcome.code(), self.word(result.server.as_deref())?);
+                    let all =
+                        params![row, recipient, first, at, count, status, code, server, reply];
+                    self.db.prepare_cached(ADD_OLDER)?.execute(all)?;
+                }
+                return Ok(());
+            }
+        }
+        self.result(row, result)?;
+        if count > 1 {
+            self.db.prepare_cached(SET_REPEATED)?.execute(params![row, recipient, first, count])?;
+        }
+        Ok(())
+    }
+}

@@ -210,8 +210,8 @@ pub struct DrainRow {
 pub enum DrainStep {
     Names,
     Mail,
-    Trace,
     Votes,
+    Trace,
 }
 
 answers! {

@@ -24,12 +24,15 @@ pub(in crate::interface::admin) async fn check_removal(
     loop {
         let members = members(admin).await?;
         let member = members.iter().find(|member| member.name == name);
-        match member.and_then(|member| objection(member, is_retired)) {
-            None => {
-                let running = member.filter(|member| !force && member.state == MemberState::Up);
-                let Some(member) = running else { return Ok(()) };
-                return check_trace(admin, member).await;
-            }
+        let mut found = member.and_then(|member| objection(member, is_retired));
+        if let Some(member) = member.filter(|member| member.state == MemberState::Up)
+            && found.is_none()
+            && !force
+        {
+            found = trace_objection(admin, member).await;
+        }
+        match found {
+            None => return Ok(()),
             Some(objection) if Instant::now() >= deadline => return Err(objection),
             Some(_) => sleep(POLL_INTERVAL).await,
         }
@@ -37,9 +40,14 @@ pub(in crate::interface::admin) async fn check_removal(
 }
 
 /// A host that was retired by force, or with an older program, has not handed over its trace.
-async fn check_trace(admin: &Admin, member: &Member) -> Result<(), ApiError> {
-    let Some(what) = admin.trace.local().history.hand_over(member.id).await else { return Ok(()) };
-    Err(ApiError::conflict(format!(
+async fn trace_objection(admin: &Admin, member: &Member) -> Option<ApiError> {
+    let (history, id) = (&admin.trace.local().history, member.id);
+    let is_drained = admin.view().history().tenures().any(|host| host.id == id && host.is_drained);
+    if is_drained && history.sources(&[id]).await.get(&id).is_some_and(|s| s.coverage.is_some()) {
+        return None;
+    }
+    let what = history.hand_over(id).await?;
+    Some(ApiError::conflict(format!(
         "host {} has not handed over its trace, and waits for {what}; try again later, or use \
          --force: then records may be lost",
         member.name

@@ -89,7 +89,11 @@ fn drain_row(
             let what = waits_for(state, name, now_ms).unwrap_or_else(|| "its turn".to_owned());
             (DrainStep::Names, format!("{} waits for {what}", name.name))
         }
-        (None, Some(0)) if !is_down && let Some(what) = state.history().handover(host.id) => {
+        (None, Some(0))
+            if !is_down
+                && vote_waits_for.is_none()
+                && let Some(what) = state.history().handover(host.id) =>
+        {
             (DrainStep::Trace, what.to_owned())
         }
         (None, Some(0)) if !is_down => {

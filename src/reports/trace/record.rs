@@ -198,8 +198,8 @@ pub struct TraceRow {
 }
 
 impl TraceRow {
-    /// Whether it may be about another sender than `from`, the one that was searched for: of several
-    /// rejected senders, only the domain is recorded.
+    /// Whether it may be about another sender than `from`, the one that was searched for: of
+    /// several rejected senders, only the domain is recorded.
     pub fn is_vague(&self, from: Option<&str>) -> bool {
         self.id.is_none()
             && self.from.starts_with("*@")

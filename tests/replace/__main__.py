@@ -68,8 +68,8 @@ class Run:
     def replace(self, old, way):
         self.use(old)
         # The backup MX gets mail only while the customer's own server is down.
-        is_backup = self.fleet.names_on(old) & set(self.customers.names[BOLT])
-        domain = BOLT if is_backup else ACME
+        names = self.fleet.names_on(old)
+        domain = BOLT if names & set(self.customers.names[BOLT]) else ACME
         self.customers.servers[domain].stop()
         earlier = old.queue()  # these may still be delivered
         eventually(f"mail in the queue of {old.name}",
@@ -78,8 +78,8 @@ class Run:
         if way == "drain":
             self.operator.replace_by_drain(old)
         else:
-            self.destroy(old)
-            self.operator.replace_lost(old)
+            self.destroy(old, names)
+            self.operator.replace_lost(old, names)
         self.fleet.await_names()
         self.fleet.await_voters()
         self.checks.names()
@@ -100,9 +100,9 @@ class Run:
         eventually(f"deliveries by {host.name}",
                    lambda: host.logged("status=sent") >= DELIVERED_MIN)
 
-    def destroy(self, host):
+    def destroy(self, host, names):
         """Its names must leave it before the operator does anything."""
-        fleet, names = self.fleet, self.fleet.names_on(host)
+        fleet = self.fleet
         fleet.hosts.remove(host)
         fleet.destroyed.append(host)
         host.destroy()

@@ -79,6 +79,7 @@ mod mx {
     mod migration;
     mod mta_sts;
     mod reorganization;
+    mod replace_hosts;
     mod survey;
 }
 

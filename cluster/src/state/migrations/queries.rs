@@ -85,6 +85,15 @@ impl<'a> MigrationsView<'a> {
         }
     }
 
+    /// Whether an announced migration asks a customer that uses these names to use others.
+    pub(in crate::state) fn asks_to_move(self, customer: &str, used: &[String]) -> bool {
+        let open = self.state.migrations.open();
+        open.filter(|open| open.stage != MigrationStage::Planned).is_some_and(|migration| {
+            self.step(customer).is_some_and(|step| step.before != step.after)
+                || used.iter().any(|name| migration.retire.contains(name))
+        })
+    }
+
     /// Whether a customer should get letters about the newest migration.
     pub fn concerns(self, customer: &str) -> bool {
         match self.newest().zip(self.step(customer)) {

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{MxName, NameStage, NamesView};
 use crate::state::collections::Sharded;
-use crate::state::{CommandError, MigrationStage, Outcome, State};
+use crate::state::{CommandError, Outcome, State};
 
 /// The names that are recorded for one customer. All of its domains together rarely have ten.
 pub const USED_NAMES_MAX: usize = 64;
@@ -110,21 +110,12 @@ fn effect(state: &State, row: &UsedNames) -> Option<(Usage, Vec<String>)> {
         state.names.get(name).is_some_and(|row| matches!(row.stage, NameStage::Retiring { .. }))
     };
     // A customer needs a name that stays, for new domains and in place of the others.
-    let stays =
-        names.iter().all(is_retiring) || is_overruled || is_migrating(state, customer, &names);
+    let stays = names.iter().all(is_retiring)
+        || is_overruled
+        || state.migrations().asks_to_move(customer, &names);
     let after = if stays { assigned.to_vec() } else { names.clone() };
     let usage = Usage { names, is_incomplete: row.is_incomplete, is_overruled };
     (usage != *before || after != assigned).then_some((usage, after))
-}
-
-/// Whether an announced migration asks a customer that uses these names to use others.
-fn is_migrating(state: &State, customer: &str, used: &[String]) -> bool {
-    let open = state.migrations.open().filter(|open| open.stage != MigrationStage::Planned);
-    open.is_some_and(|migration| {
-        let step = state.migrations().step(customer);
-        step.is_some_and(|step| step.before != step.after)
-            || used.iter().any(|name| migration.retire.contains(name))
-    })
 }
 
 impl State {

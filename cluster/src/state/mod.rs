@@ -199,8 +199,29 @@ impl State {
 
     fn change(&mut self, at: u64, command: &Command) -> Outcome {
         let changed = self.change_table(at, command)?;
-        mta_sts::follow(self, command);
+        if self.mta_sts().id().is_some() {
+            self.update_policies(command);
+        }
         Ok(changed)
+    }
+
+    /// Let the MTA-STS policies follow a command of another table.
+    fn update_policies(&mut self, command: &Command) {
+        let domains: Vec<&str> = match command {
+            Command::Name(_) | Command::Migration(_) | Command::Setting(_) => {
+                return mta_sts::follow_fleet(self);
+            }
+            Command::Customer(CustomerCommand::SetStatus { id, .. }) => {
+                self.domains.of_customer(id).map(|row| row.name.as_str()).collect()
+            }
+            Command::Domain(DomainCommand::Set { name, change }) if change.customer.is_some() => {
+                [vec![name.as_str()], self.domains.aliases_of(name)].concat()
+            }
+            Command::Domain(DomainCommand::Remove { name }) => vec![name],
+            _ => return,
+        };
+        let domains: Vec<String> = domains.into_iter().map(str::to_owned).collect();
+        mta_sts::follow_domains(self, &domains);
     }
 
     fn change_table(&mut self, at: u64, command: &Command) -> Outcome {

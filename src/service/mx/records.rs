@@ -72,7 +72,9 @@ pub fn records(state: &State, now_ms: u64) -> Vec<Record> {
             }));
         }
     }
-    records.extend(super::mta_sts::record(state));
+    if let Some((name, ttl_s, text)) = super::mta_sts::record(state) {
+        records.push(Record { name, ttl_s, data: RecordData::Text(text) });
+    }
     records.sort_unstable();
     records.dedup();
     records

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Change, Hosted, MtaStsMode};
 use crate::state::settings::mta_sts;
-use crate::state::{Command, CommandError, CustomerCommand, DomainCommand, Outcome, State};
+use crate::state::{CommandError, Outcome, State};
 
 /// A change of hosted MTA-STS policies.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -132,25 +132,9 @@ fn expire(state: &mut State) -> u64 {
     ended.len() as u64
 }
 
-/// Update the policies after a command of another table.
-pub(in crate::state) fn follow(state: &mut State, command: &Command) {
-    if !state.mta_sts.is_used() {
-        return;
-    }
-    let domains: Vec<&str> = match command {
-        Command::Name(_) | Command::Migration(_) | Command::Setting(_) => {
-            return follow_fleet(state);
-        }
-        Command::Customer(CustomerCommand::SetStatus { id, .. }) => {
-            state.domains.of_customer(id).map(|row| row.name.as_str()).collect()
-        }
-        Command::Domain(DomainCommand::Set { name, change }) if change.customer.is_some() => {
-            [vec![name.as_str()], state.domains.aliases_of(name)].concat()
-        }
-        Command::Domain(DomainCommand::Remove { name }) => vec![name],
-        _ => return,
-    };
-    let hosted = domains.into_iter().filter_map(|domain| {
+/// Update the policies of domains that were removed, or whose customer has changed.
+pub(in crate::state) fn follow_domains(state: &mut State, domains: &[String]) {
+    let hosted = domains.iter().filter_map(|domain| {
         let mode = state.mta_sts.get(domain)?.mode;
         Some((domain.to_owned(), state.domains.get(domain).map_or(MtaStsMode::Off, |_| mode)))
     });
@@ -160,7 +144,7 @@ pub(in crate::state) fn follow(state: &mut State, command: &Command) {
 }
 
 /// Take over the MX names and the settings.
-fn follow_fleet(state: &mut State) {
+pub(in crate::state) fn follow_fleet(state: &mut State) {
     let patterns = state.mta_sts().wanted_patterns(state.clock_ms);
     let max_age_s = state.settings.get(mta_sts::MAX_AGE).as_secs();
     state.mta_sts.set_common(patterns, max_age_s, state.clock_ms);

@@ -17,7 +17,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 pub use commands::MtaStsCommand;
-pub(super) use commands::follow;
+pub(super) use commands::{follow_domains, follow_fleet};
 pub use queries::{MtaStsPolicy, MtaStsView, MtaStsWait};
 
 use super::CommandError;

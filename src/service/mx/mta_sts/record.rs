@@ -6,7 +6,6 @@ use tokio::time::timeout;
 
 use super::LOOKUP_TIMEOUT;
 use crate::base::resolver::Dns;
-use crate::service::mx::records::{Record, RecordData};
 
 /// What the record of a domain's policy begins with.
 pub(super) const OWNER_PREFIX: &str = "_mta-sts.";
@@ -17,9 +16,9 @@ pub(super) fn owner(state: &State) -> Option<String> {
     state.settings().get(settings::mx::ZONE).map(|zone| format!("{OWNER_PREFIX}{zone}"))
 }
 
-/// The desired record; `None` if the fleet has never hosted a policy.
-pub(in crate::service::mx) fn record(state: &State) -> Option<Record> {
-    Some(Record { name: owner(state)?, ttl_s: ttl_s(state), data: RecordData::Text(text(state)?) })
+/// Owner, TTL in seconds and text of the record; `None` if the fleet has never hosted a policy.
+pub(in crate::service::mx) fn record(state: &State) -> Option<(String, u32, String)> {
+    Some((owner(state)?, ttl_s(state), text(state)?))
 }
 
 /// The same as a line of a zone file.

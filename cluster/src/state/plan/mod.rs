@@ -1,7 +1,7 @@
 //! Decides which host each MX name points to. Pure: the state goes in, a plan comes out.
 //!
 //! The planner makes the best single move until no move helps. A move helps if it separates two
-//! names of one customer, or if it takes noticeable load off the busiest host.
+//! names of one customer, takes noticeable load off the busiest host, or puts an idle host to use.
 
 mod fleet;
 #[cfg(test)]
@@ -74,7 +74,9 @@ impl Fleet {
         let is_lost = |name: &FleetName| name.host.is_none_or(|host| !self.hosts[host].usable);
         placement.replace(is_lost)?;
         // Ends, because each move reduces the clashes, or else the sum of the squared loads.
-        while let Some((name, host)) = placement.separation().or_else(|| placement.relief()) {
+        while let Some((name, host)) =
+            placement.separation().or_else(|| placement.relief()).or_else(|| placement.first_name())
+        {
             placement.put(name, host);
         }
         Some(placement.plan())
@@ -190,6 +192,17 @@ impl<'a> Placement<'a> {
         });
         let (gain, step) = moves.max_by_key(|(gain, _)| *gain)?;
         (gain > average.saturating_mul(GAIN_PERCENT_MIN) / 100).then_some(step)
+    }
+
+    /// A name for a host that has none, such as the successor of a lost host: the one that splits
+    /// the load of its present host best.
+    fn first_name(&self) -> Option<(usize, usize)> {
+        let idle = *self.usable.iter().find(|host| !self.hosts.contains(&Some(**host)))?;
+        let gains = self.hosts.iter().enumerate().filter_map(|(name, host)| {
+            let moved = self.fleet.names[name].load;
+            Some((moved.min(self.loads[(*host)?] - moved), name))
+        });
+        gains.max().filter(|(gain, _)| *gain > 0).map(|(_, name)| (name, idle))
     }
 
     fn plan(&self) -> Plan {

@@ -123,6 +123,11 @@ fn moves(fleet: &Fleet) -> Vec<(String, String)> {
 fn a_new_host_gets_names_from_the_busiest_hosts() {
     let to_new = |name: &str| (name.to_owned(), "mx2".to_owned());
     assert_eq!(moves(&fleet(&[&[30, 30, 30], &[30, 30], &[]])), [to_new("n2")]);
+    assert_eq!(
+        moves(&fleet(&[&[4], &[2, 2], &[]])),
+        [to_new("n2")],
+        "also if the busiest stays so"
+    );
 }
 
 #[test]

@@ -39,7 +39,7 @@ pub enum LetterCall {
     },
     /// Replace the template of a letter. One with an error is refused
     #[command(after_help = "A template is a line `Subject: ...`, an empty line and the text, in \
-        the language Jinja. `mxfleet letter preview NAME --output json` shows its variables.\n\n\
+        the language Jinja. `letter preview` with `--output json` shows its variables.\n\n\
         Example: mxfleet letter set migration migration.txt")]
     Set {
         /// Name of the letter

@@ -8,10 +8,12 @@ use mxfleet_cluster::MemberState;
 
 use super::name::warn_of_shared_hosts;
 use super::output::{clean, counted, or_dash, print_one, write_out};
+use super::survey::warn_of_tied_domains;
 use super::{Output, drain};
 use crate::interface::admin::call::Call;
 use crate::interface::admin::client::AdminClient;
 use crate::interface::admin::hosts::{HostCall, HostRow, StopRow, TakeoverRow};
+use crate::interface::admin::names::{NameCall, NameRow};
 use crate::interface::admin::protocol::{Changed, word};
 
 /// The pause between two checks of `ok-to-stop --wait`.
@@ -98,6 +100,11 @@ fn drain(
     output: Output,
 ) -> anyhow::Result<()> {
     let row = not_retired(name, client)?;
+    // Without MX names, the operator manages all records that lead to the hosts.
+    let names: Vec<NameRow> = client.call(&Call::Name(NameCall::List { all: false }))?;
+    if row.drain.is_none() && !names.is_empty() {
+        warn_of_tied_domains(name, client)?;
+    }
     let drain = Call::Host(HostCall::Drain { name: name.to_owned(), deadline_ms, watch });
     if !watch && (output == Output::Json || !std::io::stderr().is_terminal()) {
         let changed: Changed = client.call(&drain)?;

@@ -8,6 +8,7 @@ use mxfleet_cluster::some_of;
 use serde::de::DeserializeOwned;
 
 use super::Output;
+use super::confirm::ask_on_a_terminal;
 use super::output::{StatusLine, clean, counted, write_json, write_out};
 use crate::interface::admin::call::Call;
 use crate::interface::admin::client::AdminClient;
@@ -24,17 +25,48 @@ pub(super) fn run(call: SurveyCall, client: &AdminClient, output: Output) -> any
     if output == Output::Json {
         return write_json(&report);
     }
-    let SurveyReport { domains, elsewhere, unknown, reassigned, .. } = &report;
+    let SurveyReport { domains, elsewhere, unknown, tied, reassigned, .. } = &report;
     let ours = domains - elsewhere.len() - unknown.len();
     let mut lines = vec![format!("{ours} of {domains} domains lead to the fleet")];
-    for (what, list) in [("not to the fleet", elsewhere), ("could not be checked", unknown)] {
-        let list: Vec<&str> = list.iter().map(String::as_str).collect();
+    let tied = tied.iter().map(|(host, domains)| {
+        (format!("to {host} without an MX name"), domains.iter().map(String::as_str).collect())
+    });
+    let lists = [("not to the fleet", elsewhere), ("could not be checked", unknown)];
+    let lists = lists
+        .map(|(what, list)| (what.to_owned(), Vec::from_iter(list.iter().map(String::as_str))));
+    for (what, list) in lists.into_iter().chain(tied) {
         let shown =
             if all { format!("\n  {}", list.join("\n  ")) } else { format!(" {}", some_of(&list)) };
         lines.extend((!list.is_empty()).then(|| format!("{what} ({}):{shown}", list.len())));
     }
     lines.push(format!("{} got other MX names", counted(*reassigned, "customer")));
     write_out(&clean(&lines.join("\n")))
+}
+
+/// Warn of domains whose MX records would still lead to a host after its drain. On a terminal, the
+/// operator must confirm that.
+pub(super) fn warn_of_tied_domains(host: &str, client: &AdminClient) -> anyhow::Result<()> {
+    let call = Call::Survey(SurveyCall { all: false, progress: false });
+    let tied = match with_progress::<SurveyReport>(client, &call) {
+        Ok(mut report) => report.tied.remove(host).unwrap_or_default(),
+        Err(error) => {
+            eprintln!(
+                "{}",
+                clean(&format!("warning: cannot check customers' MX records: {error}"))
+            );
+            return Ok(());
+        }
+    };
+    if tied.is_empty() {
+        return Ok(());
+    }
+    let domains = some_of(&Vec::from_iter(tied.iter().map(String::as_str)));
+    let warning = format!(
+        "warning: MX records of {domains} lead to {host} without an MX name, so they do not move; \
+         `mxfleet survey --all` lists them"
+    );
+    eprintln!("{}", clean(&warning));
+    ask_on_a_terminal(&format!("after the drain, {host} rejects the mail that follows them"))
 }
 
 /// Make a call, and show how far its survey has come meanwhile.

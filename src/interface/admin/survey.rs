@@ -1,5 +1,7 @@
 //! The call that looks up the MX records of all domains.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use clap::Args;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -35,6 +37,8 @@ pub struct SurveyReport {
     pub elsewhere: Vec<String>,
     /// Domains for which a lookup failed, and wildcards without a wildcard record.
     pub unknown: Vec<String>,
+    /// By host: domains with a record that leads to it without an MX name, and so does not move.
+    pub tied: BTreeMap<String, BTreeSet<String>>,
     /// The number of customers that were assigned the names that they use, in place of others.
     pub reassigned: u64,
 }
@@ -50,9 +54,12 @@ pub(super) async fn answer(admin: &Admin, call: &SurveyCall) -> Answer<SurveyRep
     let adviser = Adviser::public(&state);
     for (domain, lookup) in findings.into_values().flatten() {
         report.domains += 1;
+        for host in lookup.iter().flatten().filter_map(|found| adviser.tied_to(found)) {
+            report.tied.entry(host.name.clone()).or_default().insert(domain.clone());
+        }
         if is_incomplete(&adviser, &lookup) {
             report.unknown.push(domain);
-        } else if !lookup.iter().flatten().any(|found| adviser.is_ours(found)) {
+        } else if !lookup.iter().flatten().any(|found| adviser.is_working(found)) {
             report.elsewhere.push(domain);
         }
     }

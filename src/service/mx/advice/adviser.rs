@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use mxfleet_cluster::{
-    Domain, HostId, Migration, MigrationStage, MxName, NameStage, Need, Route, State,
+    Domain, Host, HostId, Migration, MigrationStage, MxName, NameStage, Need, Route, State,
 };
 
 use super::{Exchanger, Lookup, MxRecord, NoOwnServer, Owner, wanted};
@@ -117,6 +117,31 @@ impl<'a> Adviser<'a> {
         exchanger.is_at_fleet || self.name_in(exchanger).is_some() || self.is_retired(exchanger)
     }
 
+    /// Whether mail that follows a record arrives at the fleet. It does not by a removed name.
+    pub fn is_working(&self, exchanger: &Exchanger) -> bool {
+        match self.name_in(exchanger) {
+            Some(name) => self.host_of(name).is_some(),
+            None => exchanger.is_at_fleet && !self.is_left_behind(exchanger),
+        }
+    }
+
+    /// The host that a record leads to without an MX name, so that it cannot move. If a new host
+    /// has the address of a former one, it is the new one.
+    pub fn tied_to(&self, exchanger: &Exchanger) -> Option<&'a Host> {
+        let is_reached = |host: &&Host| {
+            let is_named = !exchanger.record.1.is_empty()
+                && host.outbound.hostname.eq_ignore_ascii_case(&exchanger.record.1);
+            is_named || exchanger.addresses.iter().any(|address| host.addresses.contains(address))
+        };
+        let hosts = self.state.hosts().iter().filter(is_reached);
+        hosts.max_by_key(|host| host.is_in_service()).filter(|_| self.name_in(exchanger).is_none())
+    }
+
+    /// Whether a record is tied to a host that is drained or retired.
+    fn is_left_behind(&self, exchanger: &Exchanger) -> bool {
+        self.tied_to(exchanger).is_some_and(|host| !host.is_in_service())
+    }
+
     /// Whether it is not known where a record leads.
     pub fn is_unknown(&self, exchanger: &Exchanger) -> bool {
         exchanger.has_failed && !self.is_ours(exchanger)
@@ -140,7 +165,7 @@ impl<'a> Adviser<'a> {
         };
         match self.name_in(exchanger) {
             Some(name) if !self.stays(name) || is_given_up(name) => Owner::Leaving,
-            _ if self.is_retired(exchanger) => Owner::Leaving,
+            _ if self.is_retired(exchanger) || self.is_left_behind(exchanger) => Owner::Leaving,
             _ if self.is_ours(exchanger) => Owner::Fleet,
             _ => Owner::Customer,
         }

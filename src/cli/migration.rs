@@ -1,5 +1,7 @@
 //! `mxfleet migration`.
 
+use mxfleet_cluster::some_of;
+
 use super::Output;
 use super::name::print_loads;
 use super::output::{clean, counted, write_json, write_out};
@@ -77,6 +79,13 @@ fn show(row: &MigrationRow, all: bool, output: Output) -> anyhow::Result<()> {
         return write_json(row);
     }
     write_out(&clean(&summary(row)))?;
+    if !row.wildcards.is_empty() {
+        write_out(&clean(&format!(
+            "warning: subdomains of {} with MX records of their own cannot be checked; ask these \
+             customers yourself\n",
+            some_of(&Vec::from_iter(row.wildcards.iter().map(String::as_str)))
+        )))?;
+    }
     print_loads(&row.loads, output)?;
     if !row.rebalance.is_empty() {
         let moves = row.rebalance.iter().map(|step| format!("{} to {}", step.name, step.to));

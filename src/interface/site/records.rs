@@ -40,6 +40,8 @@ pub(super) async fn answer(
     asked: AskedQuery,
 ) -> Response {
     let pages = shared.pages.last();
+    let written = asked.as_ref().ok().and_then(|asked| asked.domain.as_deref());
+    let written = written.and_then(|written| domain_name(written.trim()).ok());
     let domain = match asked_domain(&shared, asked) {
         Ok(Asked { domain: Some(domain), .. }) => domain,
         Ok(Asked { domain: None, .. }) => {
@@ -54,6 +56,8 @@ pub(super) async fn answer(
     let Some(row) = tables.domains().get(&domain) else {
         return refusal(&shared, StatusCode::NOT_FOUND, NOT_SERVED);
     };
+    // A subdomain of a wildcard may have records of its own.
+    let domain = written.unwrap_or(domain);
     let adviser = Adviser::public(&tables);
     let prober = shared.probes.local();
     let advice =
@@ -215,6 +219,7 @@ fn present(
                             Some(ends_ms) => span {
                                 "works until " (moment(ends_ms)) "; use the records above instead"
                             },
+                            None if name.is_empty() => span { ". is a null MX: it refuses mail" },
                             None => span { "is not one of your MX names" },
                         }
                     }

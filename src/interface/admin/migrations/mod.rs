@@ -93,6 +93,9 @@ pub struct MigrationRow {
     pub loads: Vec<LoadRow>,
     /// For a plan: the moves with which `name rebalance` would then balance the load.
     pub rebalance: Vec<MoveRow>,
+    /// While names are being retired: the wildcard domains. Their subdomains may have MX records of
+    /// their own, which cannot be listed.
+    pub wildcards: Vec<String>,
     /// The progress of each customer.
     pub customers: Vec<MigrationCustomerRow>,
 }

@@ -61,7 +61,10 @@ pub(super) fn row(state: &State, migration: &Migration) -> MigrationRow {
     // Moving names between hosts balances the load without any action of customers.
     let is_plan = migration.stage == MigrationStage::Planned;
     let plan = is_plan.then(|| after.rebalance()).flatten();
+    let is_retiring = migration.is_open() && !migration.retire.is_empty();
+    let wildcards = state.domains().iter().filter(|row| is_retiring && row.is_wildcard());
     MigrationRow {
+        wildcards: wildcards.map(|row| row.name.clone()).collect(),
         id: migration.id,
         state: stage,
         retire: migration.retire.clone(),

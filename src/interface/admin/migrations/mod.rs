@@ -3,7 +3,9 @@
 mod status;
 
 use clap::Subcommand;
-use mxfleet_cluster::{Migration, MigrationCommand, MigrationStage, State};
+use mxfleet_cluster::{
+    Migration, MigrationCommand, MigrationStage, MtaStsWait, Need, State, settings, some_of,
+};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -13,6 +15,7 @@ use super::names::{LoadRow, MoveRow, canonical};
 use super::protocol::{ApiError, CallOptions, Changed};
 use super::time::parse;
 use super::{Admin, Answer, run_blocking};
+use crate::base::system::clock::wall_ms;
 use crate::service::customers::mail::{are_letters_on, are_replies_read, moment};
 
 /// Calls about migrations.
@@ -241,8 +244,35 @@ async fn announcement(admin: &Admin) -> Result<MigrationCommand, ApiError> {
     for name in migration.introduce.iter().filter_map(|name| state.names().get(name)) {
         require_up(admin, &host_name(&state, name.home)).await?;
     }
+    let late = notified_too_late(&state, migration, wall_ms());
+    if !late.is_empty() {
+        return Err(ApiError::conflict(format!(
+            "the emails to {} must wait until cached MTA-STS policies have expired \
+             (mta_sts.max_age), which is after the planned end; cancel the plan, and plan it with \
+             a later --ends",
+            some_of(&late)
+        )));
+    }
     let (title, text) = notice(migration);
     Ok(MigrationCommand::Announce { title, text })
+}
+
+/// Customers that must act, but whose hosted MTA-STS policies allow that only after the end.
+fn notified_too_late<'a>(state: &'a State, migration: &Migration, now_ms: u64) -> Vec<&'a str> {
+    let max_age_ms = state.settings().ms(settings::mta_sts::MAX_AGE);
+    let is_late = |domain: &str, name: &str| match state.mta_sts().wait(domain, name, now_ms) {
+        Some(MtaStsWait::Caches { until_ms }) => until_ms >= migration.ends_ms,
+        Some(MtaStsWait::Record | MtaStsWait::Certificate) => {
+            now_ms + max_age_ms >= migration.ends_ms
+        }
+        None => false,
+    };
+    let steps = state.migrations().steps().filter(|(customer, step)| {
+        let mut domains = state.domains().of_customer(customer);
+        state.migrations().need(customer) != Need::Nothing
+            && domains.any(|domain| step.after.iter().any(|name| is_late(&domain.name, name)))
+    });
+    steps.map(|(customer, _)| customer).collect()
 }
 
 async fn finish(admin: &Admin, force: bool, options: &CallOptions) -> Answer<FinishRow> {

@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use crate::support::fleet::assert_succeeds;
 use crate::support::message;
-use crate::support::node::PROGRAM;
+use crate::support::node::{PROGRAM, http_get};
 use crate::support::process::{Process, attempt, output};
 use crate::support::smtp::Smtp;
 use crate::support::{eventually, scratch};
@@ -221,6 +221,43 @@ fn every_command_of_the_cheat_sheet_works() {
         |name, kind| output("dig", &["+short", &format!("@{address}"), "-p", port, name, kind]);
     eventually("the name is back at mx1", UP, || dig("mx-a.relay.test", "A").trim() == "192.0.2.1");
     assert!(dig("example.test", "MX").contains("10 mx-c.relay.test."));
+    dev.stop();
+}
+
+#[test]
+fn mx_records_that_cannot_follow_a_move_are_reported() {
+    let dev = Dev::start(scratch(), "3");
+    let (node, file) = (dev.node(0), dev.file());
+    let run = |command: &str| {
+        let words = ["--admin", node["admin"].as_str().unwrap()].into_iter();
+        let done = attempt(PROGRAM, &Vec::from_iter(words.chain(command.split(' '))));
+        String::from_utf8([done.stdout, done.stderr].concat()).unwrap()
+    };
+    let page = |domain: &str| {
+        let site = node["http"].as_str().unwrap().parse().unwrap();
+        http_get(site, &format!("/help/mx?domain={domain}")).unwrap().1
+    };
+    let zone = file["dns"]["customers_file"].as_str().unwrap();
+    let records = "tied.test. MX 10 mail.tied.test.\nmail.tied.test. A 192.0.2.3\n\
+        gone.test. MX 10 mx-c.relay.test.\n*.wild.test. MX 10 mx-b.relay.test.\n\
+        shop.wild.test. MX 10 mx-a.relay.test.\n";
+    std::fs::write(zone, std::fs::read_to_string(zone).unwrap() + records).unwrap();
+    for domain in ["tied.test", "gone.test", "*.wild.test"] {
+        run(&format!("domain add {domain} --customer demo --route 127.0.0.1:9"));
+    }
+    let has = |text: String, words: &str| assert!(text.contains(words), "{words}: {text}");
+    has(run("survey"), "to mx3 without an MX name (1): tied.test");
+    has(page("tied.test"), "Its MX records are correct");
+    has(run("host drain mx3"), "warning: MX records of tied.test lead to mx3");
+    has(page("tied.test"), "Your zone file needs these lines");
+    run("name remove mx-c.relay.test --force");
+    has(run("survey"), "not to the fleet (2): gone.test, tied.test");
+
+    run("domain set example.test --mta-sts enforce");
+    let plan = "migration plan --retire mx-a.relay.test --introduce mx-d.relay.test=mx1 --ends 2d";
+    has(run(plan), "warning: subdomains of *.wild.test with MX records of their own");
+    has(page("shop.wild.test"), "10 mx-a.relay.test");
+    has(run("migration announce"), "which is after the planned end");
     dev.stop();
 }
 

@@ -79,7 +79,7 @@ class Run:
             self.operator.replace_by_drain(old)
         else:
             self.destroy(old, names)
-            self.operator.replace_lost(old, names)
+            self.operator.replace_lost(old)
         self.fleet.await_names()
         self.fleet.await_voters()
         self.checks.names()

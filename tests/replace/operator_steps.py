@@ -54,14 +54,10 @@ class Operator:
         old.shut_down()
         fleet.operate(f"cluster remove {old.name}")
 
-    def replace_lost(self, old, names):
+    def replace_lost(self, old):
         """`lost-host.md`. The new host has the same name, but another address."""
         self.fleet.operate(f"host retire {old.name} --force")
         self.fleet.operate("name list")
         self.fleet.operate(f"cluster remove {old.name}")
         self.fleet.operate("cluster status")
         self.add_host(old.name)
-        # `name rebalance` moves nothing unless that relieves the busiest host.
-        if not self.fleet.ask(f"host show {old.name}")["names"]:
-            for name in sorted(names):
-                self.fleet.operate(f"name point {name} {old.name} --home")

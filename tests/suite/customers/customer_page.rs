@@ -191,14 +191,13 @@ fn reads(fleet: &Fleet, acme: &str, gone: &str) {
             "&lt;script&gt;alert(1)&lt;/script&gt; &amp; sons",
             "acme.org",
             gone,
-            " mx-b.relay.test.</code>",
-            "acme.test. IN MX 20 mail.old.test.",
             "User unknown",
             "<code>a@sender.test</code>",
         ] {
             assert!(page.contains(part), "{part:?} is not in\n{page}");
         }
         assert!(!page.contains("bolt") && !page.contains("<script"), "{page}");
+        assert!(!page.contains("acme.test. IN MX"), "its records work, so they stay: {page}");
     }
 }
 

@@ -40,7 +40,7 @@ impl Search<'_> {
                     format!("iif(instr(s.value, '@') AND instr(?{text}, '@'), ?{text}, ?{domain})");
                 write!(sql, " AND instr(s.value, {part})")
             };
-            sql += " AND r.recipient IS NOT NULL";
+            sql += " AND r.recipient IS NOT NULL AND s.value NOT LIKE '(erased%'";
         }
         if let Some(recipients) = &self.recipients {
             if recipients.is_cut {

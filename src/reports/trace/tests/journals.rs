@@ -57,7 +57,10 @@ fn a_journal_has_all_records_also_those_from_before_its_start_and_can_be_passed_
             AttemptResult { recipient: 1, at_us, outcome, code: 0, server, reply, repeated: None };
         let attempted = Attempted { id: message.0, envelope: Arc::clone(&message.1), result };
         origin.trace.send(Request::Attempted(Box::new(attempted)));
-        origin.trace.rejections.record(&rejection(9, "eve@spam.test", "x@acme.test"), at_us);
+        // Counts of overlapping periods are merged to the larger one, so later ones would be lost.
+        if !outcome.is_final() {
+            origin.trace.rejections.record(&rejection(9, "eve@spam.test", "x@acme.test"), at_us);
+        }
         assert!(origin.trace.flush(Duration::from_mins(1)));
     };
     for reply in ["451 later", "451 later", "450 busy"] {

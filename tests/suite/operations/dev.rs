@@ -188,7 +188,11 @@ fn every_command_of_the_cheat_sheet_works() {
     assert!(lines.len() > 10, "{sheet}");
     // In a shell without the program in its path.
     let path = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
+    // A customer that changes its record before the letter is written gets none.
+    let mailbox = dev.file()["customer_server"]["mailbox"].as_str().unwrap().to_owned();
+    let letter = format!("until grep -rq ops@example.test {mailbox}; do sleep 0.2; done");
     let script = format!("set -ex\n{}\n", lines.join("\n"));
+    let script = script.replace("\nsed ", &format!("\ntimeout 60 sh -c '{letter}'\nsed "));
     let done = attempt("env", &["-i", path, "bash", "-c", &script]);
     let printed = String::from_utf8_lossy(&[done.stdout, done.stderr].concat()).into_owned();
     assert!(done.status.success(), "{printed}");

@@ -13,6 +13,9 @@ const LAST: &str = "SELECT status, first, last FROM recipient \
 const ADD_OLDER: &str = "INSERT OR IGNORE INTO attempt SELECT ?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9 \
     WHERE NOT EXISTS (SELECT 1 FROM attempt \
     WHERE message = ?1 AND number = ?2 AND first <= ?4 AND last >= ?3)";
+const EXTEND_OLDER: &str = "UPDATE OR IGNORE attempt SET first = min(first, ?3), \
+    count = max(count, ?5) WHERE message = ?1 AND number = ?2 AND first <= ?4 AND last >= ?3 \
+    AND status = ?6 AND dsn = ?7 AND server IS ?8 AND reply = ?9";
 const SET_REPEATED: &str = "UPDATE recipient SET first = min(first, ?3), count = max(count, ?4) \
     WHERE message = ?1 AND number = ?2";
 const SET_BYTES: &str = "UPDATE message SET bytes = ?2 WHERE id = ?1 AND bytes IS NULL";
@@ -63,6 +66,7 @@ impl Writing<'_> {
                     let (status, server) = (outcome.code(), self.word(result.server.as_deref())?);
                     let all =
                         params![row, recipient, first, at, count, status, code, server, reply];
+                    self.db.prepare_cached(EXTEND_OLDER)?.execute(all)?;
                     self.db.prepare_cached(ADD_OLDER)?.execute(all)?;
                 }
                 return Ok(());

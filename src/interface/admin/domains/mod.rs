@@ -11,9 +11,10 @@ mod rows;
 mod values;
 
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use clap::{Args, Subcommand};
-use mxfleet_cluster::{DomainCommand, State};
+use mxfleet_cluster::{Domain, DomainCommand, State};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -29,7 +30,7 @@ use super::answer::answers;
 use super::own::own;
 use super::page::Page;
 use super::protocol::{ApiError, CallOptions, Changed};
-use super::steps::checked;
+use super::steps::{Step, checked};
 use super::time::parse;
 use super::{Admin, Answer, domain_name, run_blocking, with_contact_warning};
 use crate::base::smtp::Destination;
@@ -230,8 +231,8 @@ List(filter) => Vec<DomainRow> = {
     run_blocking(move || rows::list(&state, &filter, now)).await??
 };
 Show { name } => DomainRow = show(admin, &domain_name(&name)?).await?;
-Add(args) => Changed = add(admin, &args, options).await?;
-Set(args) => Changed = set(admin, &args, options).await?;
+Add(args) => Changed = add(admin, *args, options).await?;
+Set(args) => Changed = set(admin, *args, options).await?;
 Remove { name, .. } => Changed =
     admin.change(DomainCommand::Remove { name: domain_name(&name)? }, options).await?;
 Maintenance { name, starts_ms, ends_ms, over } => Changed = {
@@ -253,24 +254,38 @@ Recipients { name, add, remove, entries: entries @ Some(_), force } => Changed =
         ));
     }
     let list = RecipientFile { entries, force, ..RecipientFile::default() };
-    set(admin, &DomainArgs { name, list, ..DomainArgs::default() }, options).await?
+    set(admin, DomainArgs { name, list, ..DomainArgs::default() }, options).await?
 };
 Onboarding { name, server, test } => OnboardingRow =
     onboarding::answer(admin, &name, server.as_deref(), test.as_deref()).await?;
 }
 
-async fn add(admin: &Admin, args: &DomainArgs, options: &CallOptions) -> Answer<Changed> {
-    let steps = |fleet: &State| {
-        checked(
-            fleet,
-            plan(FleetIdentity { own: &admin.own, fleet }, None, args, admin.now().ms()),
-            options,
-        )
-    };
-    let steps = match steps(&admin.view()) {
+/// The steps for a domain that is `old` now, or new. Reading a long recipient list takes seconds,
+/// for which a thread of the runtime would neither relay mail nor answer the leader.
+async fn steps(
+    admin: &Admin,
+    state: Arc<State>,
+    old: Option<Domain>,
+    args: &Arc<DomainArgs>,
+    options: &CallOptions,
+) -> Answer<Vec<Step>> {
+    let (own, now_ms) = (Arc::clone(&admin.own), admin.now().ms());
+    let (args, options) = (Arc::clone(args), options.clone());
+    run_blocking(move || {
+        let us = FleetIdentity { own: &own, fleet: &state };
+        checked(&state, plan(us, old.as_ref(), &args, now_ms), &options)
+    })
+    .await?
+}
+
+async fn add(admin: &Admin, args: DomainArgs, options: &CallOptions) -> Answer<Changed> {
+    let args = &Arc::new(args);
+    let steps = match steps(admin, admin.view(), None, args, options).await {
         Ok(steps) => steps,
         // Its customer may just have been added on another host.
-        Err(error) => steps(&*admin.current().await.map_err(|_| error)?)?,
+        Err(error) => {
+            steps(admin, admin.current().await.map_err(|_| error)?, None, args, options).await?
+        }
     };
     let version = admin.view().domains().version(&domain_name(&args.name)?);
     let added = admin.take_steps(steps, version, options).await?;
@@ -279,13 +294,13 @@ async fn add(admin: &Admin, args: &DomainArgs, options: &CallOptions) -> Answer<
     Ok(with_warnings(admin, &domain_name(&args.name)?, args, added).await)
 }
 
-async fn set(admin: &Admin, args: &DomainArgs, options: &CallOptions) -> Answer<Changed> {
+async fn set(admin: &Admin, args: DomainArgs, options: &CallOptions) -> Answer<Changed> {
+    let args = &Arc::new(args);
     let (name, state) = (domain_name(&args.name)?, admin.current().await?);
     let old = state.domains().get(&name).ok_or_else(|| no_such_domain(&name))?;
     aliases::check_not_moved(&state, old, &args.values)?;
-    let plan =
-        plan(FleetIdentity { own: &admin.own, fleet: &state }, Some(old), args, admin.now().ms());
-    let (steps, version) = (checked(&state, plan, options)?, state.domains().version(&name));
+    let version = state.domains().version(&name);
+    let steps = steps(admin, Arc::clone(&state), Some(old.clone()), args, options).await?;
     let changed = admin.take_steps(steps, version, options).await?;
     Ok(with_warnings(admin, &name, args, changed).await)
 }

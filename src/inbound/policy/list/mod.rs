@@ -90,6 +90,9 @@ pub(super) fn accepts(list: &RecipientList, local: &str, delimiters: &str) -> bo
 }
 
 fn fold(local: &str) -> String {
+    if local.is_ascii() {
+        return local.to_ascii_lowercase();
+    }
     // For addresses, upper case and back is the same as full case folding.
     local.nfc().flat_map(char::to_uppercase).flat_map(char::to_lowercase).nfc().collect()
 }

@@ -448,6 +448,7 @@ fn kills_while_forwarding_neither_lose_nor_repeat_operator_mail() {
     // A kill between the server's reply and its record repeats a message with the same ID, but not
     // an earlier one.
     let repeats_max = sent.len();
+    world.operators.await_empty_queue();
     let mail = world.operators.mailbox().mail();
     assert!(mail.len() <= sent.len() + repeats_max, "{} copies", mail.len());
     let mut copies = Ids::new();

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use super::filters::{Filters, spf_service};
 use super::maildir::Maildir;
 use super::process::{attempt, attempt_with, output};
-use super::{await_listening, free_address, scratch};
+use super::{SOON, await_listening, eventually, free_address, scratch};
 
 /// A running Postfix, stopped on drop.
 #[derive(Debug)]
@@ -150,6 +150,14 @@ impl Postfix {
     /// The mailbox with all delivered messages.
     pub fn mailbox(&self) -> Maildir {
         Maildir::at(&self.folder.path().join("mail/box"))
+    }
+
+    /// Wait until its mailbox has everything that it has accepted.
+    pub fn await_empty_queue(&self) {
+        // In the order in which messages pass them, so that none slips by.
+        let queues = ["incoming", "active"].map(|name| self.folder.path().join("queue").join(name));
+        let is_empty = |queue| std::fs::read_dir(queue).unwrap().next().is_none();
+        eventually("an empty queue of Postfix", SOON, || queues.iter().all(is_empty));
     }
 
     /// Its log.

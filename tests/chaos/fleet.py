@@ -147,13 +147,17 @@ class Fleet:
         request, begun, attempts = f"{random_.getrandbits(127):032x}", time.time(), 0
         while time.time() - begun < DECIDED_S:
             attempts += 1
+            # An upload that is given up begins again, and a busy machine may need long for it.
+            timeout = 8 + (time.time() - begun)
             try:
-                status, answer = random_.choice(self.nodes).call(call, request, version)
+                status, answer = random_.choice(self.nodes).call(call, request, version, timeout)
             except NoAnswer:
                 time.sleep(0.05)
                 continue
             if status != 503:
                 self.record.count("changes retried" if attempts > 1 else "changes decided at once")
+                if time.time() - begun > READY_S:
+                    self.record.log(f"{call['call']} took {attempts} attempts")
                 return status == 200, answer
             time.sleep(0.05)
         raise RuntimeError(f"not decided in {DECIDED_S} s: {call}")

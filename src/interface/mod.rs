@@ -5,3 +5,4 @@ pub mod admin;
 pub mod console;
 pub mod http;
 pub mod site;
+mod web;

@@ -22,7 +22,7 @@ use crate::interface::admin::own::own;
 use crate::interface::admin::page::Page;
 use crate::interface::admin::protocol::word;
 use crate::interface::admin::trace::{FleetTrace, TraceCall};
-use crate::interface::site::layout::{Level, mark, query_value, time};
+use crate::interface::web::{Level, mark, query_value, time};
 use crate::reports::trace::Outcome;
 
 /// Customers and domains that are shown.

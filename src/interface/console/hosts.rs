@@ -11,7 +11,7 @@ use crate::interface::admin::call::Call;
 use crate::interface::admin::hosts::{HostCall, HostRow, ServiceState};
 use crate::interface::admin::names::{NameCall, NameRow};
 use crate::interface::admin::protocol::word;
-use crate::interface::site::layout::{Level, mark};
+use crate::interface::web::{Level, mark};
 
 pub(super) fn router() -> Router<Console> {
     Router::new().route("/hosts", get(show))

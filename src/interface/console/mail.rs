@@ -12,8 +12,8 @@ use crate::interface::admin::call::Call;
 use crate::interface::admin::protocol::ApiError;
 use crate::interface::admin::queue::{FromHosts, QueueCall, QueueChanged, QueuesCall, Selection};
 use crate::interface::admin::trace::{FleetTrace, TraceCall, is_queue_id};
-use crate::interface::site::layout::query_value;
-use crate::interface::site::mail::{MailForm, history, results};
+use crate::interface::web::mail::{MailForm, history, results};
+use crate::interface::web::query_value;
 use crate::reports::trace::TraceRow;
 
 pub(super) fn router() -> Router<Console> {

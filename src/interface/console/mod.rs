@@ -25,8 +25,7 @@ use mxfleet_cluster::settings;
 
 use crate::interface::admin::Admin;
 use crate::interface::admin::protocol::ApiError;
-use crate::interface::site::layout::{Level, Shell, mark};
-use crate::interface::site::{icon, style};
+use crate::interface::web::{Level, Shell, icon, mark, style};
 use session::Session;
 
 /// The pages: path and label.

@@ -14,8 +14,8 @@ use crate::interface::admin::call::Call;
 use crate::interface::admin::queue::{
     FromHosts, QueueCall, QueueChanged, QueuesCall, QueuesSummary, Selection,
 };
-use crate::interface::site::layout::{Level, mark};
-use crate::interface::site::when::age;
+use crate::interface::web::when::age;
+use crate::interface::web::{Level, mark};
 
 /// Destinations that are shown, those with the most mail.
 const SHOWN_MAX: usize = 100;

@@ -13,7 +13,7 @@ use crate::interface::admin::blacklist::{BlacklistCall, BlacklistEntryRow};
 use crate::interface::admin::call::Call;
 use crate::interface::admin::explain::{ExplainCall, Explanation};
 use crate::interface::admin::protocol::Changed;
-use crate::interface::site::layout::{Level, mark, query_value};
+use crate::interface::web::{Level, mark, query_value};
 
 pub(super) fn router() -> Router<Console> {
     Router::new().route("/recipients", get(show).post(change))

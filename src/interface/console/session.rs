@@ -20,8 +20,7 @@ use crate::interface::admin::Admin;
 use crate::interface::admin::call::Call;
 use crate::interface::admin::dispatch::check_answer_type;
 use crate::interface::admin::protocol::{ApiError, CallOptions};
-use crate::interface::site::fields;
-use crate::interface::site::layout::Shell;
+use crate::interface::web::{Shell, fields};
 
 const COOKIE: &str = "mxfleet_console";
 /// How long a browser keeps the cookie. The token may expire earlier.

@@ -3,10 +3,11 @@
 use mxfleet_cluster::Notice;
 use serde::Serialize;
 
-use super::board::{Board, Level, Server};
-use super::when::rfc3339;
+use super::board::{Board, Server};
 use crate::interface::admin::hosts::TakeoverRow;
 use crate::interface::admin::notices::{NoticeRow, notice_row};
+use crate::interface::web::Level;
+use crate::interface::web::when::rfc3339;
 
 /// The newest updates of a notice.
 const UPDATES_MAX: usize = 10;

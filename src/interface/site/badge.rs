@@ -2,7 +2,8 @@
 
 use maud::html;
 
-use super::board::{Board, Level};
+use super::board::Board;
+use crate::interface::web::Level;
 
 /// Width of a character, and margin of a text.
 const CHARACTER: usize = 7;

@@ -7,8 +7,9 @@ use mxfleet_cluster::{
 };
 use serde::Serialize;
 
-use super::when::ago;
 use crate::fleet::copies::CopyStatus;
+use crate::interface::web::Level;
+use crate::interface::web::when::{ago, moment};
 
 /// A state that a quorum confirmed longer ago is shown as outdated.
 pub(super) const STALE_MS: u64 = 60_000;
@@ -42,19 +43,6 @@ pub(super) struct Board {
     /// A summary in one sentence.
     pub(super) sentence: String,
     pub(super) servers: Vec<Server>,
-}
-
-/// The level of the service or a server.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "lowercase")]
-pub(crate) enum Level {
-    Good,
-    /// Announced work is in progress.
-    Planned,
-    /// Something is degraded, but mail is delivered.
-    Reduced,
-    /// There is an issue.
-    Issue,
 }
 
 /// A host of the fleet.
@@ -232,9 +220,7 @@ impl Server {
 fn remark(snapshot: &Snapshot, row: &mxfleet_cluster::MxName) -> Option<String> {
     use mxfleet_cluster::NameStage;
     match (row.stage, row.status()) {
-        (NameStage::Retiring { at_ms }, _) => {
-            Some(format!("works until {}", super::when::moment(at_ms)))
-        }
+        (NameStage::Retiring { at_ms }, _) => Some(format!("works until {}", moment(at_ms))),
         (_, NameStatus::Redirected) => {
             let home = snapshot.state.hosts().get(row.home).map(|host| host.name.as_str());
             Some(format!("usually on {}", home.unwrap_or("another server")))

@@ -33,14 +33,13 @@ use serde::Deserialize;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
-pub(crate) use self::form::fields;
-use super::board::Level;
-use super::layout::{Page, mark};
+use super::layout::Page;
 use super::{OUTDATED, Shared, not_so, page, refusal, test_page};
 use crate::base::system::clock::wall_ms;
 use crate::base::system::secret::Secret;
 use crate::interface::admin::domain_name;
 use crate::interface::http::Visitor;
+use crate::interface::web::{Level, fields, mark};
 use crate::service::customers::portal::{self, PortalError};
 
 /// Pages that are prepared at the same time: each one queries all nodes.

@@ -7,9 +7,10 @@ use axum::response::Response;
 use maud::{Markup, html};
 use mxfleet_cluster::{round_duration, settings};
 
-use super::board::{Board, Level};
-use super::layout::{Page, mark};
+use super::board::Board;
+use super::layout::Page;
 use super::{Shared, for_all_sites};
+use crate::interface::web::{Level, mark};
 use crate::service::customers::onboarding::{DeliveryHosts, Guide, guides};
 
 pub(super) const PAGE: &str = "/help/delivery";

@@ -5,7 +5,7 @@ use mxfleet_cluster::{Notice, settings};
 
 use super::board::Board;
 use super::delivery;
-use super::when::{rfc3339, span};
+use crate::interface::web::when::{rfc3339, span};
 use crate::service::customers::onboarding::{DeliveryHost, DeliveryHosts};
 
 /// The newest notices that a feed has.

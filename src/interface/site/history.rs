@@ -5,8 +5,9 @@ use mxfleet_cluster::{Notice, NoticeStatus};
 
 use super::board::Board;
 use super::home::{facts, past, updates};
-use super::layout::{Page, paragraphs};
-use super::when::month;
+use super::layout::Page;
+use crate::interface::web::paragraphs;
+use crate::interface::web::when::month;
 
 /// Notices on one page.
 const PAGE: usize = 50;

@@ -3,10 +3,11 @@
 use maud::{Markup, html};
 use mxfleet_cluster::{Notice, NoticeStatus, round_duration};
 
-use super::board::{Board, Level, Server, ended_ms};
-use super::layout::{Page, class, mark, paragraphs, time};
-use super::when::{ago, ahead, rfc3339, span};
+use super::board::{Board, Server, ended_ms};
+use super::layout::Page;
 use crate::fleet::copies::Takeover;
+use crate::interface::web::when::{ago, ahead, rfc3339, span};
+use crate::interface::web::{Level, class, mark, paragraphs, time};
 
 /// The newest updates that are shown with a notice; its own page has all of them.
 const UPDATES_SHOWN_MAX: usize = 3;

@@ -11,8 +11,7 @@ mod delivery;
 mod feed;
 mod history;
 mod home;
-pub(crate) mod layout;
-pub(crate) mod mail;
+mod layout;
 mod mta_sts;
 mod records;
 mod refresh;
@@ -20,8 +19,6 @@ mod side_by_side;
 mod test_page;
 #[cfg(test)]
 mod tests;
-
-pub(crate) mod when;
 
 use axum::Router;
 use axum::extract::{Path, Query, State};
@@ -33,23 +30,18 @@ use mxfleet_cluster::Cluster;
 use serde::Deserialize;
 use tokio_util::sync::CancellationToken;
 
-pub(crate) use customer::fields;
-
-use board::Level;
-use layout::{Page, mark};
+use layout::Page;
 use refresh::Renderer;
 
 use crate::fleet::copies::Copies;
 use crate::fleet::peers::QueryAll;
 use crate::interface::admin::trace::TraceHandler;
+use crate::interface::web::{Level, icon, mark, style};
 use crate::service::customers::portal::Portal;
 use crate::service::mx::mta_sts::Policies;
 use crate::service::probe::Probes;
 
 const HTML: &str = "text/html; charset=utf-8";
-const STYLE: &str = include_str!("style.css");
-/// The version avoids an outdated style in browser caches.
-const STYLE_PATH: &str = concat!("/style.css?v=", env!("CARGO_PKG_VERSION"));
 
 /// The site of a node.
 #[derive(Clone)]
@@ -173,28 +165,6 @@ async fn notice(State(shared): State<Shared>, Path(id): Path<String>) -> Respons
         Some(row) => page(StatusCode::OK, history::notice(&pages.board, row)),
         None => refusal(&shared, StatusCode::NOT_FOUND, "Notice not found."),
     }
-}
-
-pub(crate) async fn style() -> Response {
-    let headers = [
-        (header::CONTENT_TYPE, "text/css; charset=utf-8"),
-        (header::CACHE_CONTROL, "public, max-age=86400"),
-    ];
-    (headers, STYLE).into_response()
-}
-
-pub(crate) async fn icon() -> Response {
-    let picture = html! {
-        svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 16 16" {
-            rect width="16" height="16" rx="3" fill="#1f5fae" {}
-            path d="M3 5h10v7H3zl5 4 5-4" fill="none" stroke="#fff" {}
-        }
-    };
-    let headers = [
-        (header::CONTENT_TYPE, "image/svg+xml; charset=utf-8"),
-        (header::CACHE_CONTROL, "public, max-age=86400"),
-    ];
-    (headers, picture.into_string()).into_response()
 }
 
 async fn nothing(State(shared): State<Shared>) -> Response {

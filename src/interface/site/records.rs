@@ -7,13 +7,13 @@ use maud::{Markup, html};
 use mxfleet_cluster::{NameStage, Route, State as Tables};
 use serde::Deserialize;
 
-use super::board::Level;
-use super::layout::{Page, domain_form, mark};
+use super::layout::{Page, domain_form};
 
 use super::{OUTDATED, Shared, page, refusal};
 use crate::base::system::clock::wall_ms;
 use crate::interface::admin::domain_name;
 use crate::interface::http::Visitor;
+use crate::interface::web::{Level, mark};
 use crate::service::customers::mail::moment;
 use crate::service::mx::advice::{Advice, Adviser, MxRecord, Obstacle, from_scratch, look_up};
 use crate::service::probe::LimitExceeded;

@@ -2,10 +2,9 @@
 
 use maud::{Markup, html};
 
-use super::board::Level;
-use super::layout::{class, mark};
 use crate::delivery::client::{DialogStep, Grade, Speaker};
 use crate::fleet::peers::NodeAnswer;
+use crate::interface::web::{Level, class, mark};
 use crate::service::probe::{Details, Finding, Report, ServerReport, SideBySide, Tool};
 
 /// Begins the columns; a `</div>` ends them.

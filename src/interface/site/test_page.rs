@@ -13,8 +13,7 @@ use http_body_util::channel::{Channel, Sender};
 use maud::{Markup, html};
 use tokio::time::timeout;
 
-use super::board::Level;
-use super::layout::{Page, domain_form, mark};
+use super::layout::{Page, domain_form};
 use super::records::{Asked, AskedQuery, asked_domain, wait};
 use super::side_by_side::{OPENING, conclusion, section};
 use super::{HTML, Shared, page, refusal};
@@ -22,6 +21,7 @@ use crate::base::system::random::random_u64;
 use crate::delivery::route::proof_name;
 use crate::fleet::peers::{self, QUERY_TIMEOUT};
 use crate::interface::http::Visitor;
+use crate::interface::web::{Level, mark};
 use crate::service::probe::{Report, Requester, TestPermit, TestRequest, Tool, proof};
 
 /// Chunks of a page that wait for a slow client.

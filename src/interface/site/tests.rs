@@ -7,10 +7,11 @@ use mxfleet_cluster::{
     SettingCommand, State, random_id,
 };
 
-use super::board::{Board, Level, Snapshot};
+use super::board::{Board, Snapshot};
 use super::{api, badge, feed, history, home};
 use crate::fleet::copies::CopyStatus;
 use crate::fleet::tests::new_host;
+use crate::interface::web::Level;
 
 const NOW_MS: u64 = 1_272_463_200_000; // 28 April 2010, 14:00 UTC
 const HOUR_MS: u64 = 3_600_000;

@@ -3,11 +3,10 @@
 use maud::{Markup, html};
 use mxfleet_cluster::{Cause, Incident, round_duration, settings, spell_duration};
 
-use super::super::board::Level;
-use super::super::layout::{class, mark, time};
 use super::Login;
 use super::gather::Gathered;
 use super::waiting::{HOURS, LIFETIMES};
+use crate::interface::web::{Level, class, mark, time};
 use crate::service::incidents::words;
 
 /// The most urgent problem: mail cannot be delivered to the customer's server.

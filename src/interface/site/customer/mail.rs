@@ -7,11 +7,11 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Redirect, Response};
 use maud::{Markup, html};
 
-use super::super::mail::{self, MailForm};
 use super::super::{Shared, page, refusal};
 use super::{Login, around, busy, login, no_link, turn};
 use crate::interface::admin::protocol::ErrorKind;
 use crate::interface::admin::trace::{self, FleetTrace, TraceCall};
+use crate::interface::web::mail::{self, MailForm};
 
 /// The search form on the customer page.
 pub(super) fn section(login: &Login) -> Markup {

@@ -6,13 +6,12 @@ use std::collections::BTreeMap;
 use maud::{Markup, html};
 use mxfleet_cluster::address_of_key;
 
-use super::super::board::Level;
-use super::super::layout::{mark, time};
-use super::super::when::age;
 use super::Login;
 use super::gather::{Checked, Domain, Gathered, Refusal};
 use super::records::Changes;
 use crate::interface::admin::domains::OwnershipRow;
+use crate::interface::web::when::age;
+use crate::interface::web::{Level, mark, time};
 use crate::reports::trace::Failure;
 use crate::service::customers::portal::MailSummary;
 

@@ -7,13 +7,12 @@ use maud::{Markup, html};
 use mxfleet_cluster::{SenderRule, sender_pattern};
 use serde::Deserialize;
 
-use super::super::board::Level;
-use super::super::layout::mark;
 use super::super::{Shared, refusal};
 use super::gather::Gathered;
 use super::incidents::domains;
 use super::waiting::{open, theirs};
 use super::{Login, busy, done, not_done, turn};
+use crate::interface::web::{Level, mark};
 
 #[derive(Deserialize)]
 struct Sender {

@@ -9,16 +9,14 @@ use maud::{Markup, html};
 use mxfleet_cluster::{CustomerStatus, Route, State as Tables, settings};
 use serde::Deserialize;
 
-use super::super::board::Level;
 use super::super::delivery::{self, steps};
-use super::super::layout::{class, mark};
 use super::super::{Shared, page, records, refusal};
-use super::form::fields;
 use super::{Login, around, login, no_link};
 use crate::base::smtp::Address;
 use crate::base::system::clock::wall_ms;
 use crate::delivery::route::resolve;
 use crate::interface::http::Visitor;
+use crate::interface::web::{Level, class, fields, mark};
 use crate::service::customers::onboarding::{
     DeliveryHosts, Guide, conclusion, guides, likely_first, solving,
 };

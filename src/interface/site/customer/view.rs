@@ -6,15 +6,16 @@ use mxfleet_cluster::{
     Notified, Route, State as Tables, Survey, settings,
 };
 
-use super::super::board::{Board, Level};
+use super::super::board::Board;
 use super::super::delivery;
-use super::super::layout::{Page, class, mark, time};
-use super::super::when::ago;
+use super::super::layout::Page;
 use super::Login;
 use super::gather::Gathered;
 use super::parts::{domains, failures, recipients};
 use super::test_message;
 use super::{incidents, mail, senders};
+use crate::interface::web::when::ago;
+use crate::interface::web::{Level, class, mark, time};
 use crate::service::customers::onboarding::DeliveryHosts;
 use crate::service::mx::mta_sts::ask_to_wait;
 use crate::service::mx::records::preferences;

@@ -10,9 +10,9 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
 use super::super::{Shared, refusal};
-use super::form::fields;
 use super::{Login, busy, done, login, no_link, not_done, turn};
 use crate::base::system::clock::wall_ms;
+use crate::interface::web::fields;
 
 /// The durations of maintenance, in hours.
 pub(super) const HOURS: [u64; 8] = [1, 2, 4, 8, 12, 24, 48, 168];

@@ -6,22 +6,22 @@ use mxfleet_cluster::round_duration;
 use crate::base::system::clock::timestamp;
 
 /// For programs: RFC 3339, in whole seconds.
-pub(super) fn rfc3339(at_ms: u64) -> String {
+pub(crate) fn rfc3339(at_ms: u64) -> String {
     timestamp(at_ms).strftime("%Y-%m-%dT%H:%M:%SZ").to_string()
 }
 
 /// `28 Apr 2010, 14:00 UTC`
-pub(super) fn moment(at_ms: u64) -> String {
+pub(crate) fn moment(at_ms: u64) -> String {
     timestamp(at_ms).strftime("%-d %b %Y, %H:%M UTC").to_string()
 }
 
 /// `April 2010`
-pub(super) fn month(at_ms: u64) -> String {
+pub(crate) fn month(at_ms: u64) -> String {
     timestamp(at_ms).strftime("%B %Y").to_string()
 }
 
 /// `28 Apr 2010, 14:00 to 16:30 UTC`, or with both days.
-pub(super) fn span(starts_ms: u64, ends_ms: u64) -> String {
+pub(crate) fn span(starts_ms: u64, ends_ms: u64) -> String {
     let (starts, ends) = (timestamp(starts_ms), timestamp(ends_ms));
     let day = |at: &Timestamp| at.strftime("%-d %b %Y").to_string();
     let from = starts.strftime("%-d %b %Y, %H:%M");
@@ -33,7 +33,7 @@ pub(super) fn span(starts_ms: u64, ends_ms: u64) -> String {
 }
 
 /// `3 minutes ago`
-pub(super) fn ago(ms: u64) -> String {
+pub(crate) fn ago(ms: u64) -> String {
     match round_duration(ms) {
         Some(length) => format!("{length} ago"),
         None => "a moment ago".to_owned(),
@@ -41,7 +41,7 @@ pub(super) fn ago(ms: u64) -> String {
 }
 
 /// `in 2 days`
-pub(super) fn ahead(ms: u64) -> String {
+pub(crate) fn ahead(ms: u64) -> String {
     round_duration(ms).map_or_else(|| "any moment".to_owned(), |length| format!("in {length}"))
 }
 

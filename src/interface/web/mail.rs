@@ -3,8 +3,7 @@
 use maud::{Markup, html};
 use serde::Deserialize;
 
-use super::board::Level;
-use super::layout::{mark, time};
+use super::layout::{Level, mark, time};
 use crate::interface::admin::protocol::OnHost;
 use crate::interface::admin::trace::story::Story;
 use crate::interface::admin::trace::{FleetTrace, TraceCall, is_queue_id};

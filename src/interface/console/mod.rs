@@ -19,13 +19,13 @@ use axum::extract::Request;
 use axum::http::{HeaderValue, Method, StatusCode, header};
 use axum::middleware::{Next, from_fn, map_response};
 use axum::response::{IntoResponse as _, Response};
-use axum::routing::get;
+
 use maud::{Markup, html};
 use mxfleet_cluster::settings;
 
 use crate::interface::admin::Admin;
 use crate::interface::admin::protocol::ApiError;
-use crate::interface::web::{Level, Shell, icon, mark, style};
+use crate::interface::web::{Level, Shell, Width, assets, mark};
 use session::Session;
 
 /// The pages: path and label.
@@ -63,8 +63,7 @@ impl Console {
             .layer(map_response(private))
             .layer(from_fn(own_forms_only))
             .merge(api::router())
-            .route("/style.css", get(style))
-            .route("/icon.svg", get(icon))
+            .merge(assets())
             .with_state(self)
     }
 }
@@ -88,17 +87,21 @@ async fn private(mut answer: Response) -> Response {
 /// A page of the console.
 fn page(session: &Session, title: &str, place: &str, content: &Markup) -> Response {
     let view = session.admin.cluster.view();
-    let footer = html! {
-        p { "Logged in as " strong { (session.operator.name) } ". All times are UTC." }
-        form .inline action="/logout" method="post" { button .quiet { "Log out" } }
+    let account = html! {
+        form .account action="/logout" method="post" {
+            span { span .unseen { "Logged in as " } (session.operator.name) }
+            button .quiet .small { "Log out" }
+        }
     };
     let shell = Shell {
         service: view.settings().get(settings::site::TITLE),
         title,
         place,
         navigation: NAVIGATION,
+        width: Width::Full,
+        account,
         head: html! {},
-        footer,
+        footer: html! { p { "All times are UTC." } },
     };
     ([(header::CONTENT_TYPE, "text/html; charset=utf-8")], shell.around(content).0).into_response()
 }

@@ -20,7 +20,7 @@ use crate::interface::admin::Admin;
 use crate::interface::admin::call::Call;
 use crate::interface::admin::dispatch::check_answer_type;
 use crate::interface::admin::protocol::{ApiError, CallOptions};
-use crate::interface::web::{Shell, fields};
+use crate::interface::web::{Shell, Width, fields};
 
 const COOKIE: &str = "mxfleet_console";
 /// How long a browser keeps the cookie. The token may expire earlier.
@@ -123,6 +123,8 @@ fn logged_out(admin: &Admin, title: &str) -> Response {
         title,
         place: "",
         navigation: &[],
+        width: Width::Text,
+        account: html! {},
         head: html! {},
         footer: html! { p { "Web console" } },
     };

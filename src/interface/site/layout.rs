@@ -2,7 +2,7 @@
 
 use maud::{Markup, PreEscaped, html};
 
-use crate::interface::web::Shell;
+use crate::interface::web::{Shell, Width};
 
 /// A page of the site.
 pub(super) struct Page<'a> {
@@ -33,6 +33,8 @@ impl Page<'_> {
             title: self.title,
             place: self.place,
             navigation: NAVIGATION,
+            width: Width::Text,
+            account: html! {},
             head: html! {
                 link rel="alternate" type="application/atom+xml" href="/feed.atom"
                     title={ (self.service) ": notices" };

@@ -36,7 +36,7 @@ use refresh::Renderer;
 use crate::fleet::copies::Copies;
 use crate::fleet::peers::QueryAll;
 use crate::interface::admin::trace::TraceHandler;
-use crate::interface::web::{Level, icon, mark, style};
+use crate::interface::web::{Level, assets, mark};
 use crate::service::customers::portal::Portal;
 use crate::service::mx::mta_sts::Policies;
 use crate::service::probe::Probes;
@@ -107,8 +107,7 @@ impl Site {
             .merge(test_page::router())
             .merge(customer::router())
             .merge(mta_sts::router())
-            .route("/style.css", get(style))
-            .route("/icon.svg", get(icon))
+            .merge(assets())
             .method_not_allowed_fallback(not_so)
             .fallback(nothing)
             .with_state(self.shared)

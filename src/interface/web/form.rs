@@ -5,6 +5,7 @@ use std::time::Duration;
 use axum::extract::{Form, FromRequest as _, Request};
 use axum::http::{HeaderMap, StatusCode};
 use http_body_util::Limited;
+use maud::{Markup, html};
 use serde::de::DeserializeOwned;
 use tokio::time::timeout;
 
@@ -40,4 +41,88 @@ pub(crate) async fn fields<T: DeserializeOwned>(request: Request) -> Result<T, R
 
 fn is_from_elsewhere(headers: &HeaderMap) -> bool {
     headers.get(FETCH_SITE).is_some_and(|site| site.as_bytes() == b"cross-site")
+}
+
+/// A field of a form, with what was typed into it and what is wrong with that.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Field<'a> {
+    name: &'a str,
+    label: &'a str,
+    value: &'a str,
+    hint: Option<&'a str>,
+    error: Option<&'a str>,
+}
+
+impl<'a> Field<'a> {
+    /// `name` is its ID as well, so it must be unique on the page.
+    pub(crate) fn new(name: &'a str, label: &'a str, value: &'a str) -> Self {
+        Self { name, label, value, ..Self::default() }
+    }
+
+    /// With an explanation below it.
+    pub(crate) fn hint(self, hint: &'a str) -> Self {
+        Self { hint: Some(hint), ..self }
+    }
+
+    /// With the reason why its value was refused, if it was.
+    pub(crate) fn error(self, error: Option<&'a str>) -> Self {
+        Self { error, ..self }
+    }
+
+    /// For one line of text.
+    pub(crate) fn input(self) -> Markup {
+        self.input_of("text")
+    }
+
+    /// For another `type`, such as `datetime-local`.
+    pub(crate) fn input_of(self, kind: &str) -> Markup {
+        self.around(&html! {
+            input id=(self.name) name=(self.name) type=(kind) value=(self.value)
+                aria-invalid=[self.invalid()] aria-describedby=[self.notes()]
+                autocapitalize="off" spellcheck="false";
+        })
+    }
+
+    /// For several lines.
+    pub(crate) fn textarea(self) -> Markup {
+        self.around(&html! {
+            textarea id=(self.name) name=(self.name) rows="4" aria-invalid=[self.invalid()]
+                aria-describedby=[self.notes()] { (self.value) }
+        })
+    }
+
+    /// For one of some options: value and label.
+    pub(crate) fn select(self, options: &[(&str, &str)]) -> Markup {
+        self.around(&html! {
+            select id=(self.name) name=(self.name) aria-invalid=[self.invalid()]
+                aria-describedby=[self.notes()] {
+                @for (value, label) in options {
+                    option value=(value) selected[*value == self.value] { (label) }
+                }
+            }
+        })
+    }
+
+    fn invalid(self) -> Option<&'static str> {
+        self.error.map(|_| "true")
+    }
+
+    fn notes(self) -> Option<String> {
+        self.error.or(self.hint).map(|_| format!("{}-notes", self.name))
+    }
+
+    fn around(self, control: &Markup) -> Markup {
+        html! {
+            div .control {
+                label for=(self.name) { (self.label) }
+                (control)
+                @if let Some(id) = self.notes() {
+                    div id=(id) {
+                        @if let Some(error) = self.error { p .error role="alert" { (error) } }
+                        @if let Some(hint) = self.hint { p .hint { (hint) } }
+                    }
+                }
+            }
+        }
+    }
 }

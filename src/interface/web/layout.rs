@@ -3,6 +3,7 @@
 use maud::{DOCTYPE, Markup, html};
 use serde::Serialize;
 
+use super::assets::VERSION;
 use super::when::{moment, rfc3339};
 
 /// The level of the service or a server.
@@ -18,6 +19,17 @@ pub(crate) enum Level {
     Issue,
 }
 
+/// How wide the content of a page may be.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Width {
+    /// Lines that are easy to read.
+    Text,
+    /// Tables and graphs of a customer.
+    Medium,
+    /// The whole screen.
+    Full,
+}
+
 /// What surrounds the content of a page.
 pub(crate) struct Shell<'a> {
     /// The name of the service.
@@ -28,6 +40,9 @@ pub(crate) struct Shell<'a> {
     pub(crate) place: &'a str,
     /// The entries of the navigation: path and label.
     pub(crate) navigation: &'a [(&'a str, &'a str)],
+    pub(crate) width: Width,
+    /// At the end of the navigation: who is logged in.
+    pub(crate) account: Markup,
     /// Further elements of the head.
     pub(crate) head: Markup,
     /// The content of the footer.
@@ -37,6 +52,11 @@ pub(crate) struct Shell<'a> {
 impl Shell<'_> {
     /// The whole page around `content`.
     pub(crate) fn around(&self, content: &Markup) -> Markup {
+        let width = match self.width {
+            Width::Text => "text",
+            Width::Medium => "medium",
+            Width::Full => "full",
+        };
         html! {
             (DOCTYPE)
             html lang="en" {
@@ -45,11 +65,14 @@ impl Shell<'_> {
                     meta name="viewport" content="width=device-width, initial-scale=1";
                     meta name="color-scheme" content="light dark";
                     title { (self.title) " – " (self.service) }
-                    link rel="stylesheet" href=(super::STYLE_PATH);
+                    link rel="stylesheet" href={ "/style.css?v=" (*VERSION) };
+                    @if content.0.contains(" data-copy=\"") {
+                        script defer src={ "/copy.js?v=" (*VERSION) } {}
+                    }
                     link rel="icon" type="image/svg+xml" href="/icon.svg";
                     (self.head)
                 }
-                body {
+                body data-width=(width) {
                     a .skip href="#content" { "Skip to the content" }
                     header .top {
                         a .service href="/" { (self.service) }
@@ -58,6 +81,7 @@ impl Shell<'_> {
                                 a href=(path) aria-current=[self.is_at(path)] { (word) }
                             }
                         }
+                        (self.account)
                     }
                     main #content { (content) }
                     footer { (self.footer) }

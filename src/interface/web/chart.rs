@@ -1,0 +1,184 @@
+//! Bar graphs as SVG, with their numbers as a table.
+//!
+//! Horizontal positions are percentages and vertical ones pixels, so a graph fills any width while
+//! its text keeps its size.
+
+use maud::{Markup, html};
+
+use super::parts::number;
+
+/// The height of the bars and the space above and below them, in pixels.
+const PLOT: u64 = 150;
+const ABOVE: u64 = 10;
+const BELOW: u64 = 24;
+/// Labels on the horizontal axis, as many as fit on a phone.
+const LABELS_MAX: usize = 5;
+
+/// One kind of counts.
+pub(crate) struct Series<'a> {
+    pub(crate) label: &'a str,
+    /// Its color: 1 to 8. 1 is blue, 2 green, 3 amber, 4 red.
+    pub(crate) color: u8,
+    /// One for each bar.
+    pub(crate) values: Vec<u64>,
+}
+
+/// The period of a bar.
+pub(crate) struct Bar {
+    /// On the axis: `14:00`.
+    pub(crate) tick: String,
+    /// In the table and the tooltip.
+    pub(crate) label: String,
+}
+
+/// A graph whose bars are stacks of its series.
+pub(crate) struct Chart<'a> {
+    pub(crate) title: &'a str,
+    /// What is counted: `Recipients per hour`.
+    pub(crate) unit: &'a str,
+    pub(crate) bars: &'a [Bar],
+    pub(crate) series: Vec<Series<'a>>,
+    /// Whether the sum of a series means anything. That of a queue's length does not.
+    pub(crate) has_totals: bool,
+}
+
+impl Series<'_> {
+    fn at(&self, bar: usize) -> u64 {
+        self.values.get(bar).copied().unwrap_or(0)
+    }
+}
+
+impl Chart<'_> {
+    pub(crate) fn render(&self) -> Markup {
+        html! {
+            figure .chart {
+                figcaption { strong { (self.title) } " " span { (self.unit) } }
+                (self.picture())
+                ul .legend {
+                    @for one in &self.series {
+                        li class={ "color-" (one.color) } {
+                            (one.label)
+                            @if self.has_totals { " " b { (number(one.values.iter().sum())) } }
+                        }
+                    }
+                }
+                details { summary { "Numbers" } (self.table()) }
+            }
+        }
+    }
+
+    fn picture(&self) -> Markup {
+        let stack = |bar| self.series.iter().map(|one| one.at(bar)).sum::<u64>();
+        let highest = (0..self.bars.len()).map(stack).max().unwrap_or(0);
+        let top = scale(highest);
+        let y = |value: u64| ABOVE + PLOT - (value.saturating_mul(PLOT)).div_ceil(top);
+        let every = self.bars.len().div_ceil(LABELS_MAX).max(1);
+        // In tenths of the width of a bar.
+        let x = |tenths: usize| {
+            let hundredths = tenths * 1000 / self.bars.len().max(1);
+            format!("{}.{:02}%", hundredths / 100, hundredths % 100)
+        };
+        html! {
+            svg width="100%" height=(ABOVE + PLOT + BELOW) role="img"
+                aria-label={ (self.title) ". " (self.unit) ", at most " (number(highest)) "." } {
+                @for value in [0, top / 2, top] {
+                    line x1="0" x2="100%" y1=(y(value)) y2=(y(value)) {}
+                    text x="-8" y=(y(value) + 4) text-anchor="end" { (short(value)) }
+                }
+                @for (at, bar) in self.bars.iter().enumerate() {
+                    g {
+                        title { (self.tooltip(at, bar)) }
+                        rect .slot x=(x(at * 10)) width=(x(10)) y=(ABOVE) height=(PLOT) {}
+                        @for (one, from, to) in self.segments(at) {
+                            rect class={ "color-" (one.color) } x=(x(at * 10 + 1)) width=(x(8))
+                                y=(y(to)) height=(y(from) - y(to)) {}
+                        }
+                    }
+                    @if at % every == every / 2 {
+                        text x=(x(at * 10 + 5)) y=(ABOVE + PLOT + 18) text-anchor="middle" {
+                            (bar.tick)
+                        }
+                    }
+                }
+            }
+        }
+    }
+
+    /// The parts of a bar, each with the values at its lower and its upper end.
+    fn segments(&self, bar: usize) -> impl Iterator<Item = (&Series<'_>, u64, u64)> {
+        self.series.iter().filter(move |one| one.at(bar) > 0).scan(0, move |sum, one| {
+            let from = std::mem::replace(sum, *sum + one.at(bar));
+            Some((one, from, *sum))
+        })
+    }
+
+    fn tooltip(&self, at: usize, bar: &Bar) -> String {
+        let line = |one: &Series<'_>| format!("\n{}: {}", one.label, number(one.at(at)));
+        bar.label.clone() + &self.series.iter().map(line).collect::<String>()
+    }
+
+    fn table(&self) -> Markup {
+        html! {
+            div .scrolls tabindex="0" role="group" aria-label={ "Numbers: " (self.title) } {
+                table {
+                    thead {
+                        tr {
+                            th scope="col" { "Period" }
+                            @for one in &self.series { th .number scope="col" { (one.label) } }
+                        }
+                    }
+                    tbody {
+                        @for (at, bar) in self.bars.iter().enumerate().rev() {
+                            tr {
+                                th scope="row" { (bar.label) }
+                                @for one in &self.series { td .number { (number(one.at(at))) } }
+                            }
+                        }
+                    }
+                }
+            }
+        }
+    }
+}
+
+/// The end of the vertical axis: at least `highest`, and round, like its half.
+fn scale(highest: u64) -> u64 {
+    let power = 10u64.pow(highest.max(1).ilog10());
+    let mut tops = [1, 2, 4, 6, 8, 10].into_iter().map(|factor| power.saturating_mul(factor));
+    tops.find(|top| *top >= highest.max(2)).unwrap_or(u64::MAX)
+}
+
+/// A round number in few characters: `500`, `20k`, `3M`.
+fn short(value: u64) -> String {
+    match value {
+        0..1000 => value.to_string(),
+        1000..1_000_000 => format!("{}k", value / 1000),
+        1_000_000.. => format!("{}M", value / 1_000_000),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_axis_ends_at_a_round_number() {
+        assert_eq!([0, 1, 3, 10, 11, 950, 4001].map(scale), [2, 2, 4, 10, 20, 1000, 6000]);
+        assert_eq!([500, 3000, 20_000_000].map(short), ["500", "3k", "20M"]);
+    }
+
+    #[test]
+    fn series_are_stacked_and_their_names_escaped() {
+        let bars = [Bar { tick: "<t>".to_owned(), label: "<l>".to_owned() }];
+        let series = vec![
+            Series { label: "</svg>", color: 1, values: vec![30] },
+            Series { label: "b", color: 2, values: vec![70] },
+        ];
+        let chart = Chart { title: "Mail", unit: "<u>", bars: &bars, series, has_totals: true };
+        let page = chart.render().into_string();
+        assert!(page.contains(r#"y="115" height="45""#), "{page}");
+        assert!(page.contains(r#"y="10" height="105""#), "{page}");
+        assert_eq!(page.matches("</svg>").count(), 1);
+        assert!(!["<t>", "<l>", "<u>"].iter().any(|tag| page.contains(tag)), "{page}");
+    }
+}

@@ -1,0 +1,222 @@
+//! Tables that the server searches, sorts and cuts into pages. The state is in the URL.
+
+use std::cmp::Ordering;
+
+use maud::{Markup, html};
+use serde::Deserialize;
+
+use super::layout::query_value;
+use super::parts::{empty, number};
+
+/// Rows on a page: a few screens.
+pub(crate) const PAGE_ROWS: usize = 50;
+
+/// The part of a table that a visitor has asked for, from the query of the URL.
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Listing {
+    /// What was typed into the search field.
+    pub(crate) find: String,
+    /// The key of a column, after `-` for descending order.
+    pub(crate) sort: String,
+    /// The number of the page, from 1. An edited URL may have anything.
+    pub(crate) page: String,
+}
+
+impl Listing {
+    /// The text to search for, in lower case.
+    pub(crate) fn needle(&self) -> String {
+        self.find.trim().to_lowercase()
+    }
+
+    /// The search field above a table, with further `filters`. It keeps the order.
+    pub(crate) fn search(&self, action: &str, label: &str, filters: &Markup) -> Markup {
+        html! {
+            form .toolbar role="search" action=(action) method="get" {
+                div .control .grow {
+                    label for="find" { (label) }
+                    input #find type="search" name="find" value=(self.find) maxlength="320"
+                        autocapitalize="off" spellcheck="false";
+                }
+                (filters)
+                @if !self.sort.is_empty() { input type="hidden" name="sort" value=(self.sort); }
+                button { "Search" }
+            }
+        }
+    }
+
+    /// `path` may have a query already.
+    fn href(&self, path: &str, sort: &str, page: usize) -> String {
+        let page = if page > 1 { page.to_string() } else { String::new() };
+        let mut href = path.to_owned();
+        for (name, value) in [("find", self.find.as_str()), ("sort", sort), ("page", &page)] {
+            if !value.is_empty() {
+                href.push(if href.contains('?') { '&' } else { '?' });
+                href.push_str(&format!("{name}={}", query_value(value)));
+            }
+        }
+        href
+    }
+}
+
+type Cell<'a, T> = Box<dyn Fn(&T) -> Markup + 'a>;
+type Order<'a, T> = Box<dyn Fn(&T, &T) -> Ordering + 'a>;
+
+struct Column<'a, T> {
+    label: &'a str,
+    class: Option<&'static str>,
+    cell: Cell<'a, T>,
+    order: Option<Order<'a, T>>,
+}
+
+impl<T> Column<'_, T> {
+    fn key(&self) -> String {
+        self.label.to_lowercase().replace(' ', "-")
+    }
+}
+
+/// A table of rows of type `T`. The first column names the row. On a phone, each row is a block.
+pub(crate) struct Table<'a, T> {
+    name: &'a str,
+    if_empty: &'a str,
+    columns: Vec<Column<'a, T>>,
+}
+
+impl<'a, T> Table<'a, T> {
+    /// `name` is for screen readers; `if_empty` is shown instead of a table without rows.
+    pub(crate) fn new(name: &'a str, if_empty: &'a str) -> Self {
+        Self { name, if_empty, columns: Vec::new() }
+    }
+
+    /// Add a column of short values.
+    pub(crate) fn column(mut self, label: &'a str, cell: impl Fn(&T) -> Markup + 'a) -> Self {
+        self.columns.push(Column { label, class: None, cell: Box::new(cell), order: None });
+        self
+    }
+
+    /// Add a column of long texts, such as replies.
+    pub(crate) fn text(self, label: &'a str, cell: impl Fn(&T) -> Markup + 'a) -> Self {
+        self.column(label, cell).with(|column| column.class = Some("text"))
+    }
+
+    /// Add a column of buttons.
+    pub(crate) fn actions(self, cell: impl Fn(&T) -> Markup + 'a) -> Self {
+        self.column("Actions", cell).with(|column| column.class = Some("buttons"))
+    }
+
+    /// Add a column of counts, by which the table can be sorted.
+    pub(crate) fn count(self, label: &'a str, value: impl Fn(&T) -> u64 + Copy + 'a) -> Self {
+        let table = self.column(label, move |row| html! { (number(value(row))) });
+        let table = table.with(|column| column.class = Some("number"));
+        table.sorted(move |one, other| value(one).cmp(&value(other)))
+    }
+
+    /// Let visitors sort by the last column.
+    pub(crate) fn sorted(self, order: impl Fn(&T, &T) -> Ordering + 'a) -> Self {
+        self.with(|column| column.order = Some(Box::new(order)))
+    }
+
+    fn with(mut self, change: impl FnOnce(&mut Column<'a, T>)) -> Self {
+        if let Some(column) = self.columns.last_mut() {
+            change(column);
+        }
+        self
+    }
+
+    /// All of a few rows, in their order.
+    pub(crate) fn all(&self, rows: &[T]) -> Markup {
+        self.render(rows, |column| html! { th scope="col" class=[column.class] { (column.label) } })
+    }
+
+    /// The page that `listing` asks for, of rows that match its search. Without a chosen column,
+    /// they keep their order. Links lead to `path`.
+    pub(crate) fn page(&self, mut rows: Vec<T>, path: &str, listing: &Listing) -> Markup {
+        let key = listing.sort.trim_start_matches('-');
+        let is_descending = listing.sort.starts_with('-');
+        let chosen = self.columns.iter().find(|column| column.key() == key);
+        if let Some(order) = chosen.and_then(|column| column.order.as_ref()) {
+            rows.sort_by(|a, b| if is_descending { order(b, a) } else { order(a, b) });
+        }
+        let pages = rows.len().div_ceil(PAGE_ROWS).max(1);
+        let page = listing.page.parse().unwrap_or(1).clamp(1, pages);
+        let shown = rows.chunks(PAGE_ROWS).nth(page - 1).unwrap_or_default();
+        let header = |column: &Column<'_, T>| {
+            let is_chosen = column.order.is_some() && column.key() == key;
+            // People look for the largest numbers, and for the first names.
+            let descends = if is_chosen { !is_descending } else { column.class == Some("number") };
+            let sort = format!("{}{}", if descends { "-" } else { "" }, column.key());
+            let state = is_chosen.then_some(if is_descending { "descending" } else { "ascending" });
+            html! {
+                th scope="col" class=[column.class] aria-sort=[state] {
+                    @if column.order.is_some() {
+                        a href=(listing.href(path, &sort, 1)) { (column.label) }
+                    } @else { (column.label) }
+                }
+            }
+        };
+        let (before, to) = ((page - 1) * PAGE_ROWS, |page| listing.href(path, &listing.sort, page));
+        html! {
+            (self.render(shown, header))
+            @if pages > 1 {
+                nav .pager aria-label={ "Pages of " (self.name) } {
+                    p {
+                        (number(before as u64 + 1)) " to " (number((before + shown.len()) as u64))
+                        " of " (number(rows.len() as u64))
+                    }
+                    @if page > 1 { a .button .quiet rel="prev" href=(to(page - 1)) { "Previous" } }
+                    @if page < pages { a .button .quiet rel="next" href=(to(page + 1)) { "Next" } }
+                }
+            }
+        }
+    }
+
+    fn render(&self, rows: &[T], header: impl Fn(&Column<'a, T>) -> Markup) -> Markup {
+        let (Some((first, others)), false) = (self.columns.split_first(), rows.is_empty()) else {
+            return empty(self.if_empty);
+        };
+        html! {
+            table .data aria-label=(self.name) {
+                thead { tr { @for column in &self.columns { (header(column)) } } }
+                tbody {
+                    @for row in rows {
+                        tr {
+                            th scope="row" class=[first.class] { ((first.cell)(row)) }
+                            @for column in others {
+                                td class=[column.class] data-label=(column.label) {
+                                    ((column.cell)(row))
+                                }
+                            }
+                        }
+                    }
+                }
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn page(sort: &str, page: &str) -> String {
+        let (find, sort, page) = ("a&b".to_owned(), sort.to_owned(), page.to_owned());
+        let table = Table::new("Rows", "None.").column("Name", |n: &u64| html! { "row" (n) "." });
+        let table = table.count("Queued mail", |n| *n);
+        table.page((1..=120).collect(), "/rows?of=x", &Listing { find, sort, page }).into_string()
+    }
+
+    #[test]
+    fn a_page_is_cut_after_sorting_and_its_links_keep_the_search() {
+        let second = page("-queued-mail", "2");
+        assert!(second.contains("row70.") && second.contains("row21."), "{second}");
+        assert!(!second.contains("row71.") && !second.contains("row20."), "{second}");
+        assert!(second.contains("51 to 100 of 120") && second.contains("aria-sort=\"descending\""));
+        assert!(second.contains("/rows?of=x&amp;find=a%26b&amp;sort=-queued-mail&amp;page=3"));
+    }
+
+    #[test]
+    fn an_edited_url_shows_the_nearest_page() {
+        assert!(page("name", "99").contains("101 to 120 of 120"));
+        assert!(page("<b>", "x").contains("1 to 50 of 120"));
+    }
+}

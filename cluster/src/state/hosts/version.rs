@@ -16,8 +16,9 @@ use crate::state::{CommandError, Outcome};
 ///
 /// 1: the first commands. 2: the incident `incompatible`. 3: what sites that come from Postfix
 /// need, such as alias domains, and batches of commands. 4: MX names that leave lost hosts,
-/// hosted MTA-STS, templates of letters, and history that outlives its host.
-pub const CLUSTER_VERSION: u16 = 4;
+/// hosted MTA-STS, templates of letters, and history that outlives its host. 5: sessions of the
+/// console, more roles, the parts of the audit log, and the history of outages.
+pub const CLUSTER_VERSION: u16 = 5;
 
 impl Hosts {
     /// The cluster version; `None` before the first host, when any command is allowed.

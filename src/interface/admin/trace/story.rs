@@ -1,6 +1,7 @@
 //! The history of a message in sentences that can be read to a caller.
 
 use std::collections::BTreeMap;
+use std::fmt;
 
 use mxfleet_cluster::round_duration;
 
@@ -17,7 +18,46 @@ pub struct Story {
     /// How it was accepted.
     pub message: Vec<String>,
     /// What happened to it for each recipient, and what happens next.
-    pub recipients: Vec<(String, Vec<String>)>,
+    pub recipients: Vec<(String, Vec<Event>)>,
+}
+
+/// Something that happened to a message for one recipient, or that happens next.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Event {
+    /// The result, if this was an attempt.
+    pub outcome: Option<Outcome>,
+    /// `None` if it has no time.
+    pub times: Option<Times>,
+    /// The sentence without its time.
+    pub what: String,
+}
+
+/// When an event happened: microseconds since 1970, UTC.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Times {
+    pub first_us: u64,
+    pub last_us: u64,
+    /// How often; at least 1.
+    pub count: u64,
+}
+
+impl Event {
+    fn remark(what: impl Into<String>) -> Self {
+        Self { outcome: None, times: None, what: what.into() }
+    }
+}
+
+impl fmt::Display for Event {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.times {
+            None => {}
+            Some(Times { first_us, count: 1, .. }) => write!(f, "On {}, ", time(first_us))?,
+            Some(Times { first_us, last_us, count }) => {
+                write!(f, "{count} times from {} to {}, ", time(first_us), time(last_us))?;
+            }
+        }
+        f.write_str(&self.what)
+    }
 }
 
 impl Story {
@@ -25,39 +65,40 @@ impl Story {
     pub fn new(found: &FleetTrace) -> Self {
         let hosts = found.histories.as_slice();
         let Some(first) = hosts.first() else { return Self::default() };
-        let mut recipients: BTreeMap<&str, Vec<(u64, String)>> = BTreeMap::new();
+        let mut recipients: BTreeMap<&str, Vec<Event>> = BTreeMap::new();
         for OnHost { host, row } in hosts {
             for recipient in &row.history.recipients {
                 let is_new = |one: &&PastAttempt| !is_reported(hosts, &recipient.address, one);
                 let attempts = recipient.attempts.iter().filter(is_new);
-                let attempts = attempts.map(|one| (one.first_us, attempted(host, one)));
-                let notified = |one: &Notification| Some((one.at_us, notified(one)?));
+                let attempts = attempts.map(|one| attempted(host, one));
+
                 let notifications = recipient.notifications.iter().filter_map(notified);
                 let events = recipients.entry(&recipient.address).or_default();
-                let alias = |to| (0, format!("It was sent to {to}, which is in an alias domain."));
+                let alias = |to| {
+                    Event::remark(format!("It was sent to {to}, which is in an alias domain."))
+                };
                 events.extend(
                     recipient.orig_to.iter().map(alias).chain(attempts).chain(notifications),
                 );
             }
         }
         let recipients = recipients.into_iter().map(|(address, mut events)| {
-            events.sort_by_key(|(at_us, _)| *at_us);
+            events.sort_by_key(|event| event.times.map(|times| times.first_us));
             events.dedup(); // several hosts may know the result of another one
-            let mut events: Vec<String> = events.into_iter().map(|(_, event)| event).collect();
+
             let next = hosts.iter().find_map(|OnHost { host, row }| {
                 let next = row.next.iter().find(|next| next.address == address)?;
                 let risk = if next.lacks_copy { " No other host has a copy of it." } else { "" };
-                Some(next_step(host, next) + risk)
+                Some(Event::remark(next_step(host, next) + risk))
             });
             let mut states = hosts.iter().flat_map(|host| &host.row.history.recipients);
             let is_final = states.any(|one| one.address == address && one.status.is_final());
             // A host that did not answer may have it in its queue.
             if !is_final && next.is_none() && found.is_complete {
-                events.push(
+                events.push(Event::remark(
                     "It has left the queue, but the result was not recorded: the host stopped at \
-                     that moment, its disk went back in time, or its trace was full."
-                        .to_owned(),
-                );
+                     that moment, its disk went back in time, or its trace was full.",
+                ));
             }
             events.extend(next);
             (address.to_owned(), events)
@@ -114,38 +155,36 @@ fn accepted(host: &str, message: &MessageHistory) -> Vec<String> {
     text
 }
 
-fn attempted(host: &str, attempt: &PastAttempt) -> String {
+fn attempted(host: &str, attempt: &PastAttempt) -> Event {
     let PastAttempt { first_us, last_us, count, status, server, reply, failure } = attempt;
     let reply = format!("{reply}{}", failure.map_or("", in_reply_to));
-    let when = match count {
-        0 | 1 => format!("On {}", time(*first_us)),
-        count => format!("{count} times from {} to {}", time(*first_us), time(*last_us)),
-    };
     let server = server.as_deref();
     let host = if *count == 0 { "another host" } else { host };
     let at = server.map_or(String::new(), |server| format!(" at {server}"));
-    match status {
+    let what = match status {
         Outcome::Delivered => {
             let own = if *count == 0 { "the next server" } else { "this fleet" };
             let server = server.unwrap_or(own);
-            format!("{when}, {host} delivered it to {server}, which replied: {reply}")
+            format!("{host} delivered it to {server}, which replied: {reply}")
         }
         // No server was involved in a takeover, a mark as a possible duplicate, or a failed lookup.
         Outcome::Deferred | Outcome::Queued if server.is_none() => {
-            format!("{when}, {host} kept it in the queue: {reply}")
+            format!("{host} kept it in the queue: {reply}")
         }
         Outcome::Deferred | Outcome::Queued => {
-            format!("{when}, {host} could not deliver it{at} yet: {reply}")
+            format!("{host} could not deliver it{at} yet: {reply}")
         }
         Outcome::Bounced => {
-            format!("{when}, delivery failed{at}, and the sender gets a bounce: {reply}")
+            format!("delivery failed{at}, and the sender gets a bounce: {reply}")
         }
         Outcome::Failed => {
-            format!("{when}, delivery failed{at}, and the sender was not notified: {reply}")
+            format!("delivery failed{at}, and the sender was not notified: {reply}")
         }
-        Outcome::Removed => format!("{when}, it was {reply}."),
-        Outcome::Rejected | Outcome::Unknown => format!("{when}, it was rejected: {reply}"),
-    }
+        Outcome::Removed => format!("it was {reply}."),
+        Outcome::Rejected | Outcome::Unknown => format!("it was rejected: {reply}"),
+    };
+    let times = Times { first_us: *first_us, last_us: *last_us, count: (*count).max(1) };
+    Event { outcome: Some(*status), times: Some(times), what }
 }
 
 /// What a server has replied to. Other failures name their stage themselves.
@@ -164,15 +203,16 @@ fn in_reply_to(failure: FailureKind) -> &'static str {
 }
 
 /// `None` if the sender was not notified: the last reply has the reason.
-fn notified(notification: &Notification) -> Option<String> {
+fn notified(notification: &Notification) -> Option<Event> {
     let Notification { at_us, kind, dsn, .. } = notification;
     let what = match kind {
         DsnKind::Failed => "the failure",
         DsnKind::Delayed => "the delay",
         DsnKind::Relayed => "the delivery",
     };
-    let (dsn, at) = (dsn.as_ref()?, time(*at_us));
-    Some(format!("On {at}, the sender was notified of {what} (message {dsn})."))
+    let what = format!("the sender was notified of {what} (message {}).", dsn.as_ref()?);
+    let times = Times { first_us: *at_us, last_us: *at_us, count: 1 };
+    Some(Event { outcome: None, times: Some(times), what })
 }
 
 fn next_step(host: &str, next: &NextAttempt) -> String {
@@ -289,7 +329,7 @@ mod tests {
         let [(address, events)] = &story.recipients[..] else { panic!("{story:?}") };
         assert_eq!(address, "info@acme.test");
         assert_eq!(
-            events[..],
+            events.iter().map(Event::to_string).collect::<Vec<_>>(),
             [
                 "3 times from 2026-11-24 10:00:00 UTC to 2026-11-24 10:02:00 UTC, mx1 could not \
                  deliver it at mail.acme.test[192.0.2.7]:25 yet: 451 later",
@@ -320,7 +360,7 @@ mod tests {
             let is_complete = true;
             let story = Story::new(&FleetTrace { histories, is_complete, ..FleetTrace::default() });
             assert!(story.message[0].contains("UTC, mx2 accepted message"), "{story:?}");
-            story.recipients[0].1.clone()
+            story.recipients[0].1.iter().map(Event::to_string).collect::<Vec<_>>()
         };
         let known = "On 2026-11-24 10:00:00 UTC, another host delivered it to the next server, \
                      which replied: 250 ok";

@@ -222,6 +222,15 @@ impl Admin {
     }
 }
 
+/// Whether the role of an operator of the console allows a call.
+pub(crate) fn allows(operator: &Operator, call: &Call) -> bool {
+    match operator.role {
+        OperatorRole::Admin => needed(call) <= Permission::Admin,
+        OperatorRole::Support => needed(call) <= Permission::Support,
+        OperatorRole::Customer(_) => false,
+    }
+}
+
 fn forbidden() -> ApiError {
     ApiError::forbidden("the role of this token does not allow it")
 }

@@ -138,7 +138,7 @@ impl Admin {
         }
     }
 
-    fn now(&self) -> AgreedTime {
+    pub(crate) fn now(&self) -> AgreedTime {
         self.cluster.clock(wall_ms()).agreed()
     }
 
@@ -178,7 +178,9 @@ fn with_contact_warning(admin: &Admin, customer: &str, changed: Changed) -> Chan
 }
 
 /// Run a function that takes long on a thread of its own.
-async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Answer<T> {
+pub(crate) async fn run_blocking<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Answer<T> {
     let done = tokio::task::spawn_blocking(work).await;
     done.map_err(|error| ApiError::unavailable(error.to_string()))
 }

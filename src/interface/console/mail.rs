@@ -12,36 +12,40 @@ use crate::interface::admin::call::Call;
 use crate::interface::admin::protocol::ApiError;
 use crate::interface::admin::queue::{FromHosts, QueueCall, QueueChanged, QueuesCall, Selection};
 use crate::interface::admin::trace::{FleetTrace, TraceCall, is_queue_id};
-use crate::interface::web::mail::{MailForm, history, results};
-use crate::interface::web::query_value;
+use crate::interface::web::mail::MailForm;
+use crate::interface::web::{Level, alert, heading, history, query_value};
 use crate::reports::trace::TraceRow;
 
 pub(super) fn router() -> Router<Console> {
     Router::new()
-        .route("/", get(search))
+        .route("/mail", get(search))
         .route("/mail/{id}", get(message))
         .route("/mail/{id}/{action}", post(operate).get(back))
 }
 
-/// `GET /`
+/// `GET /mail`: without a search, the newest mail.
 async fn search(session: Session, Query(form): Query<MailForm>) -> Shown {
     if let Some(id) = form.queue_id() {
         return Ok(Redirect::to(&format!("/mail/{id}")).into_response());
     }
-    let found: Option<FleetTrace> = match form.is_empty() {
-        true => None,
-        false => Some(session.call(Call::Trace(form.call())).await?),
-    };
+    let found = session.try_call::<FleetTrace>(Call::Trace(form.call())).await;
     let content = html! {
-        h1 { "Find mail" }
-        (form.render("/"))
-        @if let Some(found) = &found { (results(found, link)) }
+        (heading(&[], "Mail", &html! {}))
+        (form.render("/mail"))
+        @match &found {
+            Ok(found) => (form.results("/mail", found, link)),
+            Err(error) => (alert(Level::Issue, &html! { (error.error) })),
+        }
     };
-    Ok(page(&session, "Find mail", "/", &content))
+    let mut response = page(&session, "Mail", "/mail", &content);
+    if let Err(error) = found {
+        *response.status_mut() = error.kind.status();
+    }
+    Ok(response)
 }
 
 /// A rejected recipient has a page that explains it.
-pub(super) fn link(row: &TraceRow) -> Option<String> {
+fn link(row: &TraceRow) -> Option<String> {
     match (&row.id, &row.to) {
         (Some(id), _) => Some(format!("/mail/{id}")),
         (None, Some(to)) => Some(format!("/recipients?address={}", query_value(to))),
@@ -62,21 +66,25 @@ async fn message(session: Session, Path(id): Path<String>) -> Shown {
     };
     let waits = found.histories.iter().flat_map(|host| &host.row.next);
     let (waits, holds): (Vec<_>, Vec<_>) = waits.partition(|next| !next.is_held);
-    let content = html! {
-        h1 { "Message " (id) }
-        (history)
-        @if !waits.is_empty() {
+    let one = || Selection { ids: vec![id.clone()], ..Selection::default() };
+    let may = |call| session.may(&Call::Queues(QueuesCall { host: None, call }));
+    let buttons = html! {
+        @if !waits.is_empty() && may(QueueCall::Retry(one())) {
             (action(&id, "retry", "Deliver now"))
             (action(&id, "hold", "Hold"))
         }
-        @if !holds.is_empty() { (action(&id, "release", "Release")) }
+        @if !holds.is_empty() && may(QueueCall::Release(one())) {
+            (action(&id, "release", "Release"))
+        }
     };
-    Ok(page(&session, "Message", "/", &content))
+    let title = format!("Message {id}");
+    let content = html! { (heading(&[("/mail", "Mail")], &title, &buttons)) (history) };
+    Ok(page(&session, &title, "/mail", &content))
 }
 
 fn action(id: &str, action: &str, label: &str) -> Markup {
     html! {
-        form .inline action={ "/mail/" (id) "/" (action) } method="post" { button { (label) } }
+        form action={ "/mail/" (id) "/" (action) } method="post" { button .quiet { (label) } }
     }
 }
 

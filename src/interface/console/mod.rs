@@ -4,11 +4,15 @@
 //! limits it ([`crate::interface::admin::access`]). Pages work without JavaScript.
 
 mod api;
+mod attention;
+mod blacklist;
 mod customers;
 mod hosts;
 mod mail;
 mod openapi;
+mod overview;
 mod queue;
+mod queues;
 mod recipients;
 mod session;
 
@@ -25,15 +29,16 @@ use mxfleet_cluster::settings;
 
 use crate::interface::admin::Admin;
 use crate::interface::admin::protocol::ApiError;
-use crate::interface::web::{Level, Shell, Width, assets, mark};
+use crate::interface::web::{Level, Shell, Width, alert, assets, heading};
 use session::Session;
 
 /// The pages: path and label.
 const NAVIGATION: &[(&str, &str)] = &[
-    ("/", "Mail"),
+    ("/", "Overview"),
+    ("/mail", "Mail"),
     ("/queue", "Queue"),
     ("/customers", "Customers"),
-    ("/recipients", "Recipients"),
+    ("/blacklist", "Blacklist"),
     ("/hosts", "Hosts"),
 ];
 
@@ -55,9 +60,11 @@ impl Console {
     pub fn router(self) -> Router {
         Router::new()
             .merge(session::router())
+            .merge(overview::router())
             .merge(mail::router())
             .merge(queue::router())
             .merge(customers::router())
+            .merge(blacklist::router())
             .merge(recipients::router())
             .merge(hosts::router())
             .layer(map_response(private))
@@ -112,8 +119,8 @@ struct Failure(Box<Response>);
 impl Failure {
     fn new(session: &Session, error: &ApiError) -> Self {
         let content = html! {
-            h1 { (mark(Level::Reduced)) span { "That did not work" } }
-            p { (error.error) }
+            (heading(&[], "That did not work", &html! {}))
+            (alert(Level::Issue, &html! { (error.error) }))
         };
         let mut response = page(session, "Error", "", &content);
         *response.status_mut() = error.kind.status();

@@ -1,75 +1,129 @@
-//! Queued mail by destination.
+//! Queued mail by domain.
 
 use axum::Router;
-use axum::extract::Request;
+use axum::extract::{Query, Request};
 use axum::response::{IntoResponse as _, Redirect};
 use axum::routing::get;
-use maud::html;
+use maud::{Markup, html};
+use mxfleet_cluster::Domain;
 use serde::Deserialize;
 
+use super::queues::{Queued, Queues, customer_link, domain_link};
 use super::session::Session;
 use super::{Console, Shown, page};
-use crate::delivery::queue::DestinationState;
 use crate::interface::admin::call::Call;
-use crate::interface::admin::queue::{
-    FromHosts, QueueCall, QueueChanged, QueuesCall, QueuesSummary, Selection,
-};
+use crate::interface::admin::queue::{FromHosts, QueueCall, QueueChanged, QueuesCall, Selection};
+use crate::interface::web::health::{Health, Healths};
 use crate::interface::web::when::age;
-use crate::interface::web::{Level, mark};
-
-/// Destinations that are shown, those with the most mail.
-const SHOWN_MAX: usize = 100;
+use crate::interface::web::{
+    Level, Listing, Table, alert, counted, heading, incomplete, number, query_value, tiles,
+};
 
 pub(super) fn router() -> Router<Console> {
     Router::new().route("/queue", get(show).post(retry))
 }
 
+struct Row<'a> {
+    queued: &'a Queued,
+    domain: Option<&'a Domain>,
+    health: Health,
+}
+
+impl Row<'_> {
+    fn customer(&self) -> &str {
+        self.domain.map_or("", |domain| &domain.customer)
+    }
+}
+
+#[derive(Deserialize)]
+struct Done {
+    /// The number of messages that a form has made due.
+    retried: Option<u64>,
+}
+
 /// `GET /queue`
-async fn show(session: Session) -> Shown {
-    let call = Call::Queues(QueuesCall { host: None, call: QueueCall::Summary });
-    let FromHosts { result: queue, problems }: FromHosts<QueuesSummary> =
-        session.call(call).await?;
-    let waiting = queue.destinations.iter().filter(|found| found.row.messages > 0);
+async fn show(session: Session, Query(listing): Query<Listing>, done: Query<Done>) -> Shown {
+    let (queues, state) = (Queues::load(&session).await?, session.admin.cluster.view());
+    let healths = Healths::new(&state, session.admin.now(), queues.deferred());
+    let (needle, listing) = (listing.needle(), listing.or_sorted("-messages"));
+    let rows = queues.rows.values().map(|queued| {
+        let domain = state.domains().get(&queued.name).filter(|_| !queued.is_generated);
+        let own = if queued.is_deferred { Health::Deferred } else { Health::Ok };
+        Row { queued, domain, health: domain.map_or(own, |domain| healths.of(domain)) }
+    });
+    let rows =
+        rows.filter(|row| row.queued.name.contains(&needle) || row.customer().contains(&needle));
+    let if_empty =
+        if needle.is_empty() { "The queue is empty." } else { "No queued mail matches." };
+    let total = &queues.total;
     let content = html! {
-        h1 { "Queue" }
-        p {
-            (queue.messages) " messages"
-            @if let Some(seconds) = queue.oldest_seconds { ", the oldest for " (age(seconds)) }
-            @if queue.held > 0 { "; operators hold " (queue.held) }
-            "."
+        (heading(&[], "Queue", &html! {}))
+        @if let Some(count) = done.retried {
+            (alert(Level::Good, &html! { "Delivery of " (counted(count, "message")) " has begun." }))
         }
-        @if queue.without_copy > 0 {
-            p {
-                (mark(Level::Reduced)) " " (queue.without_copy)
-                " messages have no copy on another host. They would be lost with their host."
-            }
-        }
-        @for problem in &problems { p .aside { (mark(Level::Reduced)) " " (problem) } }
-        ul .findings {
-            @for found in waiting.take(SHOWN_MAX) {
-                @let row = &found.row;
-                li {
-                    @let is_ok = row.state == DestinationState::Ok;
-                    (mark(if is_ok { Level::Good } else { Level::Issue }))
-                    strong { (row.domain) }
-                    span {
-                        (row.messages) " on " (found.host)
-                        @if let Some(seconds) = row.oldest_seconds { " for " (age(seconds)) }
-                    }
-                    span .detail {
-                        @if let Some(reply) = row.error.as_ref().or(row.last_reply.as_ref()) {
-                            (reply)
-                        }
-                    }
-                    form .inline action="/queue" method="post" {
-                        button .quiet name="domain" value=(row.domain)
-                            aria-label={ "Deliver mail to " (row.domain) " now" } { "Deliver now" }
-                    }
+        (incomplete(&queues.problems))
+        (tiles(&[
+            ("Messages", total.messages),
+            ("Domains", queues.rows.len() as u64),
+            ("Held by operators", total.held),
+            ("Without a copy", total.without_copy),
+        ]))
+        (listing.search("/queue", "Domain or customer", &html! {}))
+        (table(&session, if_empty).page(rows.collect(), "/queue", &listing))
+    };
+    Ok(page(&session, "Queue", "/queue", &content))
+}
+
+fn table<'a>(session: &Session, if_empty: &'a str) -> Table<'a, Row<'a>> {
+    let table = Table::<Row<'_>>::new("Queue", if_empty)
+        .column("Domain", name)
+        .sorted(|a, b| a.queued.name.cmp(&b.queued.name))
+        .column(
+            "Customer",
+            |row| html! { @if row.domain.is_some() { (customer_link(row.customer())) } },
+        )
+        .sorted(|a, b| a.customer().cmp(b.customer()))
+        .column("Status", |row| row.health.status())
+        .sorted(|a, b| a.health.cmp(&b.health))
+        .count("Messages", |row| row.queued.messages)
+        .column("Oldest", |row| html! { @if let Some(s) = row.queued.oldest_seconds { (age(s)) } })
+        .sorted(|a, b| b.queued.oldest_seconds.cmp(&a.queued.oldest_seconds))
+        .column("Hosts", |row| html! { (row.queued.hosts.join(", ")) })
+        .text("Last reply", |row| html! { (row.queued.reply.as_deref().unwrap_or_default()) });
+    if !session.may(&retry_call(String::new())) {
+        return table;
+    }
+    table.actions(|row| {
+        html! {
+            form action="/queue" method="post" {
+                button .quiet .small name="domain" value=(row.queued.name) {
+                    "Deliver now" span .unseen { " to " (row.queued.name) }
                 }
             }
         }
-    };
-    Ok(page(&session, "Queue", "/queue", &content))
+    })
+}
+
+fn name(row: &Row<'_>) -> Markup {
+    let Queued { name, held, .. } = row.queued;
+    // The search takes a part of an address, which a wildcard is not.
+    let to = name.strip_prefix('*').map_or_else(|| format!("@{name}"), str::to_owned);
+    html! {
+        @if row.domain.is_some() {
+            (domain_link(name))
+            small {
+                a href={ "/mail?result=waiting&to=" (query_value(&to)) } {
+                    "messages" span .unseen { " to " (name) }
+                }
+                @if *held > 0 { ", " (number(*held)) " held" }
+            }
+        } @else { (name) }
+    }
+}
+
+fn retry_call(domain: String) -> Call {
+    let selection = Selection { domain: Some(domain), ..Selection::default() };
+    Call::Queues(QueuesCall { host: None, call: QueueCall::Retry(selection) })
 }
 
 #[derive(Deserialize)]
@@ -80,8 +134,7 @@ struct Retried {
 /// `POST /queue`
 async fn retry(session: Session, request: Request) -> Shown {
     let Retried { domain } = session.fields(request).await?;
-    let selection = Selection { domain: Some(domain), ..Selection::default() };
-    let call = Call::Queues(QueuesCall { host: None, call: QueueCall::Retry(selection) });
-    session.call::<FromHosts<QueueChanged>>(call).await?;
-    Ok(Redirect::to("/queue").into_response())
+    let done: FromHosts<QueueChanged> = session.call(retry_call(domain)).await?;
+    let count = done.result.changed + done.result.busy;
+    Ok(Redirect::to(&format!("/queue?retried={count}")).into_response())
 }

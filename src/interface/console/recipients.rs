@@ -7,13 +7,16 @@ use axum::routing::get;
 use maud::{Markup, html};
 use serde::Deserialize;
 
+use super::queues::domain_link;
 use super::session::Session;
 use super::{Console, Shown, page};
-use crate::interface::admin::blacklist::{BlacklistCall, BlacklistEntryRow};
+use crate::interface::admin::blacklist::{BlacklistCall, BlacklistEntryRow, RejectionRow};
 use crate::interface::admin::call::Call;
 use crate::interface::admin::explain::{ExplainCall, Explanation};
-use crate::interface::admin::protocol::Changed;
-use crate::interface::web::{Level, mark, query_value};
+use crate::interface::admin::protocol::{ApiError, Changed};
+use crate::interface::web::{
+    Field, Level, Table, alert, card, heading, properties, query_value, time_of,
+};
 
 pub(super) fn router() -> Router<Console> {
     Router::new().route("/recipients", get(show).post(change))
@@ -28,71 +31,95 @@ struct Wanted {
 /// `GET /recipients`
 async fn show(session: Session, Query(Wanted { address }): Query<Wanted>) -> Shown {
     let address = address.trim();
-    let found = if address.is_empty() {
-        html! {}
-    } else {
-        let show = BlacklistCall::Show { address: address.to_owned() };
-        let entry: BlacklistEntryRow = session.call(Call::Blacklist(show)).await?;
-        let explain = ExplainCall::Rcpt { address: address.to_owned(), from: None, client: None };
-        let explained: Explanation = session.call(Call::Explain(explain)).await?;
-        recipient(&entry, &explained)
-    };
+    let found = if address.is_empty() { Ok(html! {}) } else { look_up(&session, address).await };
+    let error = found.as_ref().err();
+    let field = Field::new("address", "Address of the recipient", address);
     let content = html! {
-        h1 { "Recipients" }
+        (heading(&[("/blacklist", "Blacklist")], "Check a recipient", &html! {}))
         form action="/recipients" method="get" {
-            label for="address" { "Address of the recipient" }
-            div .field {
-                input #address name="address" value=(address) required maxlength="320"
-                    autocapitalize="off" spellcheck="false";
-                button { "Show" }
-            }
+            (field.error(error.map(|error| error.error.as_str())).input())
+            button { "Check" }
         }
-        (found)
+        @if let Ok(found) = &found { (found) }
     };
-    Ok(page(&session, "Recipients", "/recipients", &content))
+    let mut response = page(&session, "Check a recipient", "/blacklist", &content);
+    if let Some(error) = error {
+        *response.status_mut() = error.kind.status();
+    }
+    Ok(response)
 }
 
-fn recipient(entry: &BlacklistEntryRow, explained: &Explanation) -> Markup {
+async fn look_up(session: &Session, address: &str) -> Result<Markup, ApiError> {
+    let show = BlacklistCall::Show { address: address.to_owned() };
+    let entry: BlacklistEntryRow = session.try_call(Call::Blacklist(show)).await?;
+    let explain = ExplainCall::Rcpt { address: address.to_owned(), from: None, client: None };
+    let explained: Explanation = session.try_call(Call::Explain(explain)).await?;
+    let remove = Call::Blacklist(BlacklistCall::Remove { address: address.to_owned() });
+    let rejections = Table::<&RejectionRow>::new("Rejections", "")
+        .column("Time", |row| time_of(&row.at))
+        .column("Host", |row| html! { (row.node.as_deref().unwrap_or_default()) })
+        .text("Reply", |row| html! { (row.reply.as_deref().unwrap_or("not recorded")) });
+    let newest_first: Vec<_> = entry.rejections.iter().rev().collect();
+    Ok(html! {
+        (card(&entry.address, &html! {
+            (verdict(&entry, &explained))
+            div .actions {
+                @if session.may(&remove) { (buttons(&entry, &explained)) }
+                a href={ "/mail?to=" (query_value(&entry.address)) } { "Find its mail" }
+            }
+        }))
+        @if !newest_first.is_empty() {
+            (card("Rejections by its server", &rejections.all(&newest_first)))
+        }
+    })
+}
+
+fn verdict(entry: &BlacklistEntryRow, explained: &Explanation) -> Markup {
+    let (level, words) = match explained.accepted {
+        true => (Level::Good, "Mail to this recipient is accepted."),
+        false => (Level::Issue, "Mail to this recipient is rejected."),
+    };
+    let until = entry.until.as_ref().filter(|_| entry.listed);
+    let blacklist = html! {
+        @match (until, &entry.allowed) {
+            (Some(until), _) => { "blacklisted until " (time_of(until)) },
+            (None, Some(allowed)) => { "never blacklisted: " (allowed.reason) },
+            (None, None) => { "not blacklisted" },
+        }
+    };
+    html! {
+        (alert(level, &html! { (words) }))
+        (properties(&[
+            ("Our reply", html! { (explained.reply) }),
+            ("Domain", explained.domain.as_deref().map(domain_link).unwrap_or_default()),
+            ("Route", html! { (explained.route.as_deref().unwrap_or_default()) }),
+            ("Blacklist", blacklist),
+        ]))
+    }
+}
+
+/// Only what helps: the blacklist has no effect on a recipient that another check rejects.
+fn buttons(entry: &BlacklistEntryRow, explained: &Explanation) -> Markup {
     let address = &entry.address;
     html! {
-        h2 { (address) }
-        p {
-            @if explained.accepted {
-                (mark(Level::Good)) " Mail to this recipient is accepted."
-            } @else {
-                (mark(Level::Issue)) " Mail to this recipient is rejected: " (explained.reply)
-            }
+        @if entry.listed {
+            (button(address, "unblock", "Remove from the blacklist"))
+        } @else if !entry.rejections.is_empty() {
+            (button(address, "unblock", "Forget its rejections"))
         }
-        @if let (true, Some(until)) = (entry.listed, &entry.until) {
-            p { "The recipient is blocked until " (until) ", because its server rejected it:" }
+        @if entry.allowed.is_some() {
+            (button(address, "disallow", "Allow blacklisting again"))
+        } @else if entry.listed || explained.accepted {
+            (button(address, "allow", "Never blacklist"))
         }
-        @if !entry.rejections.is_empty() {
-            ul .findings {
-                @for rejection in entry.rejections.iter().rev() {
-                    li {
-                        (mark(Level::Reduced)) span { (rejection.at) }
-                        span .detail { (rejection.reply.as_deref().unwrap_or("no reply recorded")) }
-                    }
-                }
-            }
-            (button(address, "unblock", "Unblock"))
-        }
-        @match &entry.allowed {
-            Some(allowed) => {
-                p { "It is never blocked. Reason: " (allowed.reason) }
-                (button(address, "disallow", "Allow blocking again"))
-            }
-            None => (button(address, "allow", "Never block")),
-        }
-        p { a href={ "/?to=" (query_value(address)) } { "Find mail to this recipient" } }
     }
 }
 
 fn button(address: &str, action: &str, label: &str) -> Markup {
     html! {
-        form .inline action="/recipients" method="post" {
+        form action="/recipients" method="post" {
             input type="hidden" id={ "address-" (action) } name="address" value=(address);
-            button name="action" value=(action) { (label) }
+            button .quiet name="action" value=(action) { (label) }
         }
     }
 }

@@ -16,10 +16,10 @@ use serde::de::DeserializeOwned;
 use super::{Console, Failure};
 use crate::base::system::clock::wall_ms;
 use crate::base::system::secret::Secret;
-use crate::interface::admin::Admin;
 use crate::interface::admin::call::Call;
 use crate::interface::admin::dispatch::check_answer_type;
 use crate::interface::admin::protocol::{ApiError, CallOptions};
+use crate::interface::admin::{Admin, access};
 use crate::interface::web::{Shell, Width, fields};
 
 const COOKIE: &str = "mxfleet_console";
@@ -65,19 +65,31 @@ fn token(headers: &HeaderMap) -> Option<&str> {
 }
 
 impl Session {
-    /// Make a call in the name of the operator.
+    /// Whether the operator's role allows a call.
+    pub(super) fn may(&self, call: &Call) -> bool {
+        access::allows(&self.operator, call)
+    }
+
+    /// Make a call in the name of the operator. An error becomes a page.
     pub(super) async fn call<T: DeserializeOwned + 'static>(
         &self,
         call: Call,
     ) -> Result<T, Failure> {
+        self.try_call(call).await.map_err(|error| Failure::new(self, &error))
+    }
+
+    /// The same for a form, which shows the error itself.
+    pub(super) async fn try_call<T: DeserializeOwned + 'static>(
+        &self,
+        call: Call,
+    ) -> Result<T, ApiError> {
         check_answer_type::<T>(&call);
         let actor = format!("{} at {} (console)", self.operator.name, self.admin.node);
         let options = CallOptions { actor, ..CallOptions::default() };
         let answer = self.admin.answer_to(&self.operator, call, &options).await;
-        let value = answer.and_then(|answer| {
+        answer.and_then(|answer| {
             serde_json::from_value(answer).map_err(|error| ApiError::unavailable(error.to_string()))
-        });
-        value.map_err(|error| Failure::new(self, &error))
+        })
     }
 
     /// Read the fields of a form.

@@ -110,6 +110,12 @@ pub(crate) fn time(at_ms: u64) -> Markup {
     html! { time datetime=(rfc3339(at_ms)) { (moment(at_ms)) } }
 }
 
+/// A point in time from a row of the admin API, which has RFC 3339.
+pub(crate) fn time_of(text: &str) -> Markup {
+    let at = text.parse::<jiff::Timestamp>().ok();
+    at.and_then(|at| u64::try_from(at.as_millisecond()).ok()).map_or_else(|| html! { (text) }, time)
+}
+
 /// Plain text in paragraphs, which are separated by empty lines.
 pub(crate) fn paragraphs(text: &str) -> Markup {
     html! {

@@ -1,32 +1,36 @@
-//! The parts of pages on which people search for mail.
+//! The search for mail: its form and its results.
 
 use maud::{Markup, html};
 use serde::Deserialize;
 
-use super::layout::{Level, mark, time};
+use super::form::Field;
+use super::layout::{Level, query_value, time};
+use super::parts::{alert, empty, incomplete, number, status};
+use super::table::{Listing, Table};
+use super::when::rfc3339;
 use crate::interface::admin::protocol::OnHost;
-use crate::interface::admin::trace::story::Story;
 use crate::interface::admin::trace::{FleetTrace, TraceCall, is_queue_id};
 use crate::reports::trace::{Outcome, TraceRow};
 
-/// Results on a page.
-const LIMIT: usize = 100;
+/// Results of one search, the newest. They are sorted and cut into pages; a link finds older ones.
+const LIMIT: usize = 250;
 
 /// The periods of the form: value and label.
 const PERIODS: &[(&str, &str)] = &[
+    ("", "any time"),
     ("today", "today"),
     ("yesterday", "since yesterday"),
-    ("7d", "in the last 7 days"),
-    ("", "as far back as the records go"),
+    ("7d", "last 7 days"),
 ];
 
 /// The results of the form: value, label and outcomes.
 const RESULTS: &[(&str, &str, &[Outcome])] = &[
-    ("", "any result", &[]),
+    ("", "any", &[]),
     ("delivered", "delivered", &[Outcome::Delivered]),
-    ("waiting", "still waiting", &[Outcome::Queued, Outcome::Deferred]),
-    ("failed", "failed", &[Outcome::Bounced, Outcome::Failed, Outcome::Removed]),
-    ("rejected", "rejected on arrival", &[Outcome::Rejected]),
+    ("waiting", "queued or deferred", &[Outcome::Queued, Outcome::Deferred]),
+    ("failed", "bounced or failed", &[Outcome::Bounced, Outcome::Failed]),
+    ("removed", "removed", &[Outcome::Removed]),
+    ("rejected", "rejected", &[Outcome::Rejected]),
 ];
 
 /// The fields of a search.
@@ -38,13 +42,34 @@ pub(crate) struct MailForm {
     message_id: String,
     since: String,
     result: String,
+    /// Set by the link to older mail.
+    until: String,
+    sort: String,
+    page: String,
 }
 
 impl MailForm {
     /// Whether no field has a value.
     pub(crate) fn is_empty(&self) -> bool {
-        let Self { from, to, message_id, since, result } = self;
-        [from, to, message_id, since, result].into_iter().all(String::is_empty)
+        self.fields().iter().all(|(_, value)| value.is_empty())
+    }
+
+    fn fields(&self) -> [(&str, &str); 5] {
+        [
+            ("from", &self.from),
+            ("to", &self.to),
+            ("message_id", &self.message_id),
+            ("since", &self.since),
+            ("result", &self.result),
+        ]
+    }
+
+    /// The URL of this search, for mail before `until`.
+    pub(crate) fn href(&self, action: &str, until: &str) -> String {
+        let fields = self.fields().into_iter().chain([("until", until)]);
+        let filled = fields.filter(|(_, value)| !value.is_empty());
+        let query: Vec<_> = filled.map(|(name, v)| format!("{name}={}", query_value(v))).collect();
+        if query.is_empty() { action.to_owned() } else { format!("{action}?{}", query.join("&")) }
     }
 
     /// The ID of a message, whose page is better than a search.
@@ -61,6 +86,7 @@ impl MailForm {
             to: filled(&self.to),
             message_id: filled(&self.message_id),
             since: filled(&self.since),
+            until: filled(&self.until),
             status: result.map_or(Vec::new(), |(_, _, outcomes)| outcomes.to_vec()),
             limit: LIMIT,
             ..TraceCall::default()
@@ -69,133 +95,104 @@ impl MailForm {
 
     /// The form with these values.
     pub(crate) fn render(&self, action: &str) -> Markup {
-        let text = |id: &str, label: &str, value: &str, hint: &str| {
-            html! {
-                div {
-                    label for=(id) { (label) }
-                    input id=(id) name=(id) value=(value) placeholder=(hint) maxlength="320"
-                        autocapitalize="off" spellcheck="false";
-                }
-            }
-        };
+        let results: Vec<_> = RESULTS.iter().map(|(value, label, _)| (*value, *label)).collect();
         html! {
-            form .search action=(action) method="get" {
-                (text("from", "Sender", &self.from, "carol@example.org"))
-                (text("to", "Recipient", &self.to, "info@example.org"))
-                (text("message_id", "Message-ID or queue ID", &self.message_id, "if you know it"))
-                div {
-                    label for="since" { "When" }
-                    select #since name="since" {
-                        @for (value, label) in PERIODS {
-                            option value=(value) selected[*value == self.since] { (label) }
-                        }
-                    }
-                }
-                div {
-                    label for="result" { "Result" }
-                    select #result name="result" {
-                        @for (value, label, _) in RESULTS {
-                            option value=(value) selected[*value == self.result] { (label) }
-                        }
-                    }
-                }
+            form .search .toolbar role="search" action=(action) method="get" {
+                (Field::new("from", "Sender", &self.from).input())
+                (Field::new("to", "Recipient", &self.to).input())
+                (Field::new("message_id", "Message-ID or queue ID", &self.message_id).input())
+                (Field::new("since", "Received", &self.since).select(PERIODS))
+                (Field::new("result", "Status", &self.result).select(&results))
                 button { "Search" }
             }
         }
     }
-}
 
-/// The results of a search. `link`: the page about a result.
-pub(crate) fn results(found: &FleetTrace, link: impl Fn(&TraceRow) -> Option<String>) -> Markup {
-    html! {
-        (problems(found))
-        @if !found.is_found {
-            p role="status" {
-                "No mail was found"
-                (found.scope())
-                @if let Some(records) = found.records() { "; " (records) }
-                "."
-                @if !found.similar.is_empty() {
-                    " Similar addresses: " (found.similar.join(", ")) "."
-                }
-                @if found.may_be_counted_only {
-                    " Some rejections have no recorded recipient, because their clients caused "
-                    "many."
-                }
-                @if !found.rows.is_empty() {
-                    " These rejections are of several senders in that domain, who are not recorded:"
-                }
-            }
-        }
-        @if !found.rows.is_empty() {
-            ul .findings { @for found in &found.rows { (result(found, &link)) } }
-            @if found.rows.len() >= LIMIT {
-                p .aside { "There may be more. Narrow down the search to see it." }
-            }
-        }
-    }
-}
-
-fn result(found: &OnHost<TraceRow>, link: impl Fn(&TraceRow) -> Option<String>) -> Markup {
-    let row = &found.row;
-    let (level, words) = match row.status {
-        Outcome::Delivered => (Level::Good, "delivered"),
-        _ if row.is_held => (Level::Planned, "held by an operator"),
-        Outcome::Queued => (Level::Planned, "accepted"),
-        Outcome::Deferred => (Level::Reduced, "waiting"),
-        Outcome::Bounced | Outcome::Failed => (Level::Issue, "failed"),
-        Outcome::Removed => (Level::Issue, "removed"),
-        Outcome::Rejected => (Level::Issue, "rejected"),
-        Outcome::Unknown => (Level::Reduced, "unknown result"),
-    };
-    html! {
-        li {
-            (mark(level))
-            strong {
-                @match link(row) {
-                    Some(path) => a href=(path) { (words) },
-                    None => (words),
-                }
-                @if row.count > 1 { " " (row.count) " times" }
-            }
-            code { (row.to.as_deref().unwrap_or("several recipients")) }
-            span {
-                "from "
-                @match row.from.as_str() {
-                    "" => "the null sender",
-                    "*" => "several senders",
-                    from => code { (from) },
-                }
-            }
-            span .detail {
-                (time(row.at_us / 1000))
-                @if let Some(reply) = &row.reply { ": " (reply) }
-            }
-        }
-    }
-}
-
-fn problems(found: &FleetTrace) -> Markup {
-    html! {
-        @for problem in &found.problems {
-            p .aside { (mark(Level::Reduced)) " Incomplete: " (problem) }
-        }
-    }
-}
-
-/// The history of a message; `None` if there is no record of it.
-pub(crate) fn history(found: &FleetTrace) -> Option<Markup> {
-    let story = Story::new(found);
-    (!story.message.is_empty()).then(|| {
+    /// What this search has `found`. `link`: the page about a result.
+    pub(crate) fn results(
+        &self,
+        action: &str,
+        found: &FleetTrace,
+        link: impl Fn(&TraceRow) -> Option<String>,
+    ) -> Markup {
+        let rows: Vec<&TraceRow> = found.rows.iter().map(|OnHost { row, .. }| row).collect();
+        let listing =
+            Listing { find: String::new(), sort: self.sort.clone(), page: self.page.clone() };
+        // The search takes whole seconds, so the oldest one is repeated.
+        let oldest = rows.iter().map(|row| row.at_us / 1000).min().filter(|_| rows.len() >= LIMIT);
+        let older = oldest.map(|at_ms| rfc3339(at_ms + 1000)).filter(|until| *until != self.until);
         html! {
-            (problems(found))
-            @for sentence in &story.message { p { (sentence) } }
-            @for (address, events) in &story.recipients {
-                h2 { "For " (address) }
-                ul .findings {
-                    @for event in events { li { span .detail { (event) } } }
+            (incomplete(&found.problems))
+            @if rows.is_empty() {
+                (empty(&nothing(found)))
+            } @else {
+                @if !found.is_found { (alert(Level::Planned, &html! { (nothing(found)) })) }
+                (table(&link).page(rows, &self.href(action, &self.until), &listing))
+            }
+            @if oldest.is_some() {
+                p .aside {
+                    "These are the newest " (LIMIT) " results. "
+                    @if let Some(until) = older { a href=(self.href(action, &until)) { "Older mail" } }
                 }
             }
         }
-    })
+    }
+}
+
+fn nothing(found: &FleetTrace) -> String {
+    let records = found.records().map(|records| format!("; {records}")).unwrap_or_default();
+    let mut text = format!("No mail was found{}{records}.", found.scope());
+    if !found.similar.is_empty() {
+        text += &format!(" Similar addresses: {}.", found.similar.join(", "));
+    }
+    if found.may_be_counted_only {
+        text += " Some rejections have no recorded recipient, because their clients caused many.";
+    }
+    if !found.rows.is_empty() {
+        text += " These rejections are of several senders in that domain, who are not recorded.";
+    }
+    text
+}
+
+fn table<'a>(link: &'a impl Fn(&TraceRow) -> Option<String>) -> Table<'a, &'a TraceRow> {
+    Table::<&TraceRow>::new("Mail", "")
+        .column("Recipient", |row| {
+            let to = row.to.as_deref().unwrap_or("several recipients");
+            html! { @match link(row) { Some(path) => a href=(path) { (to) }, None => (to) } }
+        })
+        .sorted(|a, b| a.to.cmp(&b.to))
+        .column("Sender", |row| html! { (sender(&row.from)) })
+        .sorted(|a, b| a.from.cmp(&b.from))
+        .column("Received", |row| time(row.at_us / 1000))
+        .sorted(|a, b| a.at_us.cmp(&b.at_us))
+        .column("Status", |row| {
+            html! {
+                @if row.is_held { (status(Level::Planned, "held")) } @else { (outcome(row.status)) }
+                @if row.count > 1 { small { (number(row.count)) " times" } }
+            }
+        })
+        .sorted(|a, b| (a.is_held, a.status.as_str()).cmp(&(b.is_held, b.status.as_str())))
+        .text("Last reply", |row| html! { (row.reply.as_deref().unwrap_or_default()) })
+}
+
+/// The envelope sender for people.
+pub(crate) fn sender(from: &str) -> &str {
+    match from {
+        "" => "null sender",
+        "*" => "several senders",
+        from => from,
+    }
+}
+
+pub(super) fn level(outcome: Outcome) -> Level {
+    match outcome {
+        Outcome::Delivered => Level::Good,
+        Outcome::Queued => Level::Planned,
+        Outcome::Deferred | Outcome::Unknown => Level::Reduced,
+        Outcome::Bounced | Outcome::Failed | Outcome::Removed | Outcome::Rejected => Level::Issue,
+    }
+}
+
+fn outcome(outcome: Outcome) -> Markup {
+    status(level(outcome), outcome.as_str())
 }

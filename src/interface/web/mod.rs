@@ -6,17 +6,21 @@
 mod assets;
 mod chart;
 mod form;
+pub(crate) mod health;
 mod layout;
 pub(crate) mod mail;
+mod message;
 mod parts;
 mod table;
 pub(crate) mod when;
 
 pub(crate) use assets::assets;
 pub(crate) use chart::{Bar, Chart, Series};
-pub(crate) use form::{Field, fields};
-pub(crate) use layout::{Level, Shell, Width, class, mark, paragraphs, query_value, time};
+pub(crate) use form::{Field, Refused, fields};
+pub(crate) use layout::{Level, Shell, Width, class, mark, paragraphs, query_value, time, time_of};
+pub(crate) use message::history;
 pub(crate) use parts::{
-    alert, card, copyable, counted, empty, heading, incomplete, number, properties, status, tiles,
+    alert, card, copyable, counted, empty, heading, incomplete, number, progress, properties,
+    status, tiles,
 };
 pub(crate) use table::{Listing, Table};

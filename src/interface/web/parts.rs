@@ -76,6 +76,14 @@ pub(crate) fn tiles(figures: &[(&str, u64)]) -> Markup {
     }
 }
 
+/// A bar for `done` of `total` things, which are called `things`.
+pub(crate) fn progress(done: u64, total: u64, things: &str) -> Markup {
+    html! {
+        progress value=(done) max=(total.max(1)) aria-hidden="true" {}
+        (number(done)) " of " (number(total)) " " (things)
+    }
+}
+
 /// A text to paste elsewhere. One click selects it; a script adds a button that copies it.
 pub(crate) fn copyable(text: &str) -> Markup {
     html! {

@@ -1,6 +1,7 @@
 //! Tables that the server searches, sorts and cuts into pages. The state is in the URL.
 
 use std::cmp::Ordering;
+use std::ops::Range;
 
 use maud::{Markup, html};
 use serde::Deserialize;
@@ -27,6 +28,11 @@ impl Listing {
     /// The text to search for, in lower case.
     pub(crate) fn needle(&self) -> String {
         self.find.trim().to_lowercase()
+    }
+
+    /// With this order, unless the visitor has chosen one.
+    pub(crate) fn or_sorted(self, sort: &str) -> Self {
+        if self.sort.is_empty() { Self { sort: sort.to_owned(), ..self } } else { self }
     }
 
     /// The search field above a table, with further `filters`. It keeps the order.
@@ -130,16 +136,19 @@ impl<'a, T> Table<'a, T> {
 
     /// The page that `listing` asks for, of rows that match its search. Without a chosen column,
     /// they keep their order. Links lead to `path`.
-    pub(crate) fn page(&self, mut rows: Vec<T>, path: &str, listing: &Listing) -> Markup {
+    pub(crate) fn page(&self, rows: Vec<T>, path: &str, listing: &Listing) -> Markup {
         let key = listing.sort.trim_start_matches('-');
         let is_descending = listing.sort.starts_with('-');
         let chosen = self.columns.iter().find(|column| column.key() == key);
-        if let Some(order) = chosen.and_then(|column| column.order.as_ref()) {
-            rows.sort_by(|a, b| if is_descending { order(b, a) } else { order(a, b) });
-        }
-        let pages = rows.len().div_ceil(PAGE_ROWS).max(1);
+        let total = rows.len();
+        let pages = total.div_ceil(PAGE_ROWS).max(1);
         let page = listing.page.parse().unwrap_or(1).clamp(1, pages);
-        let shown = rows.chunks(PAGE_ROWS).nth(page - 1).unwrap_or_default();
+        let wanted = (page - 1) * PAGE_ROWS..total.min(page * PAGE_ROWS);
+        let shown = &cut(rows, wanted, |a, b| match chosen.and_then(|one| one.order.as_ref()) {
+            Some(order) if is_descending => order(b, a),
+            Some(order) => order(a, b),
+            None => Ordering::Equal,
+        });
         let header = |column: &Column<'_, T>| {
             let is_chosen = column.order.is_some() && column.key() == key;
             // People look for the largest numbers, and for the first names.
@@ -161,7 +170,7 @@ impl<'a, T> Table<'a, T> {
                 nav .pager aria-label={ "Pages of " (self.name) } {
                     p {
                         (number(before as u64 + 1)) " to " (number((before + shown.len()) as u64))
-                        " of " (number(rows.len() as u64))
+                        " of " (number(total as u64))
                     }
                     @if page > 1 { a .button .quiet rel="prev" href=(to(page - 1)) { "Previous" } }
                     @if page < pages { a .button .quiet rel="next" href=(to(page + 1)) { "Next" } }
@@ -192,6 +201,23 @@ impl<'a, T> Table<'a, T> {
             }
         }
     }
+}
+
+/// The rows at these positions after a stable sort. Only they are sorted, because a blacklist may
+/// have millions.
+fn cut<T>(rows: Vec<T>, wanted: Range<usize>, order: impl Fn(&T, &T) -> Ordering) -> Vec<T> {
+    let order = |a: &(usize, T), b: &(usize, T)| order(&a.1, &b.1).then(a.0.cmp(&b.0));
+    let mut rows: Vec<(usize, T)> = rows.into_iter().enumerate().collect();
+    if wanted.end < rows.len() {
+        rows.select_nth_unstable_by(wanted.end, order);
+        rows.truncate(wanted.end);
+    }
+    if wanted.start < rows.len() {
+        rows.select_nth_unstable_by(wanted.start, order);
+    }
+    let mut rows = rows.split_off(wanted.start);
+    rows.sort_unstable_by(order);
+    rows.into_iter().map(|(_, row)| row).collect()
 }
 
 #[cfg(test)]

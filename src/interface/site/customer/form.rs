@@ -17,7 +17,7 @@ use super::around;
 use crate::base::smtp::Address;
 use crate::interface::admin::domain_name;
 use crate::interface::http::Visitor;
-use crate::interface::web::{Level, fields, mark};
+use crate::interface::web::{Level, Refused, fields, mark};
 use crate::service::customers::mail::are_letters_on;
 use crate::service::customers::portal::Recipient;
 

@@ -11,7 +11,8 @@ use super::super::{Shared, page, refusal};
 use super::{Login, around, busy, login, no_link, turn};
 use crate::interface::admin::protocol::ErrorKind;
 use crate::interface::admin::trace::{self, FleetTrace, TraceCall};
-use crate::interface::web::mail::{self, MailForm};
+use crate::interface::web::history;
+use crate::interface::web::mail::MailForm;
 
 /// The search form on the customer page.
 pub(super) fn section(login: &Login) -> Markup {
@@ -46,7 +47,7 @@ pub(super) async fn search(
         h1 { "Your mail" }
         p { a href=(path) { "Back to your page" } }
         (form.render(&format!("{path}/mail")))
-        (mail::results(&found, |row| Some(format!("{path}/mail/{}", row.id.as_ref()?))))
+        (form.results(&format!("{path}/mail"), &found, |row| Some(format!("{path}/mail/{}", row.id.as_ref()?))))
     };
     page(StatusCode::OK, around(&shared, "Your mail", &content))
 }
@@ -62,7 +63,7 @@ pub(super) async fn message(
         Ok(found) => found,
         Err(response) => return response,
     };
-    let Some(history) = mail::history(&found) else {
+    let Some(history) = history(&found) else {
         let problems = found.problems.join("; ");
         let (status, text) = match (problems.is_empty(), found.may_change()) {
             (true, _) => (StatusCode::NOT_FOUND, "Message not found.".to_owned()),

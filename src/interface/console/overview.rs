@@ -1,0 +1,93 @@
+//! The first page: what needs attention, the traffic, the hosts, and work in progress.
+
+use axum::Router;
+use axum::extract::Query;
+use axum::response::{IntoResponse as _, Redirect};
+use axum::routing::get;
+use maud::{Markup, html};
+use mxfleet_cluster::{MigrationStage, State};
+
+use super::attention::{Facts, Problem};
+use super::queues::Queues;
+use super::session::Session;
+use super::{Console, Failure, Shown, hosts, page};
+use crate::interface::admin::call::Call;
+use crate::interface::admin::hosts::{HostCall, HostRow};
+use crate::interface::admin::run_blocking;
+use crate::interface::web::mail::MailForm;
+use crate::interface::web::{Level, alert, card, heading, incomplete, progress, properties, time};
+
+pub(super) fn router() -> Router<Console> {
+    Router::new().route("/", get(show))
+}
+
+/// `GET /`
+async fn show(session: Session, Query(search): Query<MailForm>) -> Shown {
+    // Tickets have links from the time when this page was the search.
+    if !search.is_empty() {
+        return Ok(Redirect::to(&search.href("/mail", "")).into_response());
+    }
+    let (hosts, names, queues) = tokio::try_join!(
+        session.call::<Vec<HostRow>>(Call::Host(HostCall::List)),
+        hosts::names(&session),
+        Queues::load(&session),
+    )?;
+    let (state, now) = (session.admin.cluster.view(), session.admin.now());
+    let is_current = session.admin.cluster.is_current();
+    let content = run_blocking(move || {
+        let facts =
+            Facts { state: &state, now, is_current, hosts: &hosts, names: &names, queues: &queues };
+        render(&facts)
+    });
+    let content = content.await.map_err(|error| Failure::new(&session, &error))?;
+    Ok(page(&session, "Overview", "/", &content))
+}
+
+fn render(facts: &Facts<'_>) -> Markup {
+    let problems = facts.problems();
+    html! {
+        (heading(&[], "Overview", &html! {}))
+        (incomplete(&facts.queues.problems))
+        @if !problems.is_empty() {
+            (card("Needs attention", &html! {
+                ul .problems { @for problem in problems.iter().map(Problem::render) { (problem) } }
+            }))
+        } @else if facts.queues.problems.is_empty() {
+            (alert(Level::Good, &html! { "Nothing needs attention." }))
+        }
+        div .columns {
+            (card("Hosts", &hosts::table().all(facts.hosts)))
+            @for host in facts.hosts {
+                @if let Some(drain) = &host.drain {
+                    (card(&format!("Drain of {}", host.name), &hosts::drain(drain)))
+                }
+            }
+            @if let Some(progress) = migration(facts.state) { (card("Migration", &progress)) }
+        }
+    }
+}
+
+/// The progress of the migration that is planned or announced, if there is one.
+fn migration(state: &State) -> Option<Markup> {
+    let migrations = state.migrations();
+    let row = migrations.newest().filter(|row| row.is_open())?;
+    let (mut concerned, mut notified, mut moved) = (0, 0, 0);
+    for (customer, step) in migrations.steps() {
+        let must_act = migrations.concerns(customer);
+        // One that has changed its records is not concerned any more.
+        if must_act || step.is_notified() {
+            concerned += 1;
+            notified += u64::from(step.is_notified());
+            moved += u64::from(!must_act);
+        }
+    }
+    let stage = if row.stage == MigrationStage::Planned { "planned" } else { "announced" };
+    Some(properties(&[
+        ("State", html! { (stage) }),
+        ("Retires", html! { (row.retire.join(", ")) }),
+        ("Introduces", html! { (row.introduce.join(", ")) }),
+        ("Ends", time(row.ends_ms)),
+        ("Notified", progress(notified, concerned, "customers")),
+        ("Changed their records", progress(moved, concerned, "customers")),
+    ]))
+}

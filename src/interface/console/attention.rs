@@ -27,7 +27,7 @@ pub(super) struct Facts<'a> {
 pub(super) struct Problem {
     level: Level,
     title: String,
-    /// The page that tells more.
+    /// The page with the details.
     href: String,
     detail: Markup,
 }

@@ -56,10 +56,13 @@ fn render(state: &State, listing: Listing, customer: &str) -> Markup {
         "" => ("Blacklist".to_owned(), "/blacklist".to_owned()),
         id => (format!("Blacklist of {id}"), format!("/blacklist?customer={}", query_value(id))),
     };
-    let keep = html! { @if !customer.is_empty() { input type="hidden" name="customer" value=(customer); } };
+    let keep = html! {
+        @if !customer.is_empty() { input type="hidden" name="customer" value=(customer); }
+    };
+    let check = html! { a .button .quiet href="/recipients" { "Check a recipient" } };
     let frozen: Vec<&str> = state.blacklist().frozen(now_ms).map(|row| row.domain).collect();
     html! {
-        (heading(&[], &title, &html! { a .button .quiet href="/recipients" { "Check a recipient" } }))
+        (heading(&[], &title, &check))
         @if !frozen.is_empty() {
             (alert(Level::Reduced, &html! {
                 "No more recipients are blacklisted in these frozen domains: " (frozen.join(", "))

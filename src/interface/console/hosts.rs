@@ -74,7 +74,8 @@ async fn show(session: Session, Path(name): Path<String>) -> Shown {
     let content = html! {
         (heading(&[("/hosts", "Hosts")], &host.name, &status(level, words)))
         @if let Some(what) = &host.vote_waits_for {
-            (alert(Level::Planned, &html! { "Keep it running: it still votes, and waits for " (what) "." }))
+            @let text = format!("Keep it running: it still votes, and waits for {what}.");
+            (alert(Level::Planned, &html! { (text) }))
         }
         @if let Some(row) = &host.drain { (card("Drain", &drain(row))) }
         (card("Details", &facts))

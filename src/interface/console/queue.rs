@@ -59,7 +59,8 @@ async fn show(session: Session, Query(listing): Query<Listing>, done: Query<Done
     let content = html! {
         (heading(&[], "Queue", &html! {}))
         @if let Some(count) = done.retried {
-            (alert(Level::Good, &html! { "Delivery of " (counted(count, "message")) " has begun." }))
+            @let text = format!("Delivery of {} has begun.", counted(count, "message"));
+            (alert(Level::Good, &html! { (text) }))
         }
         (incomplete(&queues.problems))
         (tiles(&[

@@ -132,7 +132,9 @@ impl MailForm {
             @if oldest.is_some() {
                 p .aside {
                     "These are the newest " (LIMIT) " results. "
-                    @if let Some(until) = older { a href=(self.href(action, &until)) { "Older mail" } }
+                    @if let Some(until) = older {
+                        a href=(self.href(action, &until)) { "Older mail" }
+                    }
                 }
             }
         }

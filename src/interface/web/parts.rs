@@ -43,7 +43,7 @@ pub(crate) fn alert(level: Level, content: &Markup) -> Markup {
     html! { div .alert .(class(level)) role="status" { (mark(level)) div { (content) } } }
 }
 
-/// Say that figures lack the part of some hosts. Nothing if there are no `problems`.
+/// Show that figures lack the part of some hosts. Nothing if there are no `problems`.
 pub(crate) fn incomplete(problems: &[String]) -> Markup {
     let text = html! { strong { "Incomplete: " } (problems.join("; ")) "." };
     if problems.is_empty() {
@@ -72,7 +72,9 @@ pub(crate) fn properties(rows: &[(&str, Markup)]) -> Markup {
 /// A few large numbers side by side, each with its label.
 pub(crate) fn tiles(figures: &[(&str, u64)]) -> Markup {
     html! {
-        dl .tiles { @for (label, value) in figures { div { dt { (label) } dd { (number(*value)) } } } }
+        dl .tiles {
+            @for (label, value) in figures { div { dt { (label) } dd { (number(*value)) } } }
+        }
     }
 }
 

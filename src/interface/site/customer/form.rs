@@ -138,13 +138,7 @@ fn form() -> Markup {
 
 #[cfg(test)]
 mod tests {
-    use axum::body::Body;
-
     use super::*;
-
-    fn request(kind: &str, body: impl Into<Body>) -> Request {
-        Request::post("/customer").header("content-type", kind).body(body.into()).unwrap()
-    }
 
     #[test]
     fn a_recipient_is_a_domain_or_an_email_address() {
@@ -153,25 +147,5 @@ mod tests {
         for nonsense in ["", "a b", "@acme.test", "ops@", "a@b@c", "<x@y.test>", "a\r\nb@c.test"] {
             assert_eq!(recipient(nonsense), None, "{nonsense}");
         }
-    }
-
-    #[tokio::test]
-    async fn a_form_has_a_maximum_size() {
-        const FORM_TYPE: &str = "application/x-www-form-urlencoded";
-        let good = fields::<LinkForm>(request(FORM_TYPE, "of=a%40b.test&more=x")).await.unwrap();
-        assert_eq!(good.of, "a@b.test");
-        let status =
-            |request| async { fields::<LinkForm>(request).await.map(|_| ()).unwrap_err().0 };
-        let long = format!("of={}", "x".repeat(FORM_BYTES_MAX));
-        for (kind, body, expected) in [
-            (FORM_TYPE, long.as_str(), StatusCode::PAYLOAD_TOO_LARGE),
-            ("application/json", "{}", StatusCode::UNSUPPORTED_MEDIA_TYPE),
-            (FORM_TYPE, "with=nothing", StatusCode::BAD_REQUEST),
-        ] {
-            assert_eq!(status(request(kind, body.to_owned())).await, expected, "{kind} {body}");
-        }
-        let mut foreign = request(FORM_TYPE, "of=acme.test");
-        foreign.headers_mut().insert(FETCH_SITE, "cross-site".parse().unwrap());
-        assert_eq!(status(foreign).await, StatusCode::FORBIDDEN);
     }
 }

@@ -47,7 +47,9 @@ pub(super) async fn search(
         h1 { "Your mail" }
         p { a href=(path) { "Back to your page" } }
         (form.render(&format!("{path}/mail")))
-        (form.results(&format!("{path}/mail"), &found, |row| Some(format!("{path}/mail/{}", row.id.as_ref()?))))
+        (form.results(&format!("{path}/mail"), &found, |row| {
+            Some(format!("{path}/mail/{}", row.id.as_ref()?))
+        }))
     };
     page(StatusCode::OK, around(&shared, "Your mail", &content))
 }

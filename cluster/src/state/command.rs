@@ -270,6 +270,7 @@ impl Command {
             }
             Self::Incident(command) => since!(command: IncidentCommand {
                 1: Report Notified SetWaiting;
+                5: Waited;
             }),
             Self::ReturnPath(command) => since!(command: ReturnPathCommand { 1: Set AddKey; }),
             Self::Traffic { .. } | Self::Observations { .. } | Self::Connections { .. } => 1,

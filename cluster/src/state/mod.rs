@@ -76,7 +76,8 @@ pub use hosts::{
 pub(crate) use hosts::{Hash, Standing, TOKEN_LIFE_MS_MAX};
 pub use incidents::{
     Cause, Finding, Incident, IncidentCommand, IncidentLetters, IncidentsView, MaintenanceWindow,
-    OwnReport, ProblemKind, ServerProblem, ServerReport, WaitingChange, WaitingRules,
+    OUTAGE_DAYS, Outage, OutagesView, OwnReport, ProblemKind, ServerProblem, ServerReport,
+    WaitedMail, WaitingChange, WaitingRules,
 };
 pub use letters::{LetterCommand, LetterTemplates, TEMPLATE_BYTES_MAX};
 pub use links::{LinkCommand, LinkRequest, LinksView};
@@ -148,6 +149,7 @@ pub struct State {
     history: history::History,
     failovers: failover::Failovers,
     incidents: incidents::Incidents,
+    outages: incidents::outages::Outages,
     audit: audit::AuditLog,
     requests: requests::Requests,
     /// The newest time of any request; it never goes back.
@@ -298,6 +300,7 @@ impl State {
         let life_ms = self.links().lifetime_ms();
         self.links.sweep(life_ms, now_ms);
         self.incidents.sweep(now_ms);
+        incidents::outages::follow(self);
         self.sweep_history();
         self.failovers.sweep(&self.hosts, now_ms);
         self.staged_domains.tick();
@@ -429,6 +432,11 @@ impl State {
     /// The incidents of customers' servers.
     pub fn incidents(&self) -> IncidentsView<'_> {
         IncidentsView { state: self }
+    }
+
+    /// The history of incidents.
+    pub fn outages(&self) -> OutagesView<'_> {
+        OutagesView { state: self }
     }
 
     /// The audit log, from the newest to the oldest record.

@@ -15,6 +15,7 @@ use super::failover::Failover;
 use super::history::HistoryPart;
 use super::hosts::Hosts;
 use super::incidents::IncidentsPart;
+use super::incidents::outages::DomainOutages;
 use super::links::LinksPart;
 use super::mta_sts::MtaStsPart;
 use super::names::{Assigned, CustomerTraffic, Names, Usage};
@@ -38,6 +39,8 @@ const CERTIFICATES: usize = 8;
 const KNOWN_PIECES: usize = 32;
 /// The names that a customer uses have at most 16 KiB.
 const USAGES: usize = 128;
+/// The outages of a domain have at most about 20 KiB.
+const OUTAGES: usize = 64;
 
 /// A part of the state.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -82,6 +85,7 @@ pub(crate) enum Part {
     MtaSts(MtaStsPart),
     Usages(Vec<(String, Usage)>),
     Letters(Vec<(String, String)>),
+    Outages(Vec<(String, DomainOutages)>),
 }
 
 impl State {
@@ -124,6 +128,7 @@ impl State {
             .chain(self.mta_sts.parts().map(Part::MtaSts))
             .chain(in_pieces(self.usages.rows(), USAGES).map(Part::Usages))
             .chain(in_pieces(self.letters.rows(), ROWS).map(Part::Letters))
+            .chain(in_pieces(self.outages.rows(), OUTAGES).map(Part::Outages))
     }
 
     /// Add a part to a state that is being restored.
@@ -181,6 +186,7 @@ impl State {
             Part::MtaSts(part) => self.mta_sts.absorb(part),
             Part::Usages(rows) => self.usages.absorb(rows),
             Part::Letters(rows) => self.letters.absorb(rows),
+            Part::Outages(rows) => self.outages.absorb(rows),
         }
     }
 }

@@ -1,5 +1,7 @@
 //! The jobs of one destination, and which of them is started next.
 
+use mxfleet_cluster::HostId;
+
 use std::hash::Hash;
 use std::sync::Arc;
 
@@ -43,6 +45,8 @@ pub(super) struct DestinationQueue {
     pub(super) held: u32,
     pub(super) running: u32,
     pub(super) recipients: u64,
+    /// The number of messages by the host that accepted them; nearly always one host.
+    pub(super) origins: Vec<(HostId, u32)>,
     /// Total size of the messages.
     pub(super) bytes: u64,
     /// Current connections: opening, busy and idle.
@@ -78,6 +82,7 @@ impl DestinationQueue {
             held: 0,
             running: 0,
             recipients: 0,
+            origins: Vec::new(),
             bytes: 0,
             connections: 0,
             idle: Vec::new(),

@@ -1,6 +1,8 @@
 //! The queued jobs and their destinations.
 
-use std::collections::{BTreeSet, BinaryHeap, HashMap, HashSet};
+use mxfleet_cluster::HostId;
+
+use std::collections::{BTreeMap, BTreeSet, BinaryHeap, HashMap, HashSet};
 use std::time::Instant;
 
 use super::destination::DestinationQueue;
@@ -65,6 +67,10 @@ impl<I: Id> Jobs<I> {
         }
         let Some(destination) = self.destinations.get_mut(number) else { return false };
         destination.recipients += recipients.as_slice().len() as u64;
+        match destination.origins.iter_mut().find(|(host, _)| *host == id.origin()) {
+            Some((_, messages)) => *messages += 1,
+            None => destination.origins.push((id.origin(), 1)),
+        }
         let slot = self.slab.insert(id, number, recipients, bytes, due_ms);
         destination.bytes += u64::from(self.slab[slot].bytes);
         self.index.insert(&self.slab, slot);
@@ -141,6 +147,10 @@ impl<I: Id> Jobs<I> {
             destination.leave(&mut self.slab, slot);
             destination.recipients -= self.slab.recipient_count(slot);
             destination.bytes -= u64::from(self.slab[slot].bytes);
+            destination.origins.retain_mut(|(host, messages)| {
+                *messages -= u32::from(*host == self.slab[slot].id.origin());
+                *messages > 0
+            });
         }
         self.running.remove(&slot);
         self.repeated.remove(&slot);
@@ -192,6 +202,26 @@ impl<I: Id> Jobs<I> {
         active
     }
 
+    /// The number of messages for a destination, by the host that accepted them.
+    pub fn by_origin(&self, wanted: &Destination) -> BTreeMap<HostId, u32> {
+        let queues = self.numbers_of(wanted).into_iter().filter_map(|n| self.destinations.get(n));
+        let mut sums = BTreeMap::new();
+        for (host, messages) in queues.flat_map(|queue| &queue.origins) {
+            *sums.entry(*host).or_default() += messages;
+        }
+        sums
+    }
+
+    /// A wildcard stands for all of its subdomains.
+    fn numbers_of(&self, wanted: &Destination) -> BTreeSet<u32> {
+        match wanted.is_wildcard() {
+            true => {
+                self.numbers.iter().filter(|(to, _)| wanted.includes(to)).map(|(_, n)| *n).collect()
+            }
+            false => self.numbers.get(wanted).copied().into_iter().collect(),
+        }
+    }
+
     /// The total message size of each destination, in no order.
     pub fn sizes(&self) -> Vec<(Destination, u64)> {
         let all = self.destinations.iter().filter(|found| found.bytes > 0);
@@ -205,12 +235,7 @@ impl<I: Id> Jobs<I> {
         after: Option<I>,
         limit: usize,
     ) -> Vec<JobSummary<I>> {
-        let numbers: Option<BTreeSet<u32>> = destination.map(|wanted| match wanted.is_wildcard() {
-            true => {
-                self.numbers.iter().filter(|(to, _)| wanted.includes(to)).map(|(_, n)| *n).collect()
-            }
-            false => self.numbers.get(wanted).copied().into_iter().collect(),
-        });
+        let numbers = destination.map(|wanted| self.numbers_of(wanted));
         if numbers.as_ref().is_some_and(BTreeSet::is_empty) {
             return Vec::new();
         }

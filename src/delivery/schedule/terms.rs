@@ -4,8 +4,11 @@ use std::hash::Hash;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
+use mxfleet_cluster::HostId;
+
 use super::Recipients;
 use crate::base::smtp::Destination;
+use crate::spool::EntryId;
 
 /// Limits of the schedule.
 #[derive(Debug, Clone, Copy)]
@@ -21,9 +24,16 @@ pub struct Bounds {
 }
 
 /// A message ID that is cheap to copy and ordered by the age of the message.
-pub trait Id: Copy + Ord + Hash {}
+pub trait Id: Copy + Ord + Hash {
+    /// The host that accepted the message.
+    fn origin(self) -> HostId;
+}
 
-impl<T: Copy + Ord + Hash> Id for T {}
+impl Id for EntryId {
+    fn origin(self) -> HostId {
+        self.node()
+    }
+}
 
 /// The maximum number of connections to the server of a destination. A server of several
 /// destinations has the lowest limit that one of them sets itself, or else the default. The order

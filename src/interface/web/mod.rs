@@ -10,6 +10,7 @@ pub(crate) mod health;
 mod layout;
 pub(crate) mod mail;
 mod message;
+mod outages;
 mod parts;
 mod table;
 pub(crate) mod when;
@@ -19,6 +20,7 @@ pub(crate) use chart::{Bar, Chart, Series};
 pub(crate) use form::{Field, Refused, fields};
 pub(crate) use layout::{Level, Shell, Width, class, mark, paragraphs, query_value, time, time_of};
 pub(crate) use message::history;
+pub(crate) use outages::outages;
 pub(crate) use parts::{
     alert, card, copyable, counted, empty, heading, incomplete, number, progress, properties,
     status, tiles,

@@ -2,7 +2,8 @@
 //!
 //! Every host reports the servers that it has problems with (`report.rs`). The replicated state
 //! derives the incidents and their causes from all reports. The leader notifies the customers when
-//! an incident starts and when it ends (`notify.rs`).
+//! an incident starts and when it ends (`notify.rs`). For the history of outages, every host counts
+//! the mail that waits (`waited.rs`).
 
 mod contacts;
 mod due;
@@ -11,6 +12,7 @@ mod notify;
 mod report;
 #[cfg(test)]
 mod tests;
+mod waited;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,6 +24,7 @@ pub use self::contacts::warning;
 pub use self::letter::{start as incident_letter, words};
 use self::notify::IncidentNotifier;
 use self::report::IncidentReporter;
+use self::waited::WaitedCounter;
 use crate::delivery::check::ServerCheck;
 use crate::delivery::client::Client;
 use crate::delivery::route::Router;
@@ -37,6 +40,7 @@ const INTERVAL_MAX: Duration = Duration::from_secs(10);
 pub struct Incidents {
     reporter: IncidentReporter,
     notifier: IncidentNotifier,
+    counter: WaitedCounter,
 }
 
 /// What incidents are detected with.
@@ -59,6 +63,7 @@ impl Incidents {
         let queue = mailer.deliveries.clone();
         let check = ServerCheck { router, client: Arc::new(client) };
         Self {
+            counter: WaitedCounter { cluster: cluster.clone(), queue: queue.clone() },
             reporter: IncidentReporter { cluster: cluster.clone(), queue, check },
             notifier: IncidentNotifier { cluster, mailer },
         }
@@ -66,7 +71,8 @@ impl Incidents {
 
     /// Run until `stop`.
     pub async fn run(self, stop: CancellationToken) {
-        let work = async { tokio::join!(self.reporter.run(), self.notifier.run()) };
+        let work =
+            async { tokio::join!(self.reporter.run(), self.notifier.run(), self.counter.run()) };
         stop.run_until_cancelled(work).await;
     }
 }

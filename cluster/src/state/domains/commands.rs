@@ -120,6 +120,7 @@ impl DomainCommand {
                 state.outage_rules.forget_domain(name);
                 state.return_paths.forget(name);
                 state.incidents.forget_domain(name);
+                state.outages.forget_domain(name);
                 Ok(1)
             }
             Self::Import { domains } => import(state, at, domains),

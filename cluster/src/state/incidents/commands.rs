@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Finding, Incidents, Reported, ServerReport, WaitingChange};
+use super::{Finding, Incidents, Reported, ServerReport, WaitedMail, WaitingChange, outages};
 use crate::state::text::clip;
 use crate::state::{CommandError, HostId, Outcome, State};
 
@@ -42,12 +42,17 @@ pub enum IncidentCommand {
         /// What changes.
         change: WaitingChange,
     },
+    /// A host reports the mail that has waited during outages.
+    Waited {
+        /// At most 500.
+        counts: Vec<WaitedMail>,
+    },
 }
 
 impl IncidentCommand {
     pub(in crate::state) fn summary(&self) -> Option<String> {
         match self {
-            Self::Report { .. } => None,
+            Self::Report { .. } | Self::Waited { .. } => None,
             Self::Notified { customer, started, .. } if started.is_empty() => {
                 Some(format!("mail to {customer}: its server is working again"))
             }
@@ -71,7 +76,15 @@ impl IncidentCommand {
                 for report in served {
                     state.incidents.report(*host, report, now_ms);
                 }
+                outages::follow(state);
                 Ok(reports.len() as u64)
+            }
+            Self::Waited { counts } => {
+                if counts.len() > REPORTS_MAX {
+                    return Err(CommandError::invalid("a command has at most 500 counts"));
+                }
+                counts.iter().for_each(|mail| state.outages.count(mail));
+                Ok(counts.len() as u64)
             }
             Self::Notified { customer, started, ended } => {
                 state.customers.require(customer)?;
@@ -90,7 +103,9 @@ pub(in crate::state) fn set_waiting(
     change: WaitingChange,
 ) -> Outcome {
     domains.iter().try_for_each(|domain| state.domains.require(domain).map(drop))?;
-    state.incidents.waiting.change(domains, change, state.clock_ms)
+    let changed = state.incidents.waiting.change(domains, change, state.clock_ms)?;
+    outages::follow(state); // maintenance ends an outage
+    Ok(changed)
 }
 
 impl Incidents {

@@ -2,12 +2,13 @@
 //!
 //! Each host reports the servers that it cannot deliver to. About a server that another host
 //! reports, it also reports that it works. `queries.rs` derives the incidents and their causes from
-//! the reports of all hosts; they are not stored.
+//! the reports of all hosts; they are not stored. `outages.rs` keeps their history.
 //!
 //! A report is repeated before it expires, so those of a lost host disappear.
 
 mod commands;
 mod letters;
+pub(super) mod outages;
 mod queries;
 #[cfg(test)]
 mod tests;
@@ -24,6 +25,7 @@ use serde::{Deserialize, Serialize};
 pub use commands::IncidentCommand;
 pub(super) use commands::set_waiting;
 pub use letters::IncidentLetters;
+pub use outages::{OUTAGE_DAYS, Outage, OutagesView, WaitedMail};
 pub use queries::{Cause, Incident, IncidentsView, OwnReport};
 pub use waiting::{MaintenanceWindow, WaitingChange, WaitingRules};
 

@@ -5,8 +5,8 @@ use std::time::Duration;
 use super::*;
 use crate::clocks::AgreedTime;
 use crate::state::{
-    ClusterCommand, Command, Customer, CustomerCommand, CustomerStatus, Domain, DomainCommand,
-    HostId, NewHost, RecipientPolicy, Request, State, TlsPolicy,
+    ClusterCommand, Command, Customer, CustomerCommand, CustomerStatus, Domain, DomainChange,
+    DomainCommand, HostId, NewHost, RecipientPolicy, Request, State, TlsPolicy,
 };
 
 const MINUTE: u64 = 60_000;
@@ -194,4 +194,94 @@ fn a_queue_lifetime_can_only_be_extended() {
         fleet.state.incidents().open(AgreedTime::from_ms(fleet.now_ms))
     );
     assert_eq!(copy.incidents().lifetime(Some("c0.test")), Duration::from_hours(14 * 24));
+}
+
+impl Fleet {
+    /// The outages of `c0.test`: first minute, last minute, and messages.
+    fn outages(&self) -> Vec<(u64, Option<u64>, u64)> {
+        let row =
+            |o: &Outage| (o.began_ms / MINUTE, o.ended_ms.map(|ms| ms / MINUTE), o.messages());
+        self.state.outages().of_domain("c0.test").map(row).collect()
+    }
+
+    fn waited(&mut self, accepted_by: HostId, messages: u64) {
+        let domain = "c0.test".to_owned();
+        let counts = vec![WaitedMail { domain, began_ms: MINUTE, accepted_by, messages }];
+        self.apply(IncidentCommand::Waited { counts });
+    }
+}
+
+#[test]
+fn an_outage_outlasts_its_incident_for_90_days_and_counts_transferred_mail_once() {
+    let mut fleet = Fleet::new(2, 1);
+    fleet.report(1, 0..1, &fails(ProblemKind::Down));
+    // The third count is that of the host to which the first has transferred a part of its mail.
+    [(1, 5), (2, 3), (1, 4)].into_iter().for_each(|(host, messages)| fleet.waited(host, messages));
+    assert_eq!(fleet.outages(), [(1, None, 8)]);
+    fleet.now_ms = 7 * MINUTE;
+    fleet.report(1, 0..1, &WORKS);
+    fleet.waited(2, 4);
+    let parts: Vec<_> = fleet.state.parts().collect();
+    fleet.state = State::default();
+    parts.into_iter().for_each(|part| fleet.state.absorb(part));
+    fleet.now_ms += OUTAGE_DAYS * 24 * 60 * MINUTE;
+    fleet.apply(Command::Tick);
+    assert_eq!(fleet.outages(), [(1, Some(7), 9)]);
+    fleet.now_ms += 1;
+    fleet.apply(Command::Tick);
+    assert_eq!(fleet.state.outages.rows().count(), 0);
+}
+
+#[test]
+fn a_server_that_flaps_pushes_out_only_its_own_outages() {
+    let mut fleet = Fleet::new(1, 2);
+    for customer in std::iter::once(0).chain([1; 100]) {
+        fleet.report(1, customer..=customer, &fails(ProblemKind::Down));
+        fleet.now_ms += MINUTE;
+        fleet.report(1, customer..=customer, &WORKS);
+    }
+    assert_eq!(fleet.outages(), [(1, Some(2), 0)]);
+    assert_eq!(fleet.state.outages().of_domain("c1.test").count(), 30);
+}
+
+#[test]
+fn a_fault_of_our_own_host_is_no_outage_of_a_customer() {
+    let mut fleet = Fleet::new(2, 4);
+    fleet.report(1, 0..4, &fails(ProblemKind::Down));
+    assert_eq!(fleet.outages().len(), 1, "no other host knows better yet");
+    fleet.report(2, 0..4, &WORKS);
+    assert_eq!(fleet.outages(), []);
+    fleet.report(1, 1..4, &WORKS);
+    assert_eq!((fleet.open().len(), fleet.outages()), (1, Vec::new()), "the last to recover");
+    fleet.report(1, 0..1, &WORKS);
+    assert_eq!(fleet.state.outages.rows().count(), 0);
+}
+
+#[test]
+fn maintenance_interrupts_an_outage() {
+    let mut fleet = Fleet::new(1, 1);
+    fleet.report(1, 0..1, &fails(ProblemKind::Down));
+    fleet.now_ms = 2 * MINUTE;
+    let window = MaintenanceWindow { starts_ms: 2 * MINUTE, ends_ms: 9 * MINUTE };
+    let change = WaitingChange::Maintenance(Some(window));
+    fleet.apply(IncidentCommand::SetWaiting { domains: vec!["c0.test".to_owned()], change });
+    fleet.now_ms = 9 * MINUTE;
+    fleet.apply(Command::Tick);
+    assert_eq!(fleet.outages(), [(9, None, 0), (1, Some(2), 0)]);
+}
+
+#[test]
+fn a_later_customer_of_a_domain_sees_no_earlier_outage() {
+    let mut fleet = Fleet::new(1, 2);
+    fleet.report(1, 0..1, &fails(ProblemKind::Down));
+    fleet.waited(1, 5);
+    fleet.now_ms = 5 * MINUTE;
+    let name = "c0.test".to_owned();
+    let change = DomainChange { customer: Some("c1".to_owned()), ..DomainChange::default() };
+    fleet.apply(DomainCommand::Set { name: name.clone(), change });
+    assert_eq!(fleet.outages(), []);
+    fleet.apply(Command::Tick);
+    assert_eq!(fleet.outages(), [(5, None, 0)]);
+    fleet.apply(DomainCommand::Remove { name });
+    assert_eq!(fleet.state.outages.rows().count(), 0);
 }

@@ -226,7 +226,7 @@ fn a_job_uses_at_most_seventy_bytes() {
     let mut schedule = Schedule::new(&BOUNDS, now, 1);
     for n in 0..JOBS {
         let arrival = Arrival {
-            id: (u64::from(n), 1_u16),
+            id: crate::spool::EntryId::new(n.into(), 1).unwrap(),
             destination: &"a.test".into(),
             recipients: Recipients::One(0),
             bytes: 1000,
@@ -258,4 +258,10 @@ fn the_size_of_a_destination_is_the_sum_of_its_messages() {
     let Next::Deliver(ticket) = world.schedule.take(&permit, 1, world.now) else { panic!("due") };
     world.schedule.finish(ticket, None, world.now);
     assert_eq!(size(&world), 0);
+}
+
+impl super::Id for u32 {
+    fn origin(self) -> mxfleet_cluster::HostId {
+        u16::from(self % 2 == 1)
+    }
 }

@@ -1,0 +1,233 @@
+//! The history of incidents, with the mail that waited during each.
+//!
+//! It follows the incidents whenever a host reports, and with each tick. Each domain has its own
+//! quota, so no customer can push out the outages of another.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::{Cause, Incident, ProblemKind};
+use crate::clocks::AgreedTime;
+use crate::state::text::clip;
+use crate::state::{HostId, State};
+
+/// How long an outage is kept after its end, in days: as long as the status page looks back.
+pub const OUTAGE_DAYS: u64 = 90;
+/// Outages of one domain, the newest. With the next two limits, they have at most about 20 KiB.
+const OUTAGES_MAX: usize = 30;
+const REPLY_BYTES_MAX: usize = 300;
+/// Hosts whose mail is counted for one outage; more than a fleet has.
+const HOSTS_MAX: usize = 32;
+/// After a fault of our own hosts, they reach the servers again one by one within this time.
+const RECOVERY_MS: u64 = 10 * 60_000;
+/// The cluster version from which outages are recorded.
+const SINCE: u16 = 5;
+
+/// An incident of a domain's server, which may have ended.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Outage {
+    /// Its start: milliseconds since 1970, UTC. This identifies it within its domain.
+    pub began_ms: u64,
+    /// `None` while it lasts.
+    pub ended_ms: Option<u64>,
+    /// What was wrong last.
+    pub kind: ProblemKind,
+    /// The server's reply, or why it could not be reached.
+    pub reply: String,
+    /// Whether some host never had the problem.
+    pub is_partial: bool,
+    /// The most messages that waited in one queue, by the host that had accepted them. A message
+    /// keeps that host when it is transferred, so it never counts twice.
+    waited: BTreeMap<HostId, u64>,
+    /// The names of the hosts that have had the problem, while it lasts.
+    failed: BTreeSet<String>,
+    /// When our own hosts were last the cause, within [`RECOVERY_MS`]. It is hidden meanwhile.
+    ours_ms: Option<u64>,
+}
+
+/// How many messages waited in the queue of one host during an outage.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WaitedMail {
+    /// The domain, as lowercase A-label.
+    pub domain: String,
+    /// [`Outage::began_ms`]
+    pub began_ms: u64,
+    /// The host that had accepted them.
+    pub accepted_by: HostId,
+    /// The most at one time.
+    pub messages: u64,
+}
+
+impl Outage {
+    /// The messages that waited for the server, on all hosts.
+    pub fn messages(&self) -> u64 {
+        self.waited.values().fold(0, |sum, messages| sum.saturating_add(*messages))
+    }
+
+    fn new(began_ms: u64, kind: ProblemKind) -> Self {
+        let (reply, waited, failed) = Default::default();
+        let (ended_ms, ours_ms) = (None, None);
+        Self { began_ms, ended_ms, kind, reply, is_partial: false, waited, failed, ours_ms }
+    }
+
+    /// Whether this count adds something.
+    fn lacks(&self, mail: &WaitedMail) -> bool {
+        match self.waited.get(&mail.accepted_by) {
+            Some(known) => *known < mail.messages,
+            None => self.waited.len() < HOSTS_MAX,
+        }
+    }
+
+    /// The same outage with what is known now.
+    fn continued(mut self, incident: &Incident<'_>, now_ms: u64) -> Self {
+        self.kind = incident.kind;
+        clip(incident.reply, REPLY_BYTES_MAX).clone_into(&mut self.reply);
+        self.failed.extend(incident.failing.iter().map(|name| (*name).to_owned()));
+        self.is_partial = incident.working.iter().any(|name| !self.failed.contains(*name));
+        self.ours_ms = match incident.cause {
+            Cause::Host => Some(now_ms),
+            Cause::Server | Cause::Path => {
+                self.ours_ms.filter(|at_ms| now_ms < at_ms.saturating_add(RECOVERY_MS))
+            }
+        };
+        self
+    }
+}
+
+/// The outages of a domain while it belonged to one customer, the oldest first. Never empty.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct DomainOutages {
+    customer: String,
+    outages: Vec<Outage>,
+}
+
+impl DomainOutages {
+    fn ongoing(&self) -> Option<&Outage> {
+        self.outages.last().filter(|outage| outage.ended_ms.is_none())
+    }
+}
+
+/// By domain.
+#[derive(Debug, Clone, Default)]
+pub(in crate::state) struct Outages(Arc<BTreeMap<Arc<str>, Arc<DomainOutages>>>);
+
+impl Outages {
+    pub(in crate::state) fn rows(&self) -> impl Iterator<Item = (String, DomainOutages)> {
+        self.0.iter().map(|(domain, row)| (domain.to_string(), DomainOutages::clone(row)))
+    }
+
+    pub(in crate::state) fn absorb(&mut self, rows: Vec<(String, DomainOutages)>) {
+        let rows = rows.into_iter().map(|(domain, row)| (domain.into(), Arc::new(row)));
+        Arc::make_mut(&mut self.0).extend(rows);
+    }
+
+    /// A domain was removed.
+    pub(in crate::state) fn forget_domain(&mut self, domain: &str) {
+        if self.0.contains_key(domain) {
+            Arc::make_mut(&mut self.0).remove(domain);
+        }
+    }
+
+    /// Add a count. Repeating it does no harm.
+    pub(super) fn count(&mut self, mail: &WaitedMail) {
+        let Some(mut row) = self.0.get(mail.domain.as_str()).cloned() else { return };
+        let is_meant = |outage: &&mut Outage| outage.began_ms == mail.began_ms;
+        let outage = Arc::make_mut(&mut row).outages.iter_mut().find(is_meant);
+        if let Some(outage) = outage.filter(|outage| outage.lacks(mail)) {
+            outage.waited.insert(mail.accepted_by, mail.messages);
+            Arc::make_mut(&mut self.0).insert(mail.domain.as_str().into(), row);
+        }
+    }
+
+    fn put(&mut self, domain: &str, row: DomainOutages) {
+        if row.outages.is_empty() {
+            self.forget_domain(domain);
+        } else if self.0.get(domain).is_none_or(|known| **known != row) {
+            Arc::make_mut(&mut self.0).insert(domain.into(), Arc::new(row));
+        }
+    }
+}
+
+/// Begin, continue and end outages as the incidents are now, and delete old ones.
+pub(in crate::state) fn follow(state: &mut State) {
+    if !state.outages().are_recorded() {
+        return;
+    }
+    let (now_ms, mut outages) = (state.clock_ms, state.outages.clone());
+    let is_old = |outage: &Outage| {
+        outage.ended_ms.is_some_and(|at_ms| at_ms.saturating_add(OUTAGE_DAYS * 86_400_000) < now_ms)
+    };
+    let incidents = state.incidents().open(AgreedTime::from_ms(now_ms));
+    let failing: BTreeSet<&str> = incidents.iter().map(|incident| incident.domain).collect();
+    for (domain, row) in state.outages.0.iter() {
+        let has_ended = row.ongoing().is_some() && !failing.contains(&**domain);
+        if state.outages().row(domain).is_none() {
+            outages.forget_domain(domain); // it has another customer now
+        } else if has_ended || row.outages.first().is_some_and(is_old) {
+            let mut row = DomainOutages::clone(row);
+            if let Some(mut last) = row.outages.pop_if(|_| has_ended) {
+                (last.ended_ms, last.failed) = (Some(now_ms), BTreeSet::new());
+                row.outages.extend(last.ours_ms.is_none().then_some(last));
+            }
+            row.outages.retain(|outage| !is_old(outage));
+            outages.put(domain, row);
+        }
+    }
+    for incident in &incidents {
+        let known = outages.0.get(incident.domain);
+        let mut all = known.map(|row| row.outages.clone()).unwrap_or_default();
+        let ongoing = all.pop_if(|last| last.ended_ms.is_none());
+        let outage = ongoing
+            .unwrap_or_else(|| Outage::new(start(state, incident, all.last()), incident.kind));
+        all.drain(..all.len().saturating_sub(OUTAGES_MAX - 1));
+        all.push(outage.continued(incident, now_ms));
+        let row = DomainOutages { customer: incident.customer.to_owned(), outages: all };
+        outages.put(incident.domain, row);
+    }
+    state.outages = outages;
+}
+
+/// When a new outage began. A problem that outlasts maintenance or a customer begins anew.
+fn start(state: &State, incident: &Incident<'_>, previous: Option<&Outage>) -> u64 {
+    let owned = state.domains.get(incident.domain).map(|row| state.domains.owned_ms(row));
+    let owned_ms = owned.and_then(|periods| Some(periods.last()?.start));
+    let earliest_ms = previous.and_then(|outage| outage.ended_ms).max(owned_ms).unwrap_or(0);
+    if incident.since_ms < earliest_ms { state.clock_ms } else { incident.since_ms }
+}
+
+/// The outages of customers' servers. Faults of our own hosts and maintenance are not among them.
+#[derive(Debug, Clone, Copy)]
+pub struct OutagesView<'a> {
+    pub(in crate::state) state: &'a State,
+}
+
+impl<'a> OutagesView<'a> {
+    /// False until all hosts are upgraded.
+    pub fn are_recorded(self) -> bool {
+        self.state.hosts.cluster_version().is_some_and(|version| version >= SINCE)
+    }
+
+    /// Those that the present customer of a domain has had, the newest first.
+    pub fn of_domain(self, domain: &str) -> impl Iterator<Item = &'a Outage> + use<'a> {
+        let all = self.row(domain).into_iter().flat_map(|row| row.outages.iter().rev());
+        all.filter(|outage| outage.ours_ms.is_none())
+    }
+
+    /// The start of the outage that a domain has now, whatever its cause.
+    pub fn ongoing_since_ms(self, domain: &str) -> Option<u64> {
+        Some(self.row(domain)?.ongoing()?.began_ms)
+    }
+
+    /// Whether this count would add something.
+    pub fn lacks(self, mail: &WaitedMail) -> bool {
+        let mut all = self.row(&mail.domain).into_iter().flat_map(|row| &row.outages);
+        all.any(|outage| outage.began_ms == mail.began_ms && outage.lacks(mail))
+    }
+
+    fn row(self, domain: &str) -> Option<&'a DomainOutages> {
+        let row = self.state.outages.0.get(domain)?;
+        (self.state.domains.get(domain)?.customer == row.customer).then_some(row)
+    }
+}

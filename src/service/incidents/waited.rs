@@ -1,0 +1,79 @@
+//! Counts the mail that waits in this host's queue during outages.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use mxfleet_cluster::{Cluster, Finding, HostId, IncidentCommand, State, WaitedMail};
+use tokio::time::sleep;
+
+use super::pace;
+use crate::base::smtp::Destination;
+use crate::base::system::clock::wall_ms;
+use crate::delivery::worker::QueueManager;
+
+/// How often the queue is read. It is soon empty when the server is back, so this is more often
+/// than counts are reported.
+const SAMPLE_PAUSE: Duration = Duration::from_millis(200);
+/// Counts in one command. The others follow at the next check.
+const COUNTS_MAX: usize = 500;
+/// For the audit log.
+const ACTOR: &str = "node";
+
+/// The largest counts that the fleet lacks, by domain, start of the outage and accepting host.
+type Peaks = BTreeMap<(String, u64, HostId), WaitedMail>;
+
+/// Reports how much mail has waited.
+#[derive(Clone)]
+pub(super) struct WaitedCounter {
+    pub(super) cluster: Cluster,
+    pub(super) queue: QueueManager,
+}
+
+impl WaitedCounter {
+    pub(super) async fn run(self) {
+        let (mut peaks, mut reported) = (Peaks::new(), Instant::now());
+        loop {
+            let state = self.cluster.view();
+            if let Some(host) = self.cluster.node_id() {
+                self.sample(&state, host, &mut peaks);
+            }
+            if reported.elapsed() >= pace(&state).1 {
+                peaks.retain(|_, mail| state.outages().lacks(mail));
+                self.report(peaks.values().take(COUNTS_MAX).cloned().collect()).await;
+                reported = Instant::now();
+            }
+            sleep(SAMPLE_PAUSE).await;
+        }
+    }
+
+    fn sample(&self, state: &State, host: HostId, peaks: &mut Peaks) {
+        for (domain, report) in state.incidents().reported(host) {
+            let Some(began_ms) = state.outages().ongoing_since_ms(domain) else { continue };
+            if matches!(report.own, Some((_, Finding::Works { at_ms })) if *at_ms > began_ms) {
+                continue; // this host's mail only passes through
+            }
+            let destination = Destination::from(domain);
+            let queued = self.queue.schedule(|schedule| schedule.jobs.by_origin(&destination));
+            for (accepted_by, messages) in queued {
+                let (domain, messages) = (domain.to_owned(), u64::from(messages));
+                let key = (domain.clone(), began_ms, accepted_by);
+                let mail = WaitedMail { domain, began_ms, accepted_by, messages };
+                let peak = peaks.entry(key).or_insert(mail);
+                peak.messages = peak.messages.max(messages);
+            }
+        }
+    }
+
+    /// What is not recorded is reported again.
+    async fn report(&self, counts: Vec<WaitedMail>) {
+        if counts.is_empty() {
+            return;
+        }
+        let now_ms = self.cluster.clock(wall_ms()).agreed().ms();
+        match self.cluster.change(ACTOR, now_ms, IncidentCommand::Waited { counts }).await {
+            Ok(Ok(_)) => {}
+            Ok(Err(refusal)) => tracing::error!(%refusal, "the fleet refused counts of mail"),
+            Err(error) => tracing::debug!(%error, "cannot report waiting mail yet"),
+        }
+    }
+}

@@ -39,6 +39,9 @@ pub(super) struct DevArgs {
     /// Number of nodes
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=9))]
     nodes: u16,
+    /// Add sample customers, one with a server that is down, and keep sending them mail and junk
+    #[arg(long)]
+    traffic: bool,
 }
 
 pub(super) fn run(args: &RunArgs) -> ExitCode {
@@ -91,7 +94,7 @@ pub(super) fn check_config(args: &CheckArgs) -> ExitCode {
 }
 
 pub(super) fn dev(args: &DevArgs) -> ExitCode {
-    in_runtime(dev::run(&args.dir, args.nodes))
+    in_runtime(dev::run(&args.dir, args.nodes, args.traffic))
 }
 
 /// Read and check a configuration file, and print all problems.

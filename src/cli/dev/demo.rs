@@ -37,16 +37,22 @@ const SETTINGS: [(&str, &str); 8] = [
     ("service.address", "support@example.net"),
 ];
 
-/// The MX records of the domains of the tour in a fleet of this size, as lines of a zone file.
+/// The MX names of customers that a fleet of this size has from the start.
+pub(super) fn first_names(nodes: usize) -> &'static [&'static str] {
+    &NAMES[..nodes.min(2)]
+}
+
+/// The MX records of a domain, as lines of a zone file.
+pub(super) fn mx_records(domain: &str, names: &[&str]) -> String {
+    let line = |(preference, name)| format!("{domain}. MX {preference} {name}.\n");
+    preferences().zip(names).map(line).collect()
+}
+
+/// The MX records of the domains of the tour in a fleet of this size.
 pub(super) fn records(nodes: usize) -> String {
     let names = &NAMES[..nodes.min(NAMES.len())];
-    let of = |domain: &str, names: &[&str]| -> Vec<String> {
-        let line = |(preference, name)| format!("{domain}. MX {preference} {name}.\n");
-        preferences().zip(names).take(2).map(line).collect()
-    };
-    [of(DEMO_DOMAIN, names), of("acme.test", &names[names.len().saturating_sub(2)..])]
-        .concat()
-        .concat()
+    let last = &names[names.len().saturating_sub(2)..];
+    [mx_records(DEMO_DOMAIN, first_names(nodes)), mx_records("acme.test", last)].concat()
 }
 
 /// Add MX names and a customer through the node `entry`. What the user has changed is kept.
@@ -68,7 +74,7 @@ pub(super) async fn set_up(
         set(&admin, "mx.dns_primary", dns.to_string()).await?;
         add_names(&admin, nodes).await?;
     }
-    add_customer(&admin, smtp, nodes.len()).await
+    add_demo(&admin, smtp, nodes.len()).await
 }
 
 async fn change(admin: &AdminClient, call: Call) -> Result<Changed, ClientError> {
@@ -113,22 +119,43 @@ async fn add_names(admin: &AdminClient, nodes: &[NodeEntry]) -> anyhow::Result<(
     Ok(())
 }
 
-/// Create customer `demo` with `example.test`, whose mail goes to the simulated server.
-async fn add_customer(admin: &AdminClient, smtp: SocketAddr, nodes: usize) -> anyhow::Result<()> {
+/// Add a customer, unless it exists. Its letters go to the simulated server.
+pub(super) async fn add_customer(
+    admin: &AdminClient,
+    id: &str,
+    name: &str,
+    nodes: usize,
+) -> Result<(), ClientError> {
+    let contact = if id == DEMO_CUSTOMER { "ops" } else { id };
     let values = CustomerValues {
-        name: Some("Demo".to_owned()),
-        contacts: Some(vec![format!("ops@{DEMO_DOMAIN}")]),
-        names: Some(NAMES.iter().take(nodes.min(2)).map(ToString::to_string).collect()),
+        name: Some(name.to_owned()),
+        contacts: Some(vec![format!("{contact}@{DEMO_DOMAIN}")]),
+        names: Some(first_names(nodes).iter().map(ToString::to_string).collect()),
         ..CustomerValues::default()
     };
-    let customer = CustomerArgs { id: DEMO_CUSTOMER.to_owned(), values, version: None };
-    unless_there(change(admin, Call::Customer(CustomerCall::Add(customer))).await)?;
+    let customer = CustomerArgs { id: id.to_owned(), values, version: None };
+    unless_there(change(admin, Call::Customer(CustomerCall::Add(customer))).await)
+}
+
+/// Add a domain, unless it exists.
+pub(super) async fn add_domain(
+    admin: &AdminClient,
+    name: &str,
+    customer: &str,
+    values: DomainValues,
+) -> Result<(), ClientError> {
+    let values = DomainValues { customer: Own::given(customer.to_owned()), ..values };
+    let new = DomainArgs { name: name.to_owned(), values, ..DomainArgs::default() };
+    unless_there(change(admin, Call::Domain(DomainCall::Add(new.into()))).await)
+}
+
+/// Create customer `demo` with `example.test`, whose mail goes to the simulated server.
+async fn add_demo(admin: &AdminClient, smtp: SocketAddr, nodes: usize) -> anyhow::Result<()> {
+    add_customer(admin, DEMO_CUSTOMER, "Demo", nodes).await?;
     let values = DomainValues { route: Own::given(smtp.to_string()), ..DomainValues::default() };
-    let routed = DomainArgs { name: DEMO_DOMAIN.to_owned(), values, ..DomainArgs::default() };
-    let mut new = routed.clone();
-    new.values.customer = Own::given(DEMO_CUSTOMER.to_owned());
-    unless_there(change(admin, Call::Domain(DomainCall::Add(new.into()))).await)?;
+    add_domain(admin, DEMO_DOMAIN, DEMO_CUSTOMER, values.clone()).await?;
     // The simulated server may have a new port.
+    let routed = DomainArgs { name: DEMO_DOMAIN.to_owned(), values, ..DomainArgs::default() };
     change(admin, Call::Domain(DomainCall::Set(routed.into()))).await?;
     Ok(())
 }

@@ -7,7 +7,9 @@ mod customer_server;
 mod demo;
 mod dns;
 mod fleet_file;
+mod samples;
 mod tour;
+mod traffic;
 
 use std::io::Write as _;
 use std::path::Path;
@@ -43,13 +45,13 @@ const TOKEN_LIFE_MS: u64 = 60_000;
 const VOTERS_MAX: usize = 5;
 
 /// Run the fleet until Ctrl-C or SIGTERM.
-pub async fn run(dir: &Path, nodes: u16) -> anyhow::Result<()> {
+pub async fn run(dir: &Path, nodes: u16, has_traffic: bool) -> anyhow::Result<()> {
     std::fs::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
     let dir = dir.canonicalize()?;
     let mut signals = Stop::new()?;
     let mut children = Vec::new();
     let outcome = tokio::select! {
-        outcome = serve(&dir, nodes, &mut children) => outcome,
+        outcome = serve(&dir, nodes, has_traffic, &mut children) => outcome,
         () = signals.wait() => Ok(()),
     };
     // The reader of the output may be gone (`| head`), but the nodes must still be stopped.
@@ -61,7 +63,12 @@ pub async fn run(dir: &Path, nodes: u16) -> anyhow::Result<()> {
 }
 
 /// Start everything, then update `fleet.json`. Returns only after an error.
-async fn serve(dir: &Path, nodes: u16, children: &mut Vec<Child>) -> anyhow::Result<()> {
+async fn serve(
+    dir: &Path,
+    nodes: u16,
+    has_traffic: bool,
+    children: &mut Vec<Child>,
+) -> anyhow::Result<()> {
     let mut entries = Vec::new();
     for id in 1..=nodes {
         let entry = NodeEntry::prepare(dir, id, dns::address(dir)?)?;
@@ -76,10 +83,42 @@ async fn serve(dir: &Path, nodes: u16, children: &mut Vec<Child>) -> anyhow::Res
     let mailbox = dir.join("mailbox");
     let smtp = customer_server::start(&mailbox).await?;
     let dns = dns::start(dir, demo::ZONE, &demo::records(entries.len())).await?;
+    let first = start_all(&entries, children).await?;
+    wait_until_all_vote(first, entries.len()).await?;
+    demo::set_up(first, &entries, smtp, dns.address).await?;
+    let admin = AdminClient::new(Some(first.admin.clone()), CallOptions::default())?;
+    if has_traffic {
+        traffic::add_records(&dns.customers_file, entries.len())?;
+        traffic::add_customers(&admin, smtp, entries.len()).await?;
+        tokio::spawn(traffic::run(entries.iter().map(|entry| entry.smtp.clone()).collect()));
+    }
+    let customer_server = CustomerServer { smtp: smtp.to_string(), mailbox };
+    let mut file = FleetFile::new(dir, entries, customer_server, dns);
+    file.refresh();
+    file.write()?;
+    print(&tour::cheat_sheet(&file));
+    let mut ticks = clock::ticks(LOOK_PAUSE);
+    loop {
+        ticks.tick().await;
+        for child in children.iter_mut() {
+            // Only removes the zombie process; `refresh` reports which nodes run.
+            child.try_wait()?;
+        }
+        if file.refresh() {
+            file.write()?;
+        }
+    }
+}
+
+/// Start all nodes. Returns the one that was started first.
+async fn start_all<'a>(
+    entries: &'a [NodeEntry],
+    children: &mut Vec<Child>,
+) -> anyhow::Result<&'a NodeEntry> {
     // Existing members start first, because they need each other for a quorum.
     let mut settled = Vec::new();
     let mut new = Vec::new();
-    for entry in &entries {
+    for entry in entries {
         let place = fleet::config(&entry.read_config()?);
         if place.is_member() { settled.push(entry) } else { new.push(entry) }
     }
@@ -98,26 +137,7 @@ async fn serve(dir: &Path, nodes: u16, children: &mut Vec<Child>) -> anyhow::Res
         answered?;
         through = through.or(Some(entry));
     }
-    if let Some(entry) = through {
-        wait_until_all_vote(entry, entries.len()).await?;
-        demo::set_up(entry, &entries, smtp, dns.address).await?;
-    }
-    let customer_server = CustomerServer { smtp: smtp.to_string(), mailbox };
-    let mut file = FleetFile::new(dir, entries, customer_server, dns);
-    file.refresh();
-    file.write()?;
-    print(&tour::cheat_sheet(&file));
-    let mut ticks = clock::ticks(LOOK_PAUSE);
-    loop {
-        ticks.tick().await;
-        for child in children.iter_mut() {
-            // Only removes the zombie process; `refresh` reports which nodes run.
-            child.try_wait()?;
-        }
-        if file.refresh() {
-            file.write()?;
-        }
-    }
+    through.context("a fleet needs a node")
 }
 
 /// Create the fleet with this node, or join it through a running one.

@@ -266,6 +266,31 @@ fn mx_records_that_cannot_follow_a_move_are_reported() {
 }
 
 #[test]
+fn sample_traffic_has_wanted_mail_junk_and_a_server_that_is_down() {
+    let dir = scratch();
+    let folder = dir.path().display().to_string();
+    let words = [PROGRAM, "dev", "--dir", &folder, "--nodes", "1", "--traffic"].map(str::to_owned);
+    let dev = Dev::run(dir, &words);
+    let admin = dev.node(0)["admin"].as_str().unwrap().to_owned();
+    for (domain, status) in [
+        ("hillside.test", "delivered"),
+        ("riverside.test", "rejected"),
+        ("hillside-shop.test", "rejected"),
+        ("harbor.test", "deferred"),
+    ] {
+        let trace = ["--admin", &admin, "trace", "--to", &format!("@{domain}"), "--status", status];
+        eventually(&format!("{status} mail to {domain}"), UP, || {
+            String::from_utf8_lossy(&attempt(PROGRAM, &trace).stdout).contains(domain)
+        });
+    }
+    // The second start finds the customers and their records.
+    let dev = Dev::run(dev.stop(), &words);
+    let zone = std::fs::read_to_string(dev.dir.path().join("customers.zone")).unwrap();
+    assert_eq!(zone.matches("harbor.test. MX").count(), 1, "{zone}");
+    dev.stop();
+}
+
+#[test]
 fn a_fleet_of_one_node_works() {
     let dev = Dev::start(scratch(), "1");
     assert_eq!(dev.file()["nodes"].as_array().unwrap().len(), 1);

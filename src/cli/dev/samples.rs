@@ -1,0 +1,75 @@
+//! The customers of `mxfleet dev --traffic`, and the mail that they get. Pure.
+
+/// How the server of a domain behaves.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Server {
+    /// It works, and the fleet has a list of its recipients.
+    Listed,
+    /// It works. The fleet learns from its replies which recipients do not exist.
+    Unlisted,
+    /// It refuses connections. The fleet has a list of its recipients.
+    Down,
+}
+
+pub(super) struct Customer {
+    pub(super) id: &'static str,
+    pub(super) name: &'static str,
+    pub(super) domains: &'static [(&'static str, Server)],
+}
+
+pub(super) const CUSTOMERS: [Customer; 3] = [
+    Customer {
+        id: "hillside",
+        name: "Hillside Bakery",
+        domains: &[("hillside.test", Server::Listed), ("hillside-shop.test", Server::Unlisted)],
+    },
+    Customer {
+        id: "riverside",
+        name: "Riverside Clinic",
+        domains: &[("riverside.test", Server::Listed)],
+    },
+    Customer { id: "harbor", name: "Harbor Logistics", domains: &[("harbor.test", Server::Down)] },
+];
+
+/// The recipients that exist in each domain.
+pub(super) const PEOPLE: [&str; 5] = ["info", "billing", "jane", "omar", "mei"];
+/// The simulated server rejects them. They are few, so that they are blacklisted soon.
+const STRANGERS: [&str; 3] = ["unknown-sales", "unknown-john", "unknown-office"];
+const PARTNERS: [&str; 3] = ["orders@supplier.test", "alex@partner.test", "invoices@bank.test"];
+const SPAMMERS: [&str; 2] = ["deals@bulk.test", "winner@lottery.test"];
+/// One in this many messages is for a recipient that exists.
+const WANTED_ONE_IN: u64 = 5;
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Envelope {
+    pub(super) from: &'static str,
+    pub(super) to: String,
+}
+
+/// The names of all domains.
+pub(super) fn domains() -> impl Iterator<Item = &'static str> {
+    CUSTOMERS.into_iter().flat_map(|customer| customer.domains).map(|(name, _)| *name)
+}
+
+/// The domains of all senders.
+pub(super) fn senders() -> impl Iterator<Item = &'static str> {
+    PARTNERS.into_iter().chain(SPAMMERS).filter_map(|address| address.rsplit('@').next())
+}
+
+/// The message that a random number stands for.
+pub(super) fn envelope(chance: u64) -> Envelope {
+    let is_wanted = chance.is_multiple_of(WANTED_ONE_IN);
+    let mut rest = chance / WANTED_ONE_IN;
+    let mut pick = |choices: &[&'static str]| {
+        let count = choices.len() as u64;
+        let chosen = (0..count).zip(choices).find(|(at, _)| *at == rest % count);
+        rest /= count;
+        chosen.map_or("", |(_, choice)| *choice)
+    };
+    let domain = pick(&domains().collect::<Vec<_>>());
+    let (from, local) = match is_wanted {
+        true => (pick(&PARTNERS), pick(&PEOPLE)),
+        false => (pick(&SPAMMERS), pick(&STRANGERS)),
+    };
+    Envelope { from, to: format!("{local}@{domain}") }
+}

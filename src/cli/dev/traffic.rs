@@ -1,0 +1,124 @@
+//! `mxfleet dev --traffic`: adds the sample customers, and sends them mail through SMTP.
+
+use std::io;
+use std::net::SocketAddr;
+use std::path::Path;
+use std::time::Duration;
+
+use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::net::TcpStream;
+use tokio::time::{sleep, timeout};
+
+use super::demo;
+use super::samples::{self, CUSTOMERS, Envelope, PEOPLE, Server};
+use crate::base::system::clock;
+use crate::base::system::random::random_u64;
+use crate::interface::admin::client::AdminClient;
+use crate::interface::admin::domains::DomainValues;
+use crate::interface::admin::own::Own;
+
+/// A route on which nothing listens: the port of the obsolete discard service.
+const DOWN: &str = "127.0.0.1:9";
+/// Messages that are sent without a pause, so that the pages have something to show.
+const FIRST_MESSAGES: u64 = 300;
+/// Between later messages. The mailbox then grows by about 50 MB a day.
+const PAUSE: Duration = Duration::from_secs(1);
+/// For one message. The user may have suspended a node.
+const SEND_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Add the records of the sample customers and their senders to the simulated DNS, once.
+pub(super) fn add_records(zone_file: &Path, nodes: usize) -> io::Result<()> {
+    const TITLE: &str = "\n; Customers and senders of --traffic\n";
+    let mut zone = std::fs::read_to_string(zone_file)?;
+    if zone.contains(TITLE) {
+        return Ok(());
+    }
+    zone.push_str(TITLE);
+    zone.extend(
+        samples::domains().map(|domain| demo::mx_records(domain, demo::first_names(nodes))),
+    );
+    // Without records here, the nodes would ask the Internet about each sender.
+    zone.extend(samples::senders().map(|domain| format!("{domain}. TXT \"v=spf1 ?all\"\n")));
+    std::fs::write(zone_file, zone)
+}
+
+/// Add the sample customers. `smtp` is the simulated server.
+pub(super) async fn add_customers(
+    admin: &AdminClient,
+    smtp: SocketAddr,
+    nodes: usize,
+) -> anyhow::Result<()> {
+    for customer in CUSTOMERS {
+        demo::add_customer(admin, customer.id, customer.name, nodes).await?;
+        for (name, server) in customer.domains {
+            let list = || Own::given(PEOPLE.map(str::to_owned).to_vec());
+            let (route, recipients) = match server {
+                Server::Listed => (smtp.to_string(), list()),
+                Server::Unlisted => (smtp.to_string(), None),
+                Server::Down => (DOWN.to_owned(), list()),
+            };
+            let route = Own::given(route);
+            let values = DomainValues { route, recipients, ..DomainValues::default() };
+            demo::add_domain(admin, name, customer.id, values).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Send mail to the nodes in rotation, until the program ends.
+pub(super) async fn run(nodes: Vec<String>) {
+    for (number, node) in (0..).zip(nodes.iter().cycle()) {
+        let envelope = samples::envelope(random_u64());
+        let sent = timeout(SEND_TIMEOUT, send(node, &envelope)).await;
+        // Stopping nodes is part of the trial.
+        if let Err(error) = sent.unwrap_or_else(|late| Err(late.into())) {
+            tracing::debug!("sample message to {node}: {error}");
+        }
+        if number >= FIRST_MESSAGES {
+            sleep(PAUSE).await;
+        }
+    }
+}
+
+/// One session, which ends at the first rejection.
+async fn send(node: &str, Envelope { from, to }: &Envelope) -> io::Result<()> {
+    let stream = TcpStream::connect(node).await?;
+    stream.set_nodelay(true)?;
+    let mut stream = BufReader::new(stream);
+    let domain = from.rsplit('@').next().unwrap_or_default();
+    let date = clock::timestamp(clock::wall_ms()).strftime("%a, %d %b %Y %H:%M:%S +0000");
+    let text = format!(
+        "From: <{from}>\r\nTo: <{to}>\r\nDate: {date}\r\nMessage-ID: <{:x}@{domain}>\r\n\
+         Subject: Sample message\r\n\r\nThis message is from mxfleet dev --traffic.\r\n.",
+        random_u64()
+    );
+    let commands = [
+        format!("EHLO {domain}"),
+        format!("MAIL FROM:<{from}>"),
+        format!("RCPT TO:<{to}>"),
+        "DATA".to_owned(),
+        text,
+    ];
+    let mut goes_on = is_positive(&mut stream).await?;
+    for command in commands {
+        if goes_on {
+            stream.write_all(format!("{command}\r\n").as_bytes()).await?;
+            goes_on = is_positive(&mut stream).await?;
+        }
+    }
+    stream.write_all(b"QUIT\r\n").await?;
+    is_positive(&mut stream).await.map(drop)
+}
+
+/// Read a reply of one of our own nodes.
+async fn is_positive(stream: &mut BufReader<TcpStream>) -> io::Result<bool> {
+    loop {
+        let mut line = String::new();
+        if stream.read_line(&mut line).await? == 0 {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        if line.as_bytes().get(3) != Some(&b'-') {
+            return Ok(line.starts_with(['2', '3']));
+        }
+    }
+}

@@ -19,7 +19,7 @@ COPY --from=build /src/target/release/mxfleet /usr/bin/mxfleet
 # read-only: only /var/lib/mxfleet is written to.
 USER 10025:10025
 VOLUME /var/lib/mxfleet
-EXPOSE 25/tcp 8080/tcp 9090/tcp 4190/udp
+EXPOSE 25/tcp 8080/tcp 8081/tcp 9090/tcp 4190/udp
 STOPSIGNAL SIGTERM
 # Huge pages, as in the systemd unit.
 ENV MXFLEET_ADMIN=/var/lib/mxfleet/admin.sock _RJEM_MALLOC_CONF=thp:always

@@ -2,6 +2,9 @@
 #
 #   docker compose -f ops/compose.yml up --build
 #   docker compose -f ops/compose.yml exec mx1 mxfleet cluster status
+#   docker compose -f ops/compose.yml exec mx1 mxfleet operator add me --role admin
+#   The last command prints a login link to the console.
+#   Console: http://localhost:8081, 8181, 8281. Status page: http://localhost:8080, 8180, 8280.
 #   Grafana: http://localhost:3000 (read-only, no login). Prometheus: http://localhost:9099.
 #   SMTP: localhost:2525, 2526, 2527
 #
@@ -54,7 +57,7 @@ services:
     <<: *node
     depends_on:
       begin: {condition: service_completed_successfully}
-    ports: ["127.0.0.1:2525:25", "127.0.0.1:8081:8080"]
+    ports: ["127.0.0.1:2525:25", "127.0.0.1:8080:8080", "127.0.0.1:8081:8081"]
     volumes:
       - mx1:/var/lib/mxfleet
       - ./compose/mx1.toml:/etc/mxfleet/mxfleet.toml:ro
@@ -73,7 +76,7 @@ services:
     <<: *node
     depends_on:
       join-mx2: {condition: service_completed_successfully}
-    ports: ["127.0.0.1:2526:25", "127.0.0.1:8082:8080"]
+    ports: ["127.0.0.1:2526:25", "127.0.0.1:8180:8080", "127.0.0.1:8181:8081"]
     volumes:
       - mx2:/var/lib/mxfleet
       - ./compose/mx2.toml:/etc/mxfleet/mxfleet.toml:ro
@@ -92,7 +95,7 @@ services:
     <<: *node
     depends_on:
       join-mx3: {condition: service_completed_successfully}
-    ports: ["127.0.0.1:2527:25", "127.0.0.1:8083:8080"]
+    ports: ["127.0.0.1:2527:25", "127.0.0.1:8280:8080", "127.0.0.1:8281:8081"]
     volumes:
       - mx3:/var/lib/mxfleet
       - ./compose/mx3.toml:/etc/mxfleet/mxfleet.toml:ro

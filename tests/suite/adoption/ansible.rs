@@ -58,6 +58,7 @@ fn the_role_installs_a_fleet_and_a_second_run_changes_nothing() {
     };
     assert!(play(folder.path(), &[]).iter().all(|changes| *changes > 0));
     eventually("the file at the last host", SOON, || is_accepted("jane"));
+    assert!(hosts.run("mx2", "curl -s http://127.0.0.1:8081/").contains("log in"));
     assert_eq!(play(folder.path(), &[]), [0, 0, 0]);
 
     write("lists/acme.txt", "jane\nbob\n");

@@ -192,6 +192,7 @@ fn every_command_of_the_guide_works() {
     site.hosts.copy(&Hosts::package(package.path()));
 
     site.follow(INSTALL, 0..5);
+    open_the_console(&site);
     site.follow(CUSTOMER, 0..1);
     site.follow(OPERATORS, 0..1);
     site.await_voters("mx3", 3);
@@ -240,7 +241,16 @@ fn every_command_of_the_guide_works() {
     site.follow(LOST_QUORUM, 0..1);
     site.hosts.run("mx1", "mxfleet customer add third --contact a@b.test");
     site.mail_passes("192.0.2.1");
-    assert_eq!(site.blocks.len(), 40, "every block of the guide was run");
+    assert_eq!(site.blocks.len(), 41, "every block of the guide was run");
+}
+
+/// The link that the last block of the installation prints leads to the overview.
+fn open_the_console(site: &Site) {
+    let block = site.blocks.iter().rfind(|block| block.page == INSTALL).unwrap();
+    let printed = site.hosts.run("mx1", &format!("exec 2>&1\n{}", block.script));
+    let link = printed.split_whitespace().find(|word| word.contains("/login/")).unwrap();
+    let page = site.hosts.run("mx1", &format!("curl -sSL --cookie '' {link}"));
+    assert!(page.contains("<h1>Overview</h1>"), "{printed}{page}");
 }
 
 /// Name servers with the zone, and a key that can change only MX names.

@@ -190,6 +190,8 @@ print(json.dumps(yaml.safe_load(open(sys.argv[1]))))
         let config = std::fs::read_to_string(root(&format!("ops/compose/{name}.toml"))).unwrap();
         let advertised = format!("advertise = \"{}:4190\"", address.as_str().unwrap());
         assert!(config.contains(&advertised), "{name}: {advertised}");
+        assert!(config.contains("[console]\nlisten = \"0.0.0.0:8081\""), "{name} has no console");
+        assert!(services[name]["ports"].to_string().contains(":8081\""), "{name}: not published");
         for alias in services[name]["networks"]["fleet"]["aliases"].as_array().unwrap() {
             let alias = alias.as_str().unwrap();
             assert!(prometheus.contains(alias), "{alias} is not watched ({number})");

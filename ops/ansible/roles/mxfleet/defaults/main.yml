@@ -6,6 +6,8 @@ mxfleet_hostname: "{{ inventory_hostname }}"
 mxfleet_smtp_listen: ["0.0.0.0:25", "[::]:25"]
 mxfleet_cluster_listen: "{{ ('[%s]' if ':' in mxfleet_address else '%s') | format(mxfleet_address) }}:4190"
 mxfleet_http_listen: 127.0.0.1:8080
+# The web console and the HTTP API. Empty for none, or if mxfleet_extra_config has that section.
+mxfleet_console_listen: "{{ '' if '[console]' in mxfleet_extra_config else '127.0.0.1:8081' }}"
 mxfleet_metrics_listen: 127.0.0.1:9090
 # Further sections of the configuration file, such as [limits] or [[smtp.certificates]].
 mxfleet_extra_config: ""

@@ -102,6 +102,7 @@ mod operations {
     mod reference;
     mod stop;
     mod supervision;
+    mod tour;
     mod trace;
     mod trace_record;
 }

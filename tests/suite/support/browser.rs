@@ -33,6 +33,11 @@ pub const SCREENS: &[Screen] =
 /// Only one browser runs at a time: it needs as much CPU time as all other tests.
 static TURN: Mutex<()> = Mutex::new(());
 
+/// Wait until no other test runs a browser.
+pub fn turn() -> MutexGuard<'static, ()> {
+    TURN.lock()
+}
+
 /// A browser with one window.
 #[derive(Debug)]
 pub struct Browser {
@@ -55,7 +60,7 @@ impl Browser {
     }
 
     fn with(screen: Screen, preferences: &Value) -> Self {
-        let turn = TURN.lock();
+        let turn = turn();
         let (driver, folder) = (free_address(), scratch());
         let words = ["chromedriver".to_owned(), format!("--port={}", driver.port())];
         let process = Process::start(&words, &folder.path().join("browser.log"));

@@ -180,19 +180,26 @@ impl<'a, T> Table<'a, T> {
     }
 
     fn render(&self, rows: &[T], header: impl Fn(&Column<'a, T>) -> Markup) -> Markup {
-        let (Some((first, others)), false) = (self.columns.split_first(), rows.is_empty()) else {
+        let cells = |column: &Column<'a, T>| rows.iter().map(&column.cell).collect::<Vec<_>>();
+        let mut columns: Vec<_> = self.columns.iter().map(|one| (one, cells(one))).collect();
+        // A column without any value only takes space.
+        columns.retain(|(_, cells)| cells.iter().any(|cell| !cell.0.is_empty()));
+        if columns.is_empty() {
             return empty(self.if_empty);
-        };
+        }
         html! {
             table .data aria-label=(self.name) {
-                thead { tr { @for column in &self.columns { (header(column)) } } }
+                thead { tr { @for (column, _) in &columns { (header(column)) } } }
                 tbody {
-                    @for row in rows {
+                    @for row in 0..rows.len() {
                         tr {
-                            th scope="row" class=[first.class] { ((first.cell)(row)) }
-                            @for column in others {
-                                td class=[column.class] data-label=(column.label) {
-                                    ((column.cell)(row))
+                            @for (at, (column, cells)) in columns.iter().enumerate() {
+                                @if at == 0 {
+                                    th scope="row" class=[column.class] { (cells[row]) }
+                                } @else {
+                                    td class=[column.class] data-label=(column.label) {
+                                        (cells[row])
+                                    }
                                 }
                             }
                         }

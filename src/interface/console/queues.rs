@@ -25,9 +25,9 @@ pub(super) struct Queued {
     pub(super) held: u64,
     pub(super) oldest_seconds: Option<u64>,
     pub(super) hosts: Vec<String>,
-    /// Whether the last attempt of a host has failed.
+    /// Whether a host gets no mail through. One full mailbox does not count.
     pub(super) is_deferred: bool,
-    /// The reason of that.
+    /// The reason of that, or the last reply about the oldest message.
     pub(super) reply: Option<String>,
 }
 
@@ -63,7 +63,7 @@ impl Queues {
             if let Err(at) = sum.hosts.binary_search(&host) {
                 sum.hosts.insert(at, host);
             }
-            sum.is_deferred |= row.state != DestinationState::Ok || row.last_reply.is_some();
+            sum.is_deferred |= row.state != DestinationState::Ok;
             sum.reply = row.error.or(sum.reply.take()).or(row.last_reply);
         }
         Self { total, rows, problems }

@@ -13,7 +13,7 @@ use super::parts::status;
 pub(crate) enum Health {
     /// Its server has an incident.
     Failing(ProblemKind),
-    /// Mail was deferred, but there is no incident, or not yet.
+    /// All its mail is deferred, but there is no incident, or not yet.
     Deferred,
     /// Its customer is suspended.
     Suspended,
@@ -62,7 +62,7 @@ pub(crate) struct Healths<'a> {
 }
 
 impl<'a> Healths<'a> {
-    /// `deferred`: the domains that have deferred mail in a queue. An incident begins only after
+    /// `deferred`: the domains to which a host gets no mail through. An incident begins only after
     /// `incident.after`, and until then such a domain must not look healthy.
     pub(crate) fn new(
         state: &'a State,

@@ -42,6 +42,7 @@ fn a_support_person_without_a_shell_answers_callers() {
         let url = |path: &str| format!("http://{}{path}", one.console());
         browser.go(&url(link));
         assert_eq!(browser.address(), url("/"));
+        browser.click("header a[href='/mail']");
         browser.fill("#from", "carol@");
         browser.fill("#to", "info@acme.test");
         browser.fill("#since", "since yesterday");
@@ -55,6 +56,9 @@ fn a_support_person_without_a_shell_answers_callers() {
         inspect(&browser);
 
         browser.go(&url("/?to=jane@acme.test&since=today"));
+        assert!(browser.text("main table").contains("rejected"));
+        browser.go(&url("/blacklist?find=JANE"));
+        assert!(!browser.text("main table").contains("newhire"));
         browser.click("main a[href^='/recipients?']");
         let why = browser.text("main");
         assert!(why.contains("is rejected") && why.contains("no such user"), "{why}");
@@ -69,7 +73,7 @@ fn a_support_person_without_a_shell_answers_callers() {
         assert!(customer.contains("Its server last accepted mail on"), "{customer}");
         inspect(&browser);
         picture(&browser, *screen, "console-customer");
-        for path in ["/queue", "/hosts"] {
+        for path in ["/", "/queue", "/hosts", "/hosts/mx2"] {
             browser.go(&url(path));
             inspect(&browser);
         }

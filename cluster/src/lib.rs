@@ -91,6 +91,7 @@ pub use state::{
     WaitingChange, WaitingRules, address_of_key, domain_of, recipient_key, settings, some_of,
     wildcard_parent,
 };
+pub use state::{Availability, Downtime};
 pub use state::{HistoryCommand, HistoryView, Tenure};
 pub use state::{
     LetterCommand, LetterTemplates, Need, TEMPLATE_BYTES_MAX, USED_NAMES_MAX, UsedNames,

@@ -136,6 +136,13 @@ pub enum Command {
     },
     /// Templates of letters to customers.
     Letter(LetterCommand),
+    /// A time in which the fleet had no quorum.
+    QuorumLoss {
+        /// Its start: milliseconds since 1970, UTC.
+        from_ms: u64,
+        /// Its end.
+        to_ms: u64,
+    },
 }
 
 impl Command {
@@ -169,6 +176,7 @@ impl Command {
             | Self::Connections { .. }
             | Self::History(_)
             | Self::UsedNames { .. }
+            | Self::QuorumLoss { .. }
             | Self::Tick => None,
         }
     }
@@ -202,6 +210,7 @@ impl Command {
             | Self::Connections { .. }
             | Self::History(_)
             | Self::UsedNames { .. }
+            | Self::QuorumLoss { .. }
             | Self::Tick => None,
         }
     }
@@ -265,6 +274,7 @@ impl Command {
             }),
             Self::Letter(command) => since!(command: LetterCommand { 4: Set; }),
             Self::UsedNames { .. } => 4,
+            Self::QuorumLoss { .. } => 5,
             Self::Incident(IncidentCommand::Report { reports, .. }) => {
                 reports.iter().map(|report| report.since()).max().unwrap_or(1)
             }

@@ -8,6 +8,7 @@
 
 mod audit;
 mod authserv;
+mod availability;
 
 mod blacklist;
 mod certificates;
@@ -46,6 +47,7 @@ mod text;
 
 use crate::clocks::StateTime;
 pub use audit::AuditRecord;
+pub use availability::{Availability, Downtime};
 
 use blacklist::{Blacklist, DefaultPolicy, Policies};
 pub use blacklist::{
@@ -148,6 +150,7 @@ pub struct State {
     losses: Losses,
     history: history::History,
     failovers: failover::Failovers,
+    availability: Availability,
     incidents: incidents::Incidents,
     outages: incidents::outages::Outages,
     audit: audit::AuditLog,
@@ -201,6 +204,7 @@ impl State {
 
     fn change(&mut self, at: u64, command: &Command) -> Outcome {
         let changed = self.change_table(at, command)?;
+        self.update_availability(command);
         if self.mta_sts().id().is_some() {
             self.update_policies(command);
         }
@@ -266,6 +270,9 @@ impl State {
             Command::Traffic { counts } => names::count(self, counts),
             Command::Connections { host, reports } => connections::report(self, at, *host, reports),
             Command::Observations { observations } => recipients::record(self, observations),
+            Command::QuorumLoss { from_ms, to_ms } => {
+                self.availability.add_quorum_loss(*from_ms, *to_ms)
+            }
             Command::Batch(edits) => {
                 self.all_or_nothing(|state| command::batch::apply(state, at, edits))
             }

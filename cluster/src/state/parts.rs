@@ -86,6 +86,7 @@ pub(crate) enum Part {
     Usages(Vec<(String, Usage)>),
     Letters(Vec<(String, String)>),
     Outages(Vec<(String, DomainOutages)>),
+    Availability(super::Availability),
 }
 
 impl State {
@@ -125,6 +126,7 @@ impl State {
             .chain(in_pieces(self.senders.rows(), ROWS).map(Part::Senders))
             .chain(self.history.parts(ROWS).map(Part::History))
             .chain(in_pieces(self.failovers.rows(), 1).map(Part::Failovers))
+            .chain(self.availability.part().map(Part::Availability))
             .chain(self.mta_sts.parts().map(Part::MtaSts))
             .chain(in_pieces(self.usages.rows(), USAGES).map(Part::Usages))
             .chain(in_pieces(self.letters.rows(), ROWS).map(Part::Letters))
@@ -183,6 +185,7 @@ impl State {
             Part::Senders(rows) => self.senders.absorb(rows),
             Part::History(part) => self.history.absorb(part),
             Part::Failovers(rows) => self.failovers.absorb(rows),
+            Part::Availability(table) => self.availability = table,
             Part::MtaSts(part) => self.mta_sts.absorb(part),
             Part::Usages(rows) => self.usages.absorb(rows),
             Part::Letters(rows) => self.letters.absorb(rows),

@@ -1,0 +1,166 @@
+//! The times in which a host was lost, or the fleet had no quorum, for the status page.
+//!
+//! Those of hosts follow from the table of losses. A time without a quorum can be recorded only
+//! after its end, by the leader that ends it.
+//!
+//! **Invariant:** the table has every downtime since [`Availability::since_ms`].
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::{Command, HostId, HostState, Outcome, State, settings};
+
+/// The cluster version from which downtimes are recorded.
+const SINCE: u16 = 5;
+/// Downtimes that are kept: five on each day that the status page shows. They take 50 KiB at most.
+const DOWNTIMES_MAX: usize = 450;
+/// Less than this remains of a loss of the quorum that is known, or ended as the record began.
+const REMAINDER_MS_MIN: u64 = 5000;
+
+/// A time in which a host was lost, or the fleet had no quorum.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Downtime {
+    /// Its number, which is never used again.
+    pub id: u64,
+    /// The ID and name of the host; `None` if the fleet had no quorum.
+    pub host: Option<(HostId, String)>,
+    /// Its start: milliseconds since 1970, UTC.
+    pub starts_ms: u64,
+    /// Its end, in the same unit; `None` while it lasts.
+    pub ends_ms: Option<u64>,
+}
+
+/// The record of downtimes.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Availability {
+    since_ms: Option<u64>,
+    last_id: u64,
+    /// In order of their IDs.
+    rows: Arc<Vec<Downtime>>,
+}
+
+impl Availability {
+    /// Nothing is known about earlier times: milliseconds since 1970, UTC. `None` until all hosts
+    /// have a program that records downtimes.
+    pub fn since_ms(&self) -> Option<u64> {
+        self.since_ms
+    }
+
+    /// All downtimes, the one that was recorded last first.
+    pub fn downtimes(&self) -> impl Iterator<Item = &Downtime> {
+        self.rows.iter().rev()
+    }
+
+    /// The part of a snapshot. There is none while the table is unused.
+    pub(super) fn part(&self) -> Option<Self> {
+        self.since_ms.map(|_| self.clone())
+    }
+
+    /// Record a time without a quorum, as far as it is not known yet.
+    pub(super) fn add_quorum_loss(&mut self, starts_ms: u64, ends_ms: u64) -> Outcome {
+        let known = self.downtimes().filter(|row| row.host.is_none()).filter_map(|row| row.ends_ms);
+        let starts_ms = known.chain(self.since_ms).fold(starts_ms, u64::max);
+        if ends_ms.saturating_sub(starts_ms) < REMAINDER_MS_MIN {
+            return Ok(0);
+        }
+        self.add(None, starts_ms, Some(ends_ms));
+        Ok(1)
+    }
+
+    fn add(&mut self, host: Option<(HostId, String)>, starts_ms: u64, ends_ms: Option<u64>) {
+        self.last_id += 1;
+        let rows = Arc::make_mut(&mut self.rows);
+        rows.push(Downtime { id: self.last_id, host, starts_ms, ends_ms });
+        if rows.len() > DOWNTIMES_MAX
+            && let Some(oldest) = rows.iter().position(|row| row.ends_ms.is_some())
+        {
+            self.since_ms = self.since_ms.max(rows.remove(oldest).ends_ms);
+        }
+    }
+
+    /// Let exactly the hosts that are `lost` have a downtime that lasts.
+    fn follow(&mut self, mut lost: Vec<(HostId, String)>, silent_ms: u64, now_ms: u64) {
+        let since_ms = *self.since_ms.get_or_insert(now_ms);
+        for row in Arc::make_mut(&mut self.rows).iter_mut().filter(|row| row.ends_ms.is_none()) {
+            match lost.iter().position(|host| row.host.as_ref() == Some(host)) {
+                Some(known) => drop(lost.remove(known)),
+                None => row.ends_ms = Some(now_ms.max(row.starts_ms)),
+            }
+        }
+        for host in lost {
+            self.add(Some(host), now_ms.saturating_sub(silent_ms).max(since_ms), None);
+        }
+    }
+}
+
+impl State {
+    /// The times in which a host was lost, or the fleet had no quorum.
+    pub fn availability(&self) -> &Availability {
+        &self.availability
+    }
+
+    /// The newest time of any command: milliseconds since 1970, UTC. The fleet had a quorum then.
+    pub fn changed_ms(&self) -> u64 {
+        self.clock_ms
+    }
+
+    /// Let the downtimes follow a command of another table.
+    pub(super) fn update_availability(&mut self, command: &Command) {
+        use Command::{Cluster, Host, Loss, Tick};
+        if !matches!(command, Cluster(_) | Host(_) | Loss(_) | Tick)
+            || self.hosts.cluster_version().is_none_or(|version| version < SINCE)
+        {
+            return;
+        }
+        let lost = self.hosts.iter().filter(|host| {
+            self.losses.epoch(host.id).is_some() && !matches!(host.state, HostState::Retired { .. })
+        });
+        let lost = lost.map(|host| (host.id, host.name.clone())).collect();
+        // A host has been silent for this time when it is declared lost.
+        let silent_ms = self.settings.ms(settings::host::LOST_AFTER);
+        self.availability.follow(lost, silent_ms, self.request_ms);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn spans(table: &Availability) -> Vec<(u64, Option<u64>)> {
+        table.rows.iter().map(|row| (row.starts_ms, row.ends_ms)).collect()
+    }
+
+    #[test]
+    fn a_downtime_lasts_from_the_first_silence_until_the_host_is_not_lost() {
+        let (mut table, mx2) = (Availability::default(), || vec![(2, "mx2".to_owned())]);
+        assert_eq!(table.part(), None);
+        table.follow(Vec::new(), 30, 1000);
+        table.follow(mx2(), 30, 2000);
+        table.follow(mx2(), 30, 2500);
+        assert_eq!(spans(&table), [(1970, None)]);
+        table.follow(Vec::new(), 30, 3000);
+        table.follow(mx2(), 30, 4000);
+        assert_eq!(spans(&table), [(1970, Some(3000)), (3970, None)]);
+    }
+
+    #[test]
+    fn a_loss_of_the_quorum_is_recorded_once_and_not_before_the_record_began() {
+        let mut table = Availability::default();
+        table.follow(Vec::new(), 30, 1000);
+        assert_eq!(table.add_quorum_loss(500, 20_000), Ok(1));
+        assert_eq!(table.add_quorum_loss(1500, 21_000), Ok(0));
+        assert_eq!(spans(&table), [(1000, Some(20_000))]);
+    }
+
+    #[test]
+    fn the_record_begins_after_the_downtimes_that_were_deleted() {
+        let mut table = Availability::default();
+        table.follow(vec![(2, "mx2".to_owned())], 30, 0);
+        for start in (1..=DOWNTIMES_MAX as u64).map(|number| number * 10_000) {
+            table.add_quorum_loss(start, start + 6000).unwrap();
+        }
+        assert_eq!((table.rows.len(), table.since_ms()), (DOWNTIMES_MAX, Some(16_000)));
+        assert_eq!(spans(&table)[..2], [(0, None), (20_000, Some(26_000))]);
+    }
+}

@@ -33,6 +33,7 @@ mod queue;
 mod run;
 mod sender;
 mod settings;
+mod stats;
 mod survey;
 mod top;
 mod trace;
@@ -202,6 +203,7 @@ fn run_call(call: Call, client: &AdminClient, output: Output) -> anyhow::Result<
         Call::Host(call) => host::run(call, client, output),
         Call::Name(call) => name::run(call, client, output),
         Call::Migration(call) => migration::run(call, client, output),
+        Call::Stats(call) => stats::run(call, client, output),
         Call::Survey(call) => survey::run(call, client, output),
         Call::Letter(call) => letter::run(call, client, output),
         Call::Notice(call) => notice::run(call, client, output),

@@ -5,4 +5,4 @@ pub mod admin;
 pub mod console;
 pub mod http;
 pub mod site;
-mod web;
+pub(crate) mod web;

@@ -24,6 +24,7 @@ use crate::fleet::JoinedCluster;
 use crate::fleet::copies::{self, Copies};
 use crate::fleet::history::History;
 use crate::fleet::peers::QueryAll;
+use crate::fleet::stats::StatsHandler;
 use crate::inbound::callout::{self, Callout};
 use crate::inbound::connection::{self, Accepted, Inbound, Serving, TlsIdentity};
 use crate::inbound::filter::Filters;
@@ -36,6 +37,7 @@ use crate::interface::admin::trace::{TraceHandler, Turns};
 use crate::interface::site::{self, Site};
 use crate::reports::blacklist::EventRecorder;
 use crate::reports::bounce::verp::VerpRecords;
+use crate::reports::stats::Stats;
 use crate::reports::trace::{Trace, TraceLimits};
 use crate::service::customers::mail::Mailer;
 use crate::service::customers::portal::Portal;
@@ -62,6 +64,8 @@ pub(super) struct Node {
     pub(super) dns_command: mx::DnsCommand,
     pub(super) log: DeliveryLog,
     pub(super) trace: Trace,
+    pub(super) node_id: HostId,
+    pub(super) data_dir: PathBuf,
     pub(super) limits: Arc<Limits>,
     pub(super) serving: Serving,
     pub(super) mx: MxControllers,
@@ -117,6 +121,7 @@ impl Node {
         let hostname = &config.node.hostname;
         let fleet = cluster.clone();
         let clock: Clock = Arc::new(move || fleet.clock(wall_ms()).agreed().ms());
+        let stats = stats(&config.node.data_dir, &cluster, &limits);
         let Stores { spool, recovered, queue_clock, blacklist, trace, verp_records, store } =
             Stores::open(config, node_id, &limits, Arc::clone(&clock))?;
         let retention = Retention {
@@ -136,8 +141,10 @@ impl Node {
             ended_bytes_max: limits.ended_bytes_max,
         };
         let copies = Copies::new(parts, &recovered);
-        let history = History::new(cluster.clone(), trace.clone(), node_id);
-        let log = delivery_log(config)?.with_observer(Arc::new(trace.clone()));
+        let history = History::new(cluster.clone(), trace.clone(), stats.clone(), node_id);
+        let log = delivery_log(config)?
+            .with_observer(Arc::new(trace.clone()))
+            .with_observer(stats.observer());
         let authenticator =
             Authenticator::new(cluster.clone(), dns.clone(), hostname, Arc::clone(&limits));
         let (mx_port, own) = (config.delivery.mx_port, own(config));
@@ -245,12 +252,15 @@ impl Node {
             turns: Turns::default(),
         };
         let traces = QueryAll::new(cluster.clone(), name, traces);
+        let stats = StatsHandler { cluster: cluster.clone(), stats, queue: queue.clone() };
+        let stats = QueryAll::new(cluster.clone(), name, stats);
 
         let admin = Admin {
             node: name.clone(),
             loads: QueryAll::new(cluster.clone(), name, LoadHandler { queue: queue.clone() }),
             queues,
             trace: traces.clone(),
+            stats: stats.clone(),
             portal: portal.clone(),
             own: Arc::new(own),
             surveyor: controllers.surveyor(),
@@ -276,6 +286,7 @@ impl Node {
                 probes,
                 portal,
                 traces,
+                stats,
                 policies: mta_sts,
             },
         );
@@ -294,6 +305,8 @@ impl Node {
             dns_command,
             log,
             trace,
+            node_id,
+            data_dir: config.node.data_dir.clone(),
             limits,
             serving,
             mx: controllers,
@@ -327,6 +340,17 @@ fn trace(data_dir: &Path, limits: &Limits) -> std::io::Result<Trace> {
         reserve_bytes: limits.disk_reserve_bytes.saturating_mul(2),
     };
     Trace::start(&data_dir.join("trace"), &data_dir.join("history"), limits)
+}
+
+/// The statistics. Like the trace, they stop before the spool does.
+fn stats(data_dir: &Path, cluster: &Cluster, limits: &Limits) -> Stats {
+    let (path, trace) = (data_dir.join("stats.sqlite"), std::fs::read_dir(data_dir.join("trace")));
+    let had_mail = !path.exists() && trace.is_ok_and(|mut days| days.next().is_some());
+    let stats = Stats::new(cluster.clone(), path, limits.disk_reserve_bytes.saturating_mul(2));
+    if had_mail {
+        stats.begin();
+    }
+    stats
 }
 
 /// Receives each message that is durable in the spool.

@@ -174,6 +174,7 @@ impl Node {
         let is_leaving = move || !serving.is_serving();
         spawn(Box::pin(self.copies.clone().run(queue, is_leaving, stop.clone())));
         spawn(Box::pin(self.history.clone().run(stop.clone())));
+        spawn(Box::pin(fleet::stats::run(self.admin.stats.clone(), self.node_id, stop.clone())));
         spawn(Box::pin(verp::rotate(cluster.clone(), stop.clone())));
         spawn(Box::pin(self.site.clone().run(stop.clone())));
         spawn(Box::pin(self.retention.clone().run(stop.clone())));
@@ -232,6 +233,7 @@ impl Node {
     async fn flush_logs(&self) {
         let timeout = self.limits.log_flush_timeout;
         let (log, trace) = (self.log.clone(), self.trace.clone());
+        let stats = self.admin.stats.local().stats.clone();
         let flush = move || {
             log.flush(timeout);
             // Nobody will ask their owners any more whether they are safe.
@@ -240,6 +242,9 @@ impl Node {
             }
             if !trace.flush(timeout) {
                 tracing::error!("cannot write the last records of the trace");
+            }
+            if let Err(error) = stats.flush() {
+                tracing::error!(%error, "cannot write the last counts of the statistics");
             }
         };
         if let Err(error) = tokio::task::spawn_blocking(flush).await {

@@ -45,6 +45,8 @@ impl Topic {
     pub const COPIES: Self = Self(8);
     /// The records of the trace that other nodes keep.
     pub const HISTORY: Self = Self(9);
+    /// The statistics of mail.
+    pub const STATS: Self = Self(12);
 }
 
 /// The greeting that both nodes send in the first stream of a connection.

@@ -23,6 +23,8 @@ use tokio_util::sync::CancellationToken;
 
 use self::calls::{Call, CallAnswer};
 use crate::base::system::clock::wall_us;
+use crate::fleet::stats::STATS_SINCE;
+use crate::reports::stats::Stats;
 use crate::reports::trace::{Coverage, Trace};
 
 /// The pause between two rounds of each task.
@@ -37,6 +39,7 @@ pub struct History {
 struct Inner {
     cluster: Cluster,
     trace: Trace,
+    stats: Stats,
     /// The ID of this host.
     node: HostId,
     /// The start of this process: microseconds since 1970, UTC.
@@ -67,9 +70,11 @@ pub struct Source {
 
 impl History {
     /// For the host with the ID `node`.
-    pub fn new(cluster: Cluster, trace: Trace, node: HostId) -> Self {
+    pub fn new(cluster: Cluster, trace: Trace, stats: Stats, node: HostId) -> Self {
         let progress = Mutex::default();
-        Self { inner: Arc::new(Inner { cluster, trace, node, started_us: wall_us(), progress }) }
+        Self {
+            inner: Arc::new(Inner { cluster, trace, stats, node, started_us: wall_us(), progress }),
+        }
     }
 
     /// Run until `stop`.
@@ -124,9 +129,15 @@ impl History {
 
 impl Inner {
     fn waits_for(&self, since: Instant) -> Option<String> {
-        let mut progress = self.progress.lock();
-        if progress.handed_over >= Some(since) || !self.cluster.view().history().is_shared() {
+        let (mut progress, state) = (self.progress.lock(), self.cluster.view());
+        if !state.history().is_shared() {
             return None;
+        }
+        if progress.handed_over >= Some(since) {
+            let lacks_stats = state.hosts().cluster_version() >= Some(STATS_SINCE)
+                && !state.history().keepers(self.node).is_empty()
+                && !self.stats.is_copied(since);
+            return lacks_stats.then(|| "another host to store its statistics".to_owned());
         }
         progress.wanted = progress.wanted.max(Some(since));
         let usual = || "other hosts to store its trace".to_owned();

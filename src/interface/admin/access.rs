@@ -22,6 +22,7 @@ use super::protocol::{ApiError, CallOptions};
 use super::queue::{QueueCall, QueuesCall};
 use super::senders::SenderCall;
 use super::settings::SettingsCall;
+use super::stats::StatsCall;
 use super::trace;
 use super::{Admin, Answer, domain_name};
 
@@ -52,7 +53,7 @@ pub fn needed(call: &Call) -> Permission {
             | CustomerCall::Remove { .. } => Admin,
         },
         Call::Domain(call) => domain(call),
-        Call::Top | Call::Trace(_) | Call::Explain(_) => Read,
+        Call::Top | Call::Stats(_) | Call::Trace(_) | Call::Explain(_) => Read,
         Call::Queues(QueuesCall { call, .. }) | Call::Queue(call) => match call {
             QueueCall::Summary | QueueCall::List { .. } | QueueCall::Show { .. } => Read,
             QueueCall::Retry(_) => Support,
@@ -251,6 +252,11 @@ async fn answer_to_customer(
     let is_own = match &call {
         Call::Trace(call) => {
             return to_json(&trace::search(&admin.trace, call, Some(customer)).await?);
+        }
+        Call::Stats(call) if call.customer.as_ref().is_some_and(|id| id != customer) => false,
+        Call::Stats(call) => {
+            let own = StatsCall { customer: Some(customer.to_owned()), ..call.clone() };
+            return admin.answer(Call::Stats(own), options).await;
         }
         Call::Domain(DomainCall::List(filter)) => {
             let own = DomainFilter { customer: Some(customer.to_owned()), ..filter.clone() };

@@ -31,6 +31,7 @@ use super::probe::ProbeCall;
 use super::queue::{QueueCall, QueuesCall};
 use super::senders::SenderCall;
 use super::settings::SettingsCall;
+use super::stats::StatsCall;
 use super::survey::SurveyCall;
 use super::trace::TraceCall;
 
@@ -48,6 +49,8 @@ pub enum Call {
     Trace(TraceCall),
     /// Watch the rates, queues and failing servers of all hosts until interrupted
     Top,
+    /// Show how much mail was accepted, rejected, delivered and queued, by hour or by day
+    Stats(StatsCall),
     /// Queued mail on all hosts
     #[command(name = "queue")]
     Queues(QueuesCall),

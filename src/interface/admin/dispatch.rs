@@ -9,6 +9,7 @@ use super::probe::ProbeRow;
 use super::protocol::CallOptions;
 use super::queue::QueuesCall;
 use super::queue::fleet::Hosts;
+use super::stats::{self, FleetStats};
 use super::survey::SurveyReport;
 use super::top::FleetLoad;
 use super::trace::FleetTrace;
@@ -21,6 +22,7 @@ answers! {
     Call(admin: &Admin, options: &CallOptions);
     Forget(call) => ForgetRow = forget::forget(admin, &call, options).await?;
     Probe(call) => Vec<ProbeRow> = probe::probe(admin, &call).await?;
+    Stats(call) => FleetStats = stats::answer(admin, call).await?;
     Survey(call) => SurveyReport = survey::answer(admin, &call).await?;
     Top => FleetLoad = top::load(admin).await;
     Trace(call) => FleetTrace = trace::search(&admin.trace, &call, None).await?;

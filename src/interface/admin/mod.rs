@@ -32,6 +32,7 @@ pub mod replay;
 pub mod senders;
 pub(crate) mod server;
 pub mod settings;
+pub mod stats;
 mod steps;
 pub mod survey;
 mod time;
@@ -108,6 +109,8 @@ pub struct Admin {
     pub queues: QueryAll<QueueHandler>,
     /// Searches the mail of every node.
     pub trace: QueryAll<TraceHandler>,
+    /// Counts the mail of every node.
+    pub stats: QueryAll<stats::StatsHandler>,
     /// Tests customers' servers from every node.
     pub probes: Probes,
     /// Erases records about people on every node.

@@ -6,6 +6,7 @@ use axum::response::{IntoResponse as _, Redirect};
 use axum::routing::get;
 use maud::{Markup, html};
 use mxfleet_cluster::{MigrationStage, State};
+use serde::Deserialize;
 
 use super::attention::{Facts, Problem};
 use super::queues::Queues;
@@ -14,20 +15,32 @@ use super::{Console, Failure, Shown, hosts, page};
 use crate::interface::admin::call::Call;
 use crate::interface::admin::hosts::{HostCall, HostRow};
 use crate::interface::admin::run_blocking;
+use crate::interface::admin::stats::{FleetStats, Period, StatsCall};
 use crate::interface::web::mail::MailForm;
-use crate::interface::web::{Level, alert, card, heading, incomplete, progress, properties, time};
+use crate::interface::web::{
+    Level, alert, card, heading, incomplete, period_tabs, progress, properties, tiles, time,
+    traffic,
+};
 
 pub(super) fn router() -> Router<Console> {
     Router::new().route("/", get(show))
 }
 
+/// The period of the graphs.
+#[derive(Deserialize)]
+struct Tab {
+    period: Option<String>,
+}
+
 /// `GET /`
-async fn show(session: Session, Query(search): Query<MailForm>) -> Shown {
+async fn show(session: Session, Query(search): Query<MailForm>, Query(tab): Query<Tab>) -> Shown {
     // Tickets have links from the time when this page was the search.
     if !search.is_empty() {
         return Ok(Redirect::to(&search.href("/mail", "")).into_response());
     }
-    let (hosts, names, queues) = tokio::try_join!(
+    let period = if tab.period.as_deref() == Some("month") { Period::Month } else { Period::Day };
+    let (stats, hosts, names, queues) = tokio::try_join!(
+        session.call::<FleetStats>(Call::Stats(StatsCall { period, ..StatsCall::default() })),
         session.call::<Vec<HostRow>>(Call::Host(HostCall::List)),
         hosts::names(&session),
         Queues::load(&session),
@@ -37,13 +50,13 @@ async fn show(session: Session, Query(search): Query<MailForm>) -> Shown {
     let content = run_blocking(move || {
         let facts =
             Facts { state: &state, now, is_current, hosts: &hosts, names: &names, queues: &queues };
-        render(&facts)
+        render(&facts, &stats)
     });
     let content = content.await.map_err(|error| Failure::new(&session, &error))?;
     Ok(page(&session, "Overview", "/", &content))
 }
 
-fn render(facts: &Facts<'_>) -> Markup {
+fn render(facts: &Facts<'_>, stats: &FleetStats) -> Markup {
     let problems = facts.problems();
     html! {
         (heading(&[], "Overview", &html! {}))
@@ -55,6 +68,7 @@ fn render(facts: &Facts<'_>) -> Markup {
         } @else if facts.queues.problems.is_empty() {
             (alert(Level::Good, &html! { "Nothing needs attention." }))
         }
+        (card("Traffic", &totals_and_graphs(stats)))
         div .columns {
             (card("Hosts", &hosts::table().all(facts.hosts)))
             @for host in facts.hosts {
@@ -64,6 +78,21 @@ fn render(facts: &Facts<'_>) -> Markup {
             }
             @if let Some(progress) = migration(facts.state) { (card("Migration", &progress)) }
         }
+    }
+}
+
+fn totals_and_graphs(stats: &FleetStats) -> Markup {
+    let total = stats.total();
+    html! {
+        (period_tabs("/", stats.period))
+        (tiles(&[
+            ("Accepted", total.accepted),
+            ("Rejected", total.rejected_total()),
+            ("Delivered", total.delivered),
+            ("Bounced or failed", total.failed),
+            ("Queued now", stats.queued),
+        ]))
+        (traffic(stats))
     }
 }
 

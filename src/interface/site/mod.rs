@@ -35,6 +35,7 @@ use refresh::Renderer;
 
 use crate::fleet::copies::Copies;
 use crate::fleet::peers::QueryAll;
+use crate::interface::admin::stats::StatsHandler;
 use crate::interface::admin::trace::TraceHandler;
 use crate::interface::web::{Level, assets, mark};
 use crate::service::customers::portal::Portal;
@@ -57,6 +58,7 @@ struct Shared {
     probes: Probes,
     portal: Portal,
     traces: QueryAll<TraceHandler>,
+    stats: QueryAll<StatsHandler>,
     policies: Policies,
     work: customer::Concurrency,
 }
@@ -73,6 +75,8 @@ pub struct Parts {
     pub portal: Portal,
     /// Searches the mail of every node.
     pub traces: QueryAll<TraceHandler>,
+    /// Counts the mail of every node.
+    pub stats: QueryAll<StatsHandler>,
     /// The MTA-STS policies that the fleet hosts.
     pub policies: Policies,
 }
@@ -80,10 +84,10 @@ pub struct Parts {
 impl Site {
     /// The site of the node `name`.
     pub fn new(name: &str, parts: Parts) -> Self {
-        let Parts { cluster, copies, probes, portal, traces, policies } = parts;
+        let Parts { cluster, copies, probes, portal, traces, stats, policies } = parts;
         let pages = Renderer::new(cluster.clone(), copies, name);
         let work = customer::Concurrency::default();
-        Self { shared: Shared { cluster, pages, probes, portal, traces, policies, work } }
+        Self { shared: Shared { cluster, pages, probes, portal, traces, stats, policies, work } }
     }
 
     /// Render documents until `stop`.

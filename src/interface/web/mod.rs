@@ -13,6 +13,7 @@ mod message;
 mod outages;
 mod parts;
 mod table;
+mod traffic;
 pub(crate) mod when;
 
 pub(crate) use assets::assets;
@@ -26,3 +27,4 @@ pub(crate) use parts::{
     status, tiles,
 };
 pub(crate) use table::{Listing, Table};
+pub(crate) use traffic::{interval, period_tabs, stats_gaps, traffic};

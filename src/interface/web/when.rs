@@ -15,6 +15,11 @@ pub(crate) fn moment(at_ms: u64) -> String {
     timestamp(at_ms).strftime("%-d %b %Y, %H:%M UTC").to_string()
 }
 
+/// `28 Apr 2010`
+pub(crate) fn day(at_ms: u64) -> String {
+    timestamp(at_ms).strftime("%-d %b %Y").to_string()
+}
+
 /// `April 2010`
 pub(crate) fn month(at_ms: u64) -> String {
     timestamp(at_ms).strftime("%B %Y").to_string()

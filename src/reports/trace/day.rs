@@ -106,12 +106,12 @@ const REPLAYED: &str =
 const VFS: &str = "unix-excl";
 
 /// Connect to the database at `path`. All connections must be made here.
-pub(super) fn connect(path: &Path, flags: OpenFlags) -> rusqlite::Result<Connection> {
+pub(in crate::reports) fn connect(path: &Path, flags: OpenFlags) -> rusqlite::Result<Connection> {
     Connection::open_with_flags_and_vfs(path, flags, VFS)
 }
 
 /// Whether the database itself is the reason.
-pub(super) fn is_damage(error: &rusqlite::Error) -> bool {
+pub(in crate::reports) fn is_damage(error: &rusqlite::Error) -> bool {
     match error {
         rusqlite::Error::InvalidQuery => true,
         error => matches!(

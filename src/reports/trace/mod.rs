@@ -58,6 +58,9 @@ pub use record::{
 
 pub use value::{portable_address, stored_address};
 
+pub(super) use day::{connect, is_damage};
+pub(super) use days::{check_space, create, remove};
+
 use batch::{Accepted, AttemptResult, Attempted, Change, Notified};
 use ends::Ends;
 use live::Live;

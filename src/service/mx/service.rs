@@ -138,18 +138,21 @@ mod tests {
     use crate::fleet::copies::tests::settled;
     use crate::fleet::tests::with_host_2;
     use crate::reports::blacklist::Event;
+    use crate::reports::stats::Stats;
     use crate::spool::EntryId;
     use crate::spool::sim_fs::SimFs;
 
     /// The service of host 2.
     fn service() -> (Service, World) {
         let dir = Arc::new(tempfile::tempdir().unwrap());
+        let path = dir.path().join("stats.sqlite");
         let world = World::on(Arc::new(SimFs::new()), dir, Cluster::detached(), limits());
+        let stats = Stats::new(world.cluster.clone(), path, 0);
         let service = Service {
             cluster: world.cluster.clone(),
             spool: world.spool.clone(),
             copies: settled(&world),
-            history: History::new(world.cluster.clone(), world.trace.clone(), 2),
+            history: History::new(world.cluster.clone(), world.trace.clone(), stats, 2),
             blacklist: world.blacklist.clone(),
             serving: Serving::default(),
             node: 2,

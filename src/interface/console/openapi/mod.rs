@@ -27,6 +27,7 @@ use crate::interface::admin::protocol::ApiError;
 use crate::interface::admin::queue::QueueCall;
 use crate::interface::admin::senders::SenderCall;
 use crate::interface::admin::settings::SettingsCall;
+use crate::interface::admin::stats::StatsCall;
 use crate::interface::admin::survey::SurveyCall;
 use crate::interface::admin::trace::TraceCall;
 
@@ -62,6 +63,7 @@ fn description() -> Value {
     paths.with_verbs::<OperatorCall>("operator");
     paths.with_verbs::<ClusterCall>("cluster");
     paths.alone::<TraceCall>("trace", "Find out what happened to mail, on all hosts");
+    paths.alone::<StatsCall>("stats", "Show how much mail there was, by hour or by day");
     paths.alone::<ProbeCall>("probe", "Test the mail servers of a domain from every host");
     paths.alone::<SurveyCall>("survey", "Look up the MX records of all domains");
     paths.alone::<ForgetCall>("forget", "Erase all records about a person on every host");

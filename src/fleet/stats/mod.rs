@@ -1,0 +1,126 @@
+//! Gives every host the statistics of all others, and measures the queues of the fleet.
+//!
+//! The hosts form a ring in order of ID. Each asks those before it for the rows that have changed,
+//! also the rows that they have from others. So the counts of a host outlive it, and a new host
+//! gets all earlier ones.
+
+mod handler;
+
+use std::collections::HashMap;
+use std::io;
+use std::time::Duration;
+
+use mxfleet_cluster::{Host, HostId};
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
+
+pub use self::handler::{StatsAnswer, StatsHandler, StatsQuery, Subject};
+use super::peers::QueryAll;
+use crate::reports::stats::{Scope, Stats};
+
+/// The cluster version of the first program with statistics.
+pub const STATS_SINCE: u16 = 5;
+/// A crash loses the counts of this time, as it does the records of the trace.
+const WRITE_EVERY: Duration = Duration::from_millis(500);
+/// The pause between two rounds of copying.
+const COPY_EVERY: Duration = Duration::from_secs(1);
+/// The pause while a host has more changes, so that a new host leaves room for mail.
+const CATCH_UP_PAUSE: Duration = Duration::from_millis(100);
+/// Hosts in service from which a host copies. One of them may be cut off from the others.
+const SOURCES: usize = 2;
+/// How often the queues are measured.
+const SAMPLE_EVERY: Duration = Duration::from_secs(5);
+/// Time for an answer to one of these queries.
+const TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Write, copy and measure until `stop`. `node`: the ID of this host.
+pub async fn run(hosts: QueryAll<StatsHandler>, node: HostId, stop: CancellationToken) {
+    let work = async { tokio::join!(write(&hosts), copy(&hosts, node), sample(&hosts)) };
+    stop.run_until_cancelled(work).await;
+}
+
+async fn write(hosts: &QueryAll<StatsHandler>) {
+    let mut is_failing = false;
+    loop {
+        let written = blocking(hosts, |stats| stats.expire().and(stats.flush())).await;
+        match (&written, is_failing) {
+            (Err(error), false) => tracing::warn!(%error, "cannot write the statistics"),
+            (Ok(()), true) => tracing::info!("the statistics are written again"),
+            (Err(_), true) | (Ok(()), false) => {}
+        }
+        is_failing = written.is_err();
+        sleep(WRITE_EVERY).await;
+    }
+}
+
+async fn copy(hosts: &QueryAll<StatsHandler>, node: HostId) {
+    loop {
+        let state = hosts.local().cluster.view();
+        let has_stats = |host: &&Host| host.id != node && host.protocol_version >= STATS_SINCE;
+        let mut before: Vec<&Host> = state.hosts().iter().filter(has_stats).collect();
+        before.sort_by_key(|host| node.wrapping_sub(host.id));
+        let (mut sources, mut pause) = (0, COPY_EVERY);
+        for host in before {
+            match copy_from(hosts, host, node).await {
+                Ok(is_end) => {
+                    sources += usize::from(host.is_in_service());
+                    pause = if is_end { pause } else { CATCH_UP_PAUSE };
+                }
+                Err(error) => tracing::debug!(%error, "cannot copy statistics of {}", host.name),
+            }
+            if sources == SOURCES {
+                break;
+            }
+        }
+        sleep(pause).await;
+    }
+}
+
+/// Store the next changes of a host. Returns whether it has no others.
+async fn copy_from(hosts: &QueryAll<StatsHandler>, host: &Host, by: HostId) -> io::Result<bool> {
+    let id = host.id;
+    let after = blocking(hosts, move |stats| stats.position_of(id)).await?;
+    let gone = || io::Error::other("it was removed");
+    let query = StatsQuery::Changes { after, by };
+    let mut replies = hosts.ask_host(&host.name, &query, TIMEOUT).ok_or_else(gone)?;
+    let reply = replies.receiver.recv().await.ok_or_else(gone)?;
+    let changes = reply.answer.map_err(io::Error::other)?.changes;
+    let is_end = changes.is_end;
+    if changes.position != after {
+        blocking(hosts, move |stats| stats.merge(id, &changes)).await?;
+    }
+    Ok(is_end)
+}
+
+/// The sum of the peaks of all hosts would count transferred mail twice, so one host adds up their
+/// queues at one moment. That is the leader; without one, every host does it.
+async fn sample(hosts: &QueryAll<StatsHandler>) {
+    let cluster = &hosts.local().cluster;
+    loop {
+        sleep(SAMPLE_EVERY).await;
+        let is_upgraded = cluster.view().hosts().cluster_version() >= Some(STATS_SINCE);
+        if is_upgraded && cluster.is_current() && !cluster.is_leader() {
+            continue;
+        }
+        let mut replies = hosts.ask(&StatsQuery::Sample, TIMEOUT).receiver;
+        let mut sums = HashMap::<Scope, u64>::new();
+        while let Some(reply) = replies.recv().await {
+            // The queue of a silent host is unknown. Once it is lost, others have its mail.
+            for (scope, recipients) in reply.answer.into_iter().flat_map(|answer| answer.queued) {
+                *sums.entry(scope).or_default() += recipients;
+            }
+        }
+        let stats = hosts.local().stats.clone();
+        if let Err(error) = tokio::task::spawn_blocking(move || stats.sample(sums)).await {
+            tracing::warn!(%error, "cannot record the length of the queues");
+        }
+    }
+}
+
+async fn blocking<T: Send + 'static>(
+    hosts: &QueryAll<StatsHandler>,
+    work: impl FnOnce(&Stats) -> io::Result<T> + Send + 'static,
+) -> io::Result<T> {
+    let stats = hosts.local().stats.clone();
+    tokio::task::spawn_blocking(move || work(&stats)).await?
+}

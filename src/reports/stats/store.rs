@@ -1,0 +1,254 @@
+//! The database with the rows of all hosts. All methods block.
+//!
+//! Each change gives its row a new position, so another host can ask for the changes after the
+//! last one that it has.
+
+use std::path::Path;
+
+use mxfleet_cluster::{HostId, random_id};
+use rusqlite::types::Value;
+use rusqlite::{Connection, OpenFlags, params, params_from_iter};
+use serde::{Deserialize, Serialize};
+
+use super::row::{Key, Period, Row, Scope, Values};
+use crate::base::system::clock::wall_us;
+use crate::reports::trace;
+
+/// Rows that are sent or deleted at once. An answer must not exceed 2 MiB.
+const ROWS_MAX: usize = 4000;
+/// The columns of [`Values`].
+const COLUMNS: [&str; Values::COUNT] = [
+    "queued",
+    "began",
+    "dropped",
+    "accepted",
+    "delivered",
+    "failed",
+    "removed",
+    "unknown_recipient",
+    "blacklisted",
+    "filtered",
+    "relay_denied",
+    "temporary",
+    "other",
+];
+/// The first column of the values in a row of the table.
+const FIRST_VALUE: usize = 5;
+
+/// The rows that have changed after a position.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Changes {
+    /// In order of their positions.
+    pub rows: Vec<Row>,
+    /// The position of the last one.
+    pub position: u64,
+    /// Whether there were no others.
+    pub is_end: bool,
+}
+
+/// An open database.
+pub(super) struct Store {
+    db: Connection,
+    /// Stands for this process. With a new one, a disk that went back in time overwrites nothing.
+    process: u32,
+    /// The last position. It begins with the time, so it grows even if the file is lost.
+    position: u64,
+}
+
+impl Store {
+    /// Open the database in an existing file, which may be empty.
+    pub(super) fn open(path: &Path) -> rusqlite::Result<Self> {
+        let db = trace::connect(path, OpenFlags::default())?;
+        db.pragma_update(None, "journal_mode", "wal")?;
+        // Commits do not compete with mail for the disk. After a power loss, others have the rows.
+        db.pragma_update(None, "synchronous", "normal")?;
+        db.pragma_update(None, "cache_size", -8_000)?;
+        let columns = COLUMNS.map(|name| format!("\"{name}\" INTEGER")).join(", ");
+        db.execute_batch(&format!(
+            "CREATE TABLE IF NOT EXISTS counts (position INTEGER PRIMARY KEY, period INTEGER, \
+             interval INTEGER, scope INTEGER, process INTEGER, {columns}, \
+             UNIQUE (period, interval, scope, process)); \
+             CREATE TABLE IF NOT EXISTS peer (host INTEGER PRIMARY KEY, position INTEGER);"
+        ))?;
+        let last: u64 =
+            db.query_row("SELECT ifnull(max(position), 0) FROM counts", [], |row| row.get(0))?;
+        let process = u32::try_from(random_id() >> 97).unwrap_or_default(); // 31 bits remain
+        Ok(Self { db, process, position: last.max(wall_us()) })
+    }
+
+    /// Add to the rows of this process.
+    pub(super) fn add(&mut self, all: impl Iterator<Item = (Key, Values)>) -> rusqlite::Result<()> {
+        let process = self.process;
+        self.write(all.map(|(key, values)| Row(key, process, values)), Values::MAXIMUMS, None)
+    }
+
+    /// Store the changes of another host, without those that have expired.
+    pub(super) fn merge(
+        &mut self,
+        host: HostId,
+        changes: &Changes,
+        now_ms: u64,
+    ) -> rusqlite::Result<()> {
+        let is_kept = |Row(Key(period, at, _), ..): &Row| at >= period.intervals(now_ms).start();
+        let rows = changes.rows.iter().copied().filter(is_kept);
+        self.write(rows, Values::COUNT, Some((host, changes.position)))
+    }
+
+    /// The first `maximums` values replace smaller ones, and the others are added. A row that does
+    /// not change keeps its position, so it does not travel between hosts forever.
+    fn write(
+        &mut self,
+        rows: impl Iterator<Item = Row>,
+        maximums: usize,
+        peer: Option<(HostId, u64)>,
+    ) -> rusqlite::Result<()> {
+        let old = COLUMNS.map(|name| format!("\"{name}\""));
+        let new = old.iter().enumerate().map(|(index, name)| match index < maximums {
+            true => format!("max({name}, excluded.{name})"),
+            false => format!("{name} + excluded.{name}"),
+        });
+        let (new, old) = (new.collect::<Vec<_>>().join(", "), old.join(", "));
+        let transaction = self.db.transaction()?;
+        let mut put = transaction.prepare_cached(&format!(
+            "INSERT INTO counts VALUES (?{}) ON CONFLICT (period, interval, scope, process) \
+             DO UPDATE SET position = excluded.position, ({old}) = ({new}) \
+             WHERE ({old}) <> ({new})",
+            ", ?".repeat(FIRST_VALUE + Values::COUNT - 1)
+        ))?;
+        let number = |value: u64| i64::try_from(value).unwrap_or(i64::MAX);
+        for Row(Key(period, interval, scope), process, values) in rows {
+            self.position += 1;
+            let key = [number(self.position), period as i64, number(interval), scope.0];
+            let all = key.into_iter().chain([process.into()]).chain(values.0.map(number));
+            put.execute(params_from_iter(all.map(Value::Integer)))?;
+        }
+        drop(put);
+        if let Some((host, position)) = peer {
+            transaction.execute("REPLACE INTO peer VALUES (?, ?)", params![host, position])?;
+        }
+        transaction.commit()
+    }
+
+    /// The rows of a scope: a few for each interval.
+    pub(super) fn read(
+        &self,
+        scope: Scope,
+        period: Period,
+        now_ms: u64,
+    ) -> rusqlite::Result<Vec<Row>> {
+        let find = "SELECT * FROM counts WHERE period = ? AND interval = ? AND scope = ?";
+        let (mut find, mut rows) = (self.db.prepare_cached(find)?, Vec::new());
+        for interval in period.intervals(now_ms) {
+            for found in find.query_map(params![period as i64, interval, scope.0], row)? {
+                rows.push(found?);
+            }
+        }
+        Ok(rows)
+    }
+
+    /// The next changes after a position.
+    pub(super) fn changes(&self, after: u64) -> rusqlite::Result<Changes> {
+        // That position is from a lost file, and the clock was ahead then.
+        let position = if after > self.position { 0 } else { after };
+        let find = "SELECT * FROM counts WHERE position > ? ORDER BY position LIMIT ?";
+        let mut find = self.db.prepare_cached(find)?;
+        let mut found = find.query(params![position, ROWS_MAX])?;
+        let mut changes = Changes { position, ..Changes::default() };
+        while let Some(one) = found.next()? {
+            changes.rows.push(row(one)?);
+            changes.position = one.get(0)?;
+        }
+        Ok(Changes { is_end: changes.rows.len() < ROWS_MAX, ..changes })
+    }
+
+    /// The position up to which the changes of another host are stored here.
+    pub(super) fn position_of(&self, host: HostId) -> rusqlite::Result<u64> {
+        let find = "SELECT ifnull(max(position), 0) FROM peer WHERE host = ?";
+        self.db.query_row(find, [host], |row| row.get(0))
+    }
+
+    /// Delete some of the rows that no graph shows any more.
+    pub(super) fn expire(&self, now_ms: u64) -> rusqlite::Result<()> {
+        let delete = "DELETE FROM counts WHERE position IN \
+                      (SELECT position FROM counts WHERE period = ? AND interval < ? LIMIT ?)";
+        Period::ALL.into_iter().try_for_each(|period| {
+            let first = *period.intervals(now_ms).start();
+            self.db.execute(delete, params![period as i64, first, ROWS_MAX]).map(drop)
+        })
+    }
+}
+
+fn row(found: &rusqlite::Row<'_>) -> rusqlite::Result<Row> {
+    let period = if found.get(1)? { Period::Month } else { Period::Day };
+    let mut values = Values::default();
+    for (index, value) in values.0.iter_mut().enumerate() {
+        *value = found.get(FIRST_VALUE + index)?;
+    }
+    Ok(Row(Key(period, found.get(2)?, Scope(found.get(3)?)), found.get(4)?, values))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::row::{HOUR_MS, Measure};
+    use super::*;
+
+    const NOW_MS: u64 = 1000 * HOUR_MS;
+    const KEY: Key = Key(Period::Day, 1000, Scope::FLEET);
+
+    fn count(store: &mut Store, measure: Measure, value: u64) {
+        store.add([(KEY, Values::of(measure, value))].into_iter()).unwrap();
+    }
+
+    fn total(store: &Store, measure: Measure) -> u64 {
+        let mut sum = Values::default();
+        store.read(Scope::FLEET, Period::Day, NOW_MS).unwrap().iter().for_each(|r| sum.add(&r.2));
+        sum.get(measure)
+    }
+
+    /// Returns the number of rows that were sent.
+    fn copy(from: &Store, to: &mut Store) -> usize {
+        let changes = from.changes(to.position_of(1).unwrap()).unwrap();
+        to.merge(1, &changes, NOW_MS).unwrap();
+        changes.rows.len()
+    }
+
+    #[test]
+    fn rows_that_travel_between_hosts_are_counted_once_and_come_to_rest() {
+        let dir = tempfile::tempdir().unwrap();
+        let open = |name| Store::open(&dir.path().join(name)).unwrap();
+        let (mut one, mut two) = (open("one"), open("two"));
+        count(&mut one, Measure::Accepted, 3);
+        count(&mut one, Measure::Queued, 9);
+        count(&mut two, Measure::Accepted, 10);
+        count(&mut two, Measure::Queued, 7);
+        assert_eq!(copy(&one, &mut two), 1);
+        count(&mut one, Measure::Accepted, 2);
+        for _ in 0..2 {
+            copy(&two, &mut one);
+            copy(&one, &mut two);
+        }
+        copy(&two, &mut one);
+        assert_eq!((copy(&one, &mut two), copy(&two, &mut one)), (0, 0));
+        // One disk is lost, and the new process counts before it gets its old rows back.
+        let mut one = open("new");
+        count(&mut one, Measure::Accepted, 100);
+        copy(&two, &mut one);
+        copy(&one, &mut two);
+        for store in [&one, &two] {
+            assert_eq!([Measure::Accepted, Measure::Queued].map(|of| total(store, of)), [115, 9]);
+        }
+    }
+
+    #[test]
+    fn a_row_expires_when_no_graph_shows_it() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut store = Store::open(&dir.path().join("one")).unwrap();
+        count(&mut store, Measure::Accepted, 3);
+        store.expire(NOW_MS + 23 * HOUR_MS).unwrap();
+        let changes = store.changes(0).unwrap();
+        assert_eq!(changes.rows.len(), 1);
+        store.expire(NOW_MS + 24 * HOUR_MS).unwrap();
+        store.merge(2, &changes, NOW_MS + 24 * HOUR_MS).unwrap();
+        assert_eq!(store.changes(0).unwrap().rows, []);
+    }
+}

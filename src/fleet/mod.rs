@@ -7,6 +7,7 @@ pub mod history;
 pub mod messages;
 pub mod outbound;
 pub mod peers;
+pub mod quorum;
 pub mod stats;
 
 use std::net::{Ipv4Addr, SocketAddr};

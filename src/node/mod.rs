@@ -175,6 +175,8 @@ impl Node {
         spawn(Box::pin(self.copies.clone().run(queue, is_leaving, stop.clone())));
         spawn(Box::pin(self.history.clone().run(stop.clone())));
         spawn(Box::pin(fleet::stats::run(self.admin.stats.clone(), self.node_id, stop.clone())));
+        let last_quorum = self.data_dir.join("last-quorum");
+        spawn(Box::pin(fleet::quorum::watch(cluster.clone(), last_quorum, stop.clone())));
         spawn(Box::pin(verp::rotate(cluster.clone(), stop.clone())));
         spawn(Box::pin(self.site.clone().run(stop.clone())));
         spawn(Box::pin(self.retention.clone().run(stop.clone())));

@@ -162,7 +162,7 @@ impl Command {
             Self::Migration(command) => command.summary(),
             Self::Notice(command) => Some(command.summary()),
             Self::Link(command) => Some(command.summary()),
-            Self::Operator(command) => Some(command.summary()),
+            Self::Operator(command) => command.summary(),
             Self::Loss(command) => Some(command.summary()),
             Self::Sender(command) => Some(command.summary()),
             Self::Failover(command) => command.summary(),
@@ -259,10 +259,15 @@ impl Command {
                 1: Plan Announce Notified Surveyed Remind Finish Cancel Overdue;
             }),
             Self::Notice(command) => since!(command: NoticeCommand { 1: Open Update Resolve; }),
+            Self::Link(LinkCommand::Issue { request, .. }) => request.since(),
             Self::Link(command) => since!(command: LinkCommand {
                 1: Issue Unlist SetWaiting SetSender End;
             }),
-            Self::Operator(command) => since!(command: OperatorCommand { 1: Add Remove Record; }),
+            Self::Operator(OperatorCommand::Add { role, .. }) => role.since(),
+            Self::Operator(command) => since!(command: OperatorCommand {
+                1: Add Remove Record;
+                5: ReplaceToken TokenUsed IssueLink LogIn LogOut EndSessions;
+            }),
             Self::Loss(command) => since!(command: LossCommand { 1: Declare Return Succeed; }),
             Self::Failover(command) => since!(command: FailoverCommand {
                 4: Observe Leave Return;

@@ -306,6 +306,7 @@ impl State {
         }
         let life_ms = self.links().lifetime_ms();
         self.links.sweep(life_ms, now_ms);
+        self.operators.sweep(request_ms);
         self.incidents.sweep(now_ms);
         incidents::outages::follow(self);
         self.sweep_history();

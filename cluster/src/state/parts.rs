@@ -19,6 +19,7 @@ use super::incidents::outages::DomainOutages;
 use super::links::LinksPart;
 use super::mta_sts::MtaStsPart;
 use super::names::{Assigned, CustomerTraffic, Names, Usage};
+use super::operators::AccessPart;
 use super::recipients::{AnswersChunk, KnownPiece, ListPiece, OutageRecipients};
 use super::requests::AppliedRequest;
 use super::return_paths::ReturnPaths;
@@ -87,6 +88,7 @@ pub(crate) enum Part {
     Letters(Vec<(String, String)>),
     Outages(Vec<(String, DomainOutages)>),
     Availability(super::Availability),
+    Access(AccessPart),
 }
 
 impl State {
@@ -131,6 +133,7 @@ impl State {
             .chain(in_pieces(self.usages.rows(), USAGES).map(Part::Usages))
             .chain(in_pieces(self.letters.rows(), ROWS).map(Part::Letters))
             .chain(in_pieces(self.outages.rows(), OUTAGES).map(Part::Outages))
+            .chain(self.operators.access_parts(ROWS).map(Part::Access))
     }
 
     /// Add a part to a state that is being restored.
@@ -190,6 +193,7 @@ impl State {
             Part::Usages(rows) => self.usages.absorb(rows),
             Part::Letters(rows) => self.letters.absorb(rows),
             Part::Outages(rows) => self.outages.absorb(rows),
+            Part::Access(part) => self.operators.absorb_access(part),
         }
     }
 }

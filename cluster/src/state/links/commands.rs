@@ -59,18 +59,38 @@ pub enum LinkCommand {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum LinkRequest {
-    /// An operator, who passes it on.
+    /// Somebody with the admin socket of a host, who passes it on.
     Operator,
     /// Anyone, with one of the customer's domains: it is mailed to all contacts.
     Domain,
     /// Anyone, with the address of this contact, in lower case: it is mailed only there.
     Contact(String),
+    /// The operator of the console or the HTTP API with this name. The link has the rights of that
+    /// operator, and ends with it.
+    Named(String),
+}
+
+impl LinkRequest {
+    pub(super) fn is_mailed(&self) -> bool {
+        match self {
+            Self::Operator | Self::Named(_) => false,
+            Self::Domain | Self::Contact(_) => true,
+        }
+    }
+
+    /// The cluster version that knows this kind of request.
+    pub(in crate::state) fn since(&self) -> u16 {
+        match self {
+            Self::Operator | Self::Domain | Self::Contact(_) => 1,
+            Self::Named(_) => 5,
+        }
+    }
 }
 
 impl LinkCommand {
     pub(in crate::state) fn summary(&self) -> String {
         match self {
-            Self::Issue { customer, request: LinkRequest::Operator, .. } => {
+            Self::Issue { customer, request, .. } if !request.is_mailed() => {
                 format!("customer link {customer}")
             }
             Self::Issue { customer, .. } => {
@@ -95,6 +115,9 @@ impl LinkCommand {
         match self {
             Self::Issue { hash, customer, request } => {
                 state.customers.require(customer)?;
+                if let LinkRequest::Named(operator) = request {
+                    state.operators.require(operator)?;
+                }
                 let ends_ms = now_ms.saturating_add(life_ms);
                 let (customer, request) = (customer.clone(), request.clone());
                 let link = Link { customer, made_ms: now_ms, ends_ms, request };

@@ -5,7 +5,7 @@
 //! by contact, but not in total: strangers could exhaust a total limit.
 //!
 //! **Invariant:** a link gives access only to its customer. All links of a customer are deleted
-//! when its contacts change, or when it is removed.
+//! when its contacts change, or when it is removed; those of an operator when that is removed.
 
 mod commands;
 mod queries;
@@ -98,7 +98,7 @@ impl Links {
                 && now_ms < link.ends_ms(life_ms)
         };
         match request {
-            LinkRequest::Operator => true,
+            LinkRequest::Operator | LinkRequest::Named(_) => true,
             LinkRequest::Contact(_) => mailed_within(HOUR_MS) < MAILED_IN_HOUR_MAX,
             LinkRequest::Domain => {
                 mailed_within(HOUR_MS) < MAILED_IN_HOUR_MAX
@@ -121,7 +121,7 @@ impl Links {
         let theirs = || self.rows.iter().filter(|(_, other)| alike(other));
         let first = theirs().min_by_key(|(hash, other)| (other.ends_ms, **hash));
         let replaced = first.map(|(hash, _)| *hash).filter(|_| theirs().count() >= OF_CUSTOMER_MAX);
-        if link.request != LinkRequest::Operator {
+        if link.request.is_mailed() {
             let mailed = Arc::make_mut(&mut self.mailed);
             mailed.retain(|one| is_within(DAY_MS, one.at_ms, now_ms));
             let (customer, request) = (link.customer.clone(), link.request.clone());
@@ -148,6 +148,12 @@ impl Links {
         if self.rows.values().any(|link| link.customer == customer) {
             Arc::make_mut(&mut self.rows).retain(|_, link| link.customer != customer);
         }
+    }
+
+    /// Delete the links that an operator made.
+    pub(super) fn forget_operator(&mut self, name: &str) {
+        let request = LinkRequest::Named(name.to_owned());
+        Arc::make_mut(&mut self.rows).retain(|_, link| link.request != request);
     }
 
     pub(super) fn parts(&self, rows: usize) -> impl Iterator<Item = LinksPart> {

@@ -2,7 +2,7 @@
 
 use super::LinkRequest;
 use crate::state::settings::customer;
-use crate::state::{Customer, State};
+use crate::state::{Customer, Operator, State};
 
 /// The login links to customer pages.
 #[derive(Debug, Clone, Copy)]
@@ -17,6 +17,14 @@ impl<'a> LinksView<'a> {
         let now_ms = now_ms.max(self.state.clock_ms);
         let (link, ends_ms) = self.state.links.valid(hash, self.lifetime_ms(), now_ms)?;
         Some((self.state.customers.get(&link.customer)?, ends_ms))
+    }
+
+    /// The operator whose rights a link has; `None` if it has those of its customer.
+    pub fn operator(self, hash: &[u8; 32]) -> Option<&'a Operator> {
+        match &self.state.links.rows.get(hash)?.request {
+            LinkRequest::Named(name) => self.state.operators.get(name),
+            LinkRequest::Operator | LinkRequest::Domain | LinkRequest::Contact(_) => None,
+        }
     }
 
     /// Whether a link can be mailed to a customer now because of this request.

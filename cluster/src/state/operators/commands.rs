@@ -1,9 +1,13 @@
 //! Changes of operators.
 
+use std::sync::Arc;
+
 use serde::{Deserialize, Serialize};
 
+use super::logins::{Kind, Login};
 use super::{Operator, OperatorRole};
-use crate::state::{Outcome, State};
+use crate::state::settings::console;
+use crate::state::{CommandError, Outcome, State};
 
 /// A change of operators.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -18,29 +22,39 @@ pub enum OperatorCommand {
         /// When the token expires: milliseconds since 1970, UTC.
         expires_ms: Option<u64>,
     },
-    /// Remove an operator, and revoke its token.
+    /// Remove an operator, with its token, its sessions and the links that it made.
     Remove { name: String },
     /// Add a change that is not replicated, such as one of queued mail, to the audit log.
     Record {
         /// The change, as a command line.
         what: String,
     },
+    /// Give an operator another token. The fields are those of `Add`.
+    ReplaceToken { name: String, token: [u8; 32], expires_ms: Option<u64> },
+    /// A host has seen the token with this SHA-256.
+    TokenUsed { token: [u8; 32] },
+    /// Create a login link. `link` is SHA-256 of its secret.
+    IssueLink { name: String, link: [u8; 32] },
+    /// Exchange a login link for a session. Both are SHA-256 of their secrets.
+    LogIn { link: [u8; 32], session: [u8; 32] },
+    /// End a session.
+    LogOut { session: [u8; 32] },
+    /// End all sessions and login links of an operator.
+    EndSessions { name: String },
 }
 
 impl OperatorCommand {
-    pub(in crate::state) fn summary(&self) -> String {
-        match self {
-            Self::Add { name, role, .. } => {
-                let role = match role {
-                    OperatorRole::Admin => "admin".to_owned(),
-                    OperatorRole::Support => "support".to_owned(),
-                    OperatorRole::Customer(id) => format!("customer:{id}"),
-                };
-                format!("operator add {name} --role {role}")
-            }
+    pub(in crate::state) fn summary(&self) -> Option<String> {
+        Some(match self {
+            Self::Add { name, role, .. } => format!("operator add {name} --role {role}"),
             Self::Remove { name } => format!("operator remove {name}"),
             Self::Record { what } => what.clone(),
-        }
+            Self::ReplaceToken { name, .. } => format!("operator token {name}"),
+            Self::IssueLink { name, .. } => format!("operator link {name}"),
+            Self::EndSessions { name } => format!("operator logout {name}"),
+            // The console records logins itself, because single sign-on needs no command.
+            Self::TokenUsed { .. } | Self::LogIn { .. } | Self::LogOut { .. } => return None,
+        })
     }
 
     pub(in crate::state) fn apply(&self, state: &mut State) -> Outcome {
@@ -52,8 +66,62 @@ impl OperatorCommand {
                 let added_ms = state.clock_ms;
                 state.operators.add(Operator { name, role, token, added_ms, expires_ms })
             }
-            Self::Remove { name } => state.operators.remove(&name),
+            Self::Remove { name } => {
+                state.operators.require(&name)?;
+                state.operators.remove(&name);
+                state.links.forget_operator(&name);
+                Ok(1)
+            }
             Self::Record { .. } => Ok(0),
+            Self::ReplaceToken { name, token, expires_ms } => {
+                let operators = &mut state.operators;
+                let operator = Operator { token, expires_ms, ..operators.require(&name)?.clone() };
+                Arc::make_mut(&mut operators.uses).remove(&name);
+                Arc::make_mut(&mut operators.rows).insert(name, operator);
+                Ok(1)
+            }
+            Self::TokenUsed { token } => {
+                let (operators, at_ms) = (&mut state.operators, state.request_ms);
+                let Some(operator) = operators.find(&token, at_ms) else { return Ok(0) };
+                let name = operator.name.clone();
+                Arc::make_mut(&mut operators.uses).insert(name, at_ms);
+                Ok(1)
+            }
+            Self::IssueLink { name, link } => {
+                if matches!(state.operators.require(&name)?.role, OperatorRole::Customer(_)) {
+                    return Err(CommandError::conflict(format!(
+                        "{name} has the role of a customer, which is only for the HTTP API"
+                    )));
+                }
+                begin(state, link, name, Kind::Link);
+                Ok(1)
+            }
+            Self::LogIn { link, session } => {
+                let operator = state.operators.of_link(&link, state.request_ms);
+                let gone = || CommandError::not_found("the link was used already, or has expired");
+                let name = operator.ok_or_else(gone)?.name.clone();
+                state.operators.logins.remove(&link);
+                begin(state, session, name, Kind::Session);
+                Ok(1)
+            }
+            Self::LogOut { session } => {
+                Ok(state.operators.logins.remove(&session).is_some().into())
+            }
+            Self::EndSessions { name } => {
+                state.operators.require(&name)?;
+                Ok(state.operators.logins.remove_all(|login| login.operator == name))
+            }
         }
     }
+}
+
+/// The time is that of the request: after a wrong clock, the state's may be far ahead, and a link
+/// would last until then.
+fn begin(state: &mut State, hash: [u8; 32], operator: String, kind: Kind) {
+    let life_ms = match kind {
+        Kind::Link => state.settings.ms(console::LINK_LIFETIME),
+        Kind::Session => state.settings.ms(console::SESSION_LIFETIME),
+    };
+    let ends_ms = state.request_ms.saturating_add(life_ms);
+    state.operators.logins.insert(hash, Login { operator, kind, ends_ms });
 }

@@ -1,19 +1,26 @@
 //! Operators of the web console and programs that use the HTTP API, with their roles.
 //!
-//! The table stores SHA-256 of each token, so that nobody who reads the state can use one. To
-//! remove an operator revokes the token on all hosts at once.
+//! The table stores SHA-256 of each token, login link and session, so that nobody who reads the
+//! state can use one. They are kept apart, so that none works as another. To remove an operator
+//! revokes them all.
 
 mod commands;
+mod logins;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
 pub use commands::OperatorCommand;
 
+use self::logins::{Kind, Login, Logins};
+use super::collections::in_pieces;
 use super::hosts::Hash;
-use super::{CommandError, Outcome};
+use super::{CommandError, Outcome, State};
 
 /// More are refused.
 const OPERATORS_MAX: usize = 1000;
@@ -29,6 +36,32 @@ pub enum OperatorRole {
     Support,
     /// See and change only what belongs to this customer, with the HTTP API.
     Customer(String),
+    /// Add, change and remove customers and domains, without seeing mail or settings.
+    Provisioning,
+    /// See what support sees, and change nothing.
+    ReadOnly,
+}
+
+impl OperatorRole {
+    /// The cluster version that knows this role.
+    pub(super) fn since(&self) -> u16 {
+        match self {
+            Self::Admin | Self::Support | Self::Customer(_) => 1,
+            Self::Provisioning | Self::ReadOnly => 5,
+        }
+    }
+}
+
+impl fmt::Display for OperatorRole {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Admin => f.write_str("admin"),
+            Self::Support => f.write_str("support"),
+            Self::Customer(id) => write!(f, "customer:{id}"),
+            Self::Provisioning => f.write_str("provisioning"),
+            Self::ReadOnly => f.write_str("read-only"),
+        }
+    }
 }
 
 /// An operator, or a program.
@@ -49,6 +82,29 @@ pub struct Operator {
 #[derive(Debug, Clone, Default)]
 pub struct Operators {
     rows: Arc<BTreeMap<String, Operator>>,
+    logins: Logins,
+    /// When the token of an operator was last reported as used.
+    uses: Arc<BTreeMap<String, u64>>,
+}
+
+/// What a snapshot has about operators besides their rows.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum AccessPart {
+    Logins(Vec<(Hash, Login)>),
+    Uses(Vec<(String, u64)>),
+}
+
+impl State {
+    /// Whether all hosts know sessions, and links that name an operator.
+    pub fn has_sessions(&self) -> bool {
+        self.hosts.check_version(5).is_ok()
+    }
+
+    /// The time of the last applied request: milliseconds since 1970, UTC. A fleet with a quorum
+    /// applies one at least every minute.
+    pub fn last_request_ms(&self) -> u64 {
+        self.clock_ms
+    }
 }
 
 impl Operators {
@@ -56,6 +112,32 @@ impl Operators {
     pub fn find(&self, hash: &[u8; 32], now_ms: u64) -> Option<&Operator> {
         let found = self.rows.values().find(|operator| operator.token == *hash);
         found.filter(|operator| operator.expires_ms.is_none_or(|expires_ms| now_ms < expires_ms))
+    }
+
+    /// The operator with this name.
+    pub fn get(&self, name: &str) -> Option<&Operator> {
+        self.rows.get(name)
+    }
+
+    /// The operator of a login link that is neither used nor expired.
+    pub fn of_link(&self, hash: &[u8; 32], now_ms: u64) -> Option<&Operator> {
+        self.get(&self.logins.valid(hash, Kind::Link, now_ms)?.operator)
+    }
+
+    /// The operator of a session that has not ended.
+    pub fn of_session(&self, hash: &[u8; 32], now_ms: u64) -> Option<&Operator> {
+        self.get(&self.logins.valid(hash, Kind::Session, now_ms)?.operator)
+    }
+
+    /// The number of an operator's sessions that have not ended.
+    pub fn sessions(&self, name: &str, now_ms: u64) -> usize {
+        let open = self.logins.rows().map(|(_, login)| login).filter(|one| now_ms < one.ends_ms);
+        open.filter(|login| login.kind == Kind::Session && login.operator == name).count()
+    }
+
+    /// When the present token of an operator was last reported as used.
+    pub fn token_used_ms(&self, name: &str) -> Option<u64> {
+        self.uses.get(name).copied()
     }
 
     /// All operators, in order of name.
@@ -85,74 +167,47 @@ impl Operators {
         Ok(1)
     }
 
-    fn remove(&mut self, name: &str) -> Outcome {
-        if !self.rows.contains_key(name) {
-            return Err(CommandError::not_found(format!("there is no operator {name}")));
-        }
+    pub(super) fn require(&self, name: &str) -> Result<&Operator, CommandError> {
+        let missing = || CommandError::not_found(format!("there is no operator {name}"));
+        self.get(name).ok_or_else(missing)
+    }
+
+    fn remove(&mut self, name: &str) {
         Arc::make_mut(&mut self.rows).remove(name);
-        Ok(1)
+        Arc::make_mut(&mut self.uses).remove(name);
+        self.logins.remove_all(|login| login.operator == name);
     }
 
     /// A customer was removed. Another one may get its ID later.
     pub(super) fn forget_customer(&mut self, customer: &str) {
         let role = OperatorRole::Customer(customer.to_owned());
-        let is_theirs = |operator: &Operator| operator.role == role;
-        if self.rows.values().any(is_theirs) {
-            Arc::make_mut(&mut self.rows).retain(|_, operator| !is_theirs(operator));
+        let theirs = self.iter().filter(|operator| operator.role == role);
+        for name in theirs.map(|operator| operator.name.clone()).collect::<Vec<_>>() {
+            self.remove(&name);
+        }
+    }
+
+    /// Delete the links and sessions that have expired.
+    pub(super) fn sweep(&mut self, now_ms: u64) {
+        self.logins.remove_all(|login| login.ends_ms <= now_ms);
+    }
+
+    pub(super) fn access_parts(&self, rows: usize) -> impl Iterator<Item = AccessPart> {
+        let logins = self.logins.rows().map(|(hash, login)| (*hash, login.clone()));
+        let uses = self.uses.iter().map(|(name, at_ms)| (name.clone(), *at_ms));
+        let logins = in_pieces(logins, rows).map(AccessPart::Logins);
+        logins.chain(in_pieces(uses, rows).map(AccessPart::Uses))
+    }
+
+    pub(super) fn absorb_access(&mut self, part: AccessPart) {
+        match part {
+            AccessPart::Logins(rows) => self.logins.absorb(rows),
+            AccessPart::Uses(rows) => Arc::make_mut(&mut self.uses).extend(rows),
         }
     }
 
     pub(super) fn absorb(&mut self, rows: Vec<Operator>) {
         let rows = rows.into_iter().map(|operator| (operator.name.clone(), operator));
         Arc::make_mut(&mut self.rows).extend(rows);
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::state::{Command, Customer, CustomerCommand, CustomerStatus, Request, State};
-
-    fn apply(state: &mut State, command: impl Into<Command>) -> Outcome {
-        let index = state.applied_index() + 1;
-        state.apply(index, &Request::new(u128::from(index), "test", 100, command))
-    }
-
-    fn add(name: &str, role: OperatorRole, token: u8, expires_ms: Option<u64>) -> OperatorCommand {
-        OperatorCommand::Add { name: name.to_owned(), role, token: [token; 32], expires_ms }
-    }
-
-    #[test]
-    fn a_token_is_valid_until_it_expires_or_its_operator_is_removed() {
-        let mut state = State::default();
-        apply(&mut state, add("jane", OperatorRole::Support, 1, Some(200))).unwrap();
-        assert!(apply(&mut state, add("jane", OperatorRole::Admin, 2, None)).is_err());
-        assert!(apply(&mut state, add("a b", OperatorRole::Admin, 2, None)).is_err());
-        let role = |state: &State, token, now_ms| {
-            state.operators().find(&[token; 32], now_ms).map(|operator| operator.role.clone())
-        };
-        assert_eq!(role(&state, 1, 199), Some(OperatorRole::Support));
-        assert_eq!((role(&state, 1, 200), role(&state, 2, 0)), (None, None));
-        let remove = || OperatorCommand::Remove { name: "jane".to_owned() };
-        apply(&mut state, remove()).unwrap();
-        assert_eq!(role(&state, 1, 199), None);
-        assert!(apply(&mut state, remove()).is_err());
-    }
-
-    #[test]
-    fn the_tokens_of_a_customer_end_with_it() {
-        let mut state = State::default();
-        let role = || OperatorRole::Customer("acme".to_owned());
-        assert!(apply(&mut state, add("billing", role(), 1, None)).is_err(), "no such customer");
-        let customer = Customer {
-            id: "acme".to_owned(),
-            name: "Acme".to_owned(),
-            contacts: Vec::new(),
-            status: CustomerStatus::Active,
-        };
-        apply(&mut state, CustomerCommand::Add(customer)).unwrap();
-        apply(&mut state, add("billing", role(), 1, None)).unwrap();
-        apply(&mut state, CustomerCommand::Remove { id: "acme".to_owned() }).unwrap();
-        assert_eq!(state.operators().find(&[1; 32], 0), None);
     }
 }

@@ -3,6 +3,22 @@
 super::settings! {
     /// The web console.
     console {
+        LINK_LIFETIME: Duration {
+            name: "console.link_lifetime", default: "15m",
+            kind: SettingKind::Duration { min_ms: SECOND_MS, max_ms: DAY_MS },
+            about: "how long a new login link to the web console is valid; it works once",
+            caution: "too low: the link expires before it is opened; too high: a leaked link that \
+                      was not used is valid for longer",
+            since: 5,
+        }
+        SESSION_LIFETIME: Duration {
+            name: "console.session_lifetime", default: "30d",
+            kind: SettingKind::Duration { min_ms: SECOND_MS, max_ms: 365 * DAY_MS },
+            about: "how long a new session of the web console lasts, unless the operator logs out",
+            caution: "too low: operators often need new login links, which only the command line \
+                      creates; too high: a stolen cookie is valid for longer",
+            since: 5,
+        }
         URL: Option<&'static str> {
             name: "console.url", default: "", kind: SettingKind::WebSite,
             about: "address of the web console, such as https://support.relay.example",

@@ -1,0 +1,71 @@
+//! Login links of the web console, and the sessions that they create.
+//!
+//! **Invariant:** a link creates one session. Links and sessions end with their operator.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use crate::state::hosts::Hash;
+
+/// Links, or sessions, of one operator. A new one replaces the one that ends first.
+const OF_OPERATOR_MAX: usize = 20;
+
+/// What a secret is good for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Kind {
+    Link,
+    Session,
+}
+
+/// A link or a session.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Login {
+    pub(super) operator: String,
+    pub(super) kind: Kind,
+    pub(super) ends_ms: u64,
+}
+
+/// The links and sessions of all operators, by the SHA-256 of their secrets.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Logins {
+    rows: Arc<BTreeMap<Hash, Login>>,
+}
+
+impl Logins {
+    pub(super) fn valid(&self, hash: &Hash, kind: Kind, now_ms: u64) -> Option<&Login> {
+        self.rows.get(hash).filter(|login| login.kind == kind && now_ms < login.ends_ms)
+    }
+
+    pub(super) fn insert(&mut self, hash: Hash, login: Login) {
+        let alike = |other: &Login| other.operator == login.operator && other.kind == login.kind;
+        let theirs = || self.rows.iter().filter(|(_, other)| alike(other));
+        let first = theirs().min_by_key(|(_, other)| other.ends_ms).map(|(hash, _)| *hash);
+        if let Some(first) = first.filter(|_| theirs().count() >= OF_OPERATOR_MAX) {
+            self.remove(&first);
+        }
+        Arc::make_mut(&mut self.rows).insert(hash, login);
+    }
+
+    pub(super) fn remove(&mut self, hash: &Hash) -> Option<Login> {
+        Arc::make_mut(&mut self.rows).remove(hash)
+    }
+
+    /// Returns how many were removed.
+    pub(super) fn remove_all(&mut self, is_removed: impl Fn(&Login) -> bool) -> u64 {
+        let count = self.rows.values().filter(|login| is_removed(login)).count();
+        if count > 0 {
+            Arc::make_mut(&mut self.rows).retain(|_, login| !is_removed(login));
+        }
+        count as u64
+    }
+
+    pub(super) fn rows(&self) -> impl Iterator<Item = (&Hash, &Login)> {
+        self.rows.iter()
+    }
+
+    pub(super) fn absorb(&mut self, rows: Vec<(Hash, Login)>) {
+        Arc::make_mut(&mut self.rows).extend(rows);
+    }
+}

@@ -1,13 +1,12 @@
 //! Answers queries about the mail of this host.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use mxfleet_cluster::{Cluster, HostId, Topic, domain_of};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use tokio::sync::Semaphore;
 
+use super::turns::Turns;
 use crate::delivery::queue::RecipientStatus;
 use crate::delivery::worker::{OperateError, QueueManager};
 use crate::fleet::copies::Copies;
@@ -37,18 +36,6 @@ pub struct TraceHandler {
     pub history: History,
     /// Limits searches, so that they do not slow down mail.
     pub turns: Turns,
-}
-
-/// Searches at the same time. Customers cannot delay the operators.
-pub struct Turns {
-    operators: Arc<Semaphore>,
-    customers: Arc<Semaphore>,
-}
-
-impl Default for Turns {
-    fn default() -> Self {
-        Self { operators: Arc::new(Semaphore::new(2)), customers: Arc::new(Semaphore::new(1)) }
-    }
 }
 
 /// A query to every host.
@@ -125,21 +112,22 @@ impl QueryHandler for TraceHandler {
 
     async fn answer(&self, query: TraceQuery) -> Result<TraceAnswer, String> {
         let TraceQuery { customer, origin, subject } = query;
-        let own = customer.map(|customer| self.domains(&customer));
+        let customer = customer.as_deref();
+        let own = customer.map(|customer| self.domains(customer));
         match subject {
             Subject::Search(filter) => {
                 let filter = Filter { domains: own, ..filter };
-                let mut found = self.search(origin, filter.clone()).await?;
+                let mut found = self.search(origin, customer, filter.clone()).await?;
                 // A message may have been finished between the search and the look at the queue.
                 if origin.is_none() && found.rows.iter().any(is_unknown) {
-                    found = self.search(origin, filter).await?;
+                    found = self.search(origin, customer, filter).await?;
                 }
                 Ok(TraceAnswer::Found(found))
             }
             Subject::History(id) => {
-                let mut known = self.history(origin, id, own.as_deref()).await?;
+                let mut known = self.history(origin, id, customer, own.as_deref()).await?;
                 if origin.is_none() && known.as_ref().is_some_and(KnownMessage::is_unknown) {
-                    known = self.history(origin, id, own.as_deref()).await?;
+                    known = self.history(origin, id, customer, own.as_deref()).await?;
                 }
                 Ok(TraceAnswer::History(known))
             }
@@ -176,11 +164,10 @@ impl TraceHandler {
     /// the answer any more.
     async fn read<T: Send + 'static>(
         &self,
-        is_customer: bool,
+        customer: Option<&str>,
         work: impl FnOnce(&Trace) -> T + Send + 'static,
     ) -> Result<T, String> {
-        let turns = if is_customer { &self.turns.customers } else { &self.turns.operators };
-        let turn = Arc::clone(turns).acquire_owned().await.map_err(|error| error.to_string())?;
+        let turn = self.turns.take(customer).await.map_err(|error| error.to_string())?;
         let trace = self.trace.clone();
         let read = tokio::task::spawn_blocking(move || {
             let found = work(&trace);
@@ -190,18 +177,24 @@ impl TraceHandler {
         read.await.map_err(|error| error.to_string())
     }
 
-    async fn search(&self, origin: Option<HostId>, filter: Filter) -> Result<Found, String> {
-        let is_customer = filter.domains.is_some();
+    async fn search(
+        &self,
+        origin: Option<HostId>,
+        customer: Option<&str>,
+        filter: Filter,
+    ) -> Result<Found, String> {
         let search = move |trace: &Trace| match origin {
             None => trace.search(&filter),
             Some(origin) => trace.search_of(origin, &filter),
         };
-        let mut found = self.read(is_customer, search).await?;
+        let mut found = self.read(customer, search).await?;
         for row in &mut found.rows {
             let id = row.id.as_ref().and_then(|id| id.parse().ok());
             row.is_queued = id.is_some_and(|id| self.queue.has(id));
             row.is_held = !row.status.is_final() && id.is_some_and(|id| self.queue.is_held(id));
-            if is_customer && let Some(reply) = &mut row.reply {
+            if customer.is_some()
+                && let Some(reply) = &mut row.reply
+            {
                 redact(row.status, reply);
             }
         }
@@ -214,13 +207,14 @@ impl TraceHandler {
         &self,
         origin: Option<HostId>,
         id: EntryId,
+        customer: Option<&str>,
         own: Option<&[OwnDomain]>,
     ) -> Result<Option<KnownMessage>, String> {
         let find = move |trace: &Trace| match origin {
             None => trace.history(id),
             Some(origin) => trace.history_of(origin, id),
         };
-        let read = self.read(own.is_some(), find).await?;
+        let read = self.read(customer, find).await?;
         let Some(mut history) = read.map_err(|error| error.to_string())? else { return Ok(None) };
         if let Some(own) = own {
             history.recipients.retain(|to| {

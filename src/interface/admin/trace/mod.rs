@@ -5,6 +5,7 @@ mod gaps;
 mod handler;
 mod merge;
 pub mod story;
+mod turns;
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -20,9 +21,8 @@ use crate::reports::trace::{Filter, Outcome, TraceRow};
 use crate::spool::EntryId;
 
 pub use gaps::Gap;
-pub use handler::{
-    KnownMessage, NextAttempt, Subject, TraceAnswer, TraceHandler, TraceQuery, Turns,
-};
+pub use handler::{KnownMessage, NextAttempt, Subject, TraceAnswer, TraceHandler, TraceQuery};
+pub use turns::Turns;
 
 /// Length of an address (RFC 5321 section 4.5.3.1).
 const ADDRESS_BYTES_MAX: usize = 320;
@@ -242,6 +242,10 @@ fn subject(call: &TraceCall, limit: usize) -> Result<Subject, ApiError> {
         };
         text.as_ref().map(parse).transpose()
     };
+    // Each entry would be compared with each row.
+    let mut status = call.status.clone();
+    status.sort_unstable_by_key(|outcome| outcome.as_str());
+    status.dedup();
     let filter = Filter {
         from: call.from.as_deref().map(address),
         // The subdomains of a wildcard are the addresses that contain the rest of its name.
@@ -253,7 +257,7 @@ fn subject(call: &TraceCall, limit: usize) -> Result<Subject, ApiError> {
         domains: None,
         message_id: call.message_id.clone(),
         client: call.client,
-        status: call.status.clone(),
+        status,
         since_us: past(&call.since)?.unwrap_or(0),
         until_us: past(&call.until)?,
         limit,

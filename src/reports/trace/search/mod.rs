@@ -13,7 +13,7 @@ use std::cmp::Reverse;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use rusqlite::{Connection, OpenFlags, OptionalExtension as _};
+use rusqlite::{Connection, ErrorCode, OpenFlags, OptionalExtension as _};
 
 use super::record::{Filter, Found, Outcome, TraceRow};
 use super::{day, days, indirect};
@@ -21,6 +21,10 @@ use messages::Search;
 
 /// A search ends after this time, with what it has found.
 const TIMEOUT: Duration = Duration::from_secs(8);
+/// How much longer the days that have begun may take, before the one who asked gives up.
+const OVERTIME: Duration = Duration::from_secs(4);
+/// Instructions of SQLite between two looks at the clock.
+const STEPS: i32 = 50_000;
 /// Days that are searched at the same time.
 const DAYS_AT_ONCE: usize = 4;
 
@@ -72,7 +76,7 @@ pub(super) fn search(dir: &Path, filter: &Filter) -> Found {
             found.problems.push(format!("{day} and earlier days were not searched: timeout"));
             break;
         }
-        search_days(days, filter, &mut found);
+        search_days(days, filter, deadline + OVERTIME, &mut found);
         keep_newest(&mut found.rows, filter);
     }
     if !found.rows.iter().any(|row| is_match(&row)) {
@@ -88,11 +92,12 @@ fn keep_newest(rows: &mut Vec<TraceRow>, filter: &Filter) {
 }
 
 /// Search several days at the same time, and add their results in order.
-fn search_days(days: &[&(u64, PathBuf)], filter: &Filter, found: &mut Found) {
+fn search_days(days: &[&(u64, PathBuf)], filter: &Filter, deadline: Instant, found: &mut Found) {
     let results = std::thread::scope(|scope| {
         let mut threads = Vec::with_capacity(days.len());
         for (start_us, path) in days.iter().copied() {
-            threads.push((*start_us, scope.spawn(move || search_day(*start_us, path, filter))));
+            let search = move || search_day(*start_us, path, filter, deadline);
+            threads.push((*start_us, scope.spawn(search)));
         }
         threads.into_iter().map(|(start_us, thread)| (start_us, thread.join())).collect::<Vec<_>>()
     });
@@ -102,6 +107,11 @@ fn search_days(days: &[&(u64, PathBuf)], filter: &Filter, found: &mut Found) {
             Ok(Ok((rows, may_be_counted_only))) => {
                 found.rows.extend(rows);
                 found.may_be_counted_only |= may_be_counted_only;
+            }
+            Ok(Err(error))
+                if error.sqlite_error_code() == Some(ErrorCode::OperationInterrupted) =>
+            {
+                found.problems.push(format!("{name} was not searched: timeout"));
             }
             Ok(Err(error)) => found.problems.push(format!("{name} cannot be read: {error}")),
             Err(_) => found.problems.push(format!("{name} cannot be read: the search failed")),
@@ -115,8 +125,10 @@ fn search_day(
     start_us: u64,
     path: &Path,
     filter: &Filter,
+    deadline: Instant,
 ) -> rusqlite::Result<(Vec<TraceRow>, bool)> {
-    let db = open(path)?;
+    let mut db = open(path)?;
+    db.progress_handler(STEPS, Some(move || Instant::now() >= deadline))?;
     let search = Search::new(&db, start_us, filter)?;
     let mut rows = match filter.status[..] {
         [Outcome::Rejected] => Vec::new(),

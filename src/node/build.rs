@@ -10,7 +10,7 @@ use mxfleet_cluster::{AgreedTime, Clock, Cluster, HostId};
 use super::delivery::{self, Delivery};
 use super::reload::load_certificates;
 use crate::base::authentication::Authenticator;
-use crate::base::config::{Config, Limits, LogFormat};
+use crate::base::config::{Config, ConsoleAccess, Limits, LogFormat};
 use crate::base::resolver::Dns;
 use crate::base::store::Store;
 use crate::base::system::clock::wall_ms;
@@ -32,6 +32,7 @@ use crate::inbound::policy::{Policy, RejectionMonitor, SpoolShares};
 use crate::interface::admin::Admin;
 use crate::interface::admin::desired::Drafts;
 use crate::interface::admin::queue::{QueueHandler, retry_for_clients};
+use crate::interface::admin::quotas::Quotas;
 use crate::interface::admin::top::LoadHandler;
 use crate::interface::admin::trace::{TraceHandler, Turns};
 use crate::interface::site::{self, Site};
@@ -59,7 +60,7 @@ pub(super) struct Node {
     pub(super) blacklist: EventRecorder,
     pub(super) admin: Arc<Admin>,
     pub(super) tls: Arc<TlsIdentity>,
-    pub(super) console_uses_https: bool,
+    pub(super) console: ConsoleAccess,
     pub(super) dns: Dns,
     pub(super) dns_command: mx::DnsCommand,
     pub(super) log: DeliveryLog,
@@ -262,6 +263,7 @@ impl Node {
             trace: traces.clone(),
             stats: stats.clone(),
             portal: portal.clone(),
+            quotas: Arc::new(Quotas::new(&limits)),
             own: Arc::new(own),
             surveyor: controllers.surveyor(),
             mta_sts: mta_sts.clone(),
@@ -285,6 +287,7 @@ impl Node {
                 copies: copies.clone(),
                 probes,
                 portal,
+                quotas: Arc::clone(&admin.quotas),
                 traces,
                 stats,
                 policies: mta_sts,
@@ -300,7 +303,7 @@ impl Node {
             blacklist,
             admin: Arc::new(admin),
             tls,
-            console_uses_https: config.console.as_ref().is_some_and(|console| console.https),
+            console: config.console.clone().map(|console| console.access).unwrap_or_default(),
             dns,
             dns_command,
             log,

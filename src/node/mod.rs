@@ -194,9 +194,10 @@ impl Node {
             spawn(self.serve_pages(endpoint, pages, health.clone(), stop));
         }
         if let Some(listener) = listeners.console {
-            let tls = self.console_uses_https.then(|| Arc::clone(&self.tls));
-            let networks = listeners.http_networks.clone();
-            let console = Console::new(Arc::clone(&self.admin), self.console_uses_https);
+            let tls = self.console.https.then(|| Arc::clone(&self.tls));
+            let mut networks = listeners.http_networks.clone();
+            networks.proxies.extend(&self.console.proxies);
+            let console = Console::new(Arc::clone(&self.admin), self.console.clone());
             let endpoint = Endpoint { listener, networks, tls };
             spawn(self.serve_pages(endpoint, console.router(), health.clone(), stop));
         }

@@ -7,8 +7,8 @@ use ipnet::IpNet;
 
 use super::read::{Problem, Section, Source};
 use super::{
-    Certificate, Cluster, Config, Console, Delivery, Limits, Log, LogFormat, Node, Service,
-    SmarthostLogin, Smtp,
+    Certificate, Cluster, Config, Console, ConsoleAccess, Delivery, Limits, Log, LogFormat, Node,
+    Service, SmarthostLogin, Smtp,
 };
 use crate::base::smtp::address::domain_to_ascii;
 
@@ -167,14 +167,34 @@ fn http(section: &Section<'_>) -> (Option<SocketAddr>, Vec<IpNet>) {
 }
 
 fn console(section: &Section<'_>) -> Option<Console> {
-    section.only(&["listen", "https"]);
+    section.only(&["listen", "https", "proxies", "identity_header"]);
     let listen = section.text("listen", socket_address);
-    if section.has("https") && !section.has("listen") {
-        section.problem("https", "needs console.listen");
+    for option in ["https", "proxies", "identity_header"] {
+        if section.has(option) && !section.has("listen") {
+            section.problem(option, "needs console.listen");
+        }
     }
     let https = section.flag("https");
+    let proxies = section.texts("proxies", network).unwrap_or_default();
+    let identity_header = section.text("identity_header", header_name);
+    if identity_header.is_some() && proxies.is_empty() {
+        section.problem("identity_header", "needs console.proxies, the addresses that may send it");
+    }
+    if identity_header.is_some() && proxies.iter().any(|network| network.prefix_len() == 0) {
+        section.problem("proxies", "would let everybody log in under any name");
+    }
+    let listen = listen?;
     // Tokens must not cross a network in plain text.
-    listen.map(|listen| Console { listen, https: https.unwrap_or(!listen.ip().is_loopback()) })
+    let https = https.unwrap_or(!listen.ip().is_loopback());
+    Some(Console { listen, access: ConsoleAccess { https, proxies, identity_header } })
+}
+
+fn header_name(text: &str) -> Result<String, String> {
+    let is_valid = |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte);
+    if text.is_empty() || !text.bytes().all(is_valid) {
+        return Err("is not the name of a header, such as X-Forwarded-Email".to_owned());
+    }
+    Ok(text.to_ascii_lowercase())
 }
 
 fn dns_command(section: &Section<'_>) -> Vec<String> {

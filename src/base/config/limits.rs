@@ -301,6 +301,21 @@ limits! {
     /// Time for a request header, so that slow clients cannot occupy the connections.
     http_header_timeout: Duration = 30 * SECOND, MILLISECOND..;
 
+    // The console, the HTTP API and customer pages. The uses of a minute are possible at once;
+    // beyond them the answer is 429.
+    /// Requests of one operator, with its token, its sessions and the customer links that it made.
+    /// A billing system can add some thousand domains without a pause.
+    operator_requests_per_minute_max: u32 = 3000, 1..;
+    /// Requests of one customer, with all its tokens and links.
+    customer_requests_per_minute_max: u32 = 600, 1..;
+    /// Changes among those. Each is an entry in the Raft log and in the audit log.
+    customer_changes_per_minute_max: u32 = 120, 1..;
+    /// Searches for mail of one operator or customer. Each makes all hosts read their disks.
+    searches_per_minute_max: u32 = 120, 1..;
+    /// Invalid tokens of one client network, and as many invalid links and cookies, with multiples
+    /// as in `sessions_per_network_max`. Each is recorded. Valid ones are never refused.
+    failed_logins_per_minute_max: usize = 30, 1..;
+
     // Blacklist.
     /// Rejections waiting to be reported to the fleet; beyond it the oldest are dropped, counted.
     blacklist_backlog_max: usize = 200_000, 1..;

@@ -83,8 +83,19 @@ pub struct Cluster {
 pub struct Console {
     /// The address to listen on.
     pub listen: SocketAddr,
+    /// How browsers and programs reach it.
+    pub access: ConsoleAccess,
+}
+
+/// How the web console is reached. The default is for a socket that a supervisor passes.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct ConsoleAccess {
     /// Whether it uses HTTPS, with the certificates of `[smtp]`.
     pub https: bool,
+    /// Reverse proxies whose `X-Forwarded-For` and `identity_header` are trusted.
+    pub proxies: Vec<IpNet>,
+    /// The header in which these proxies name the operator, for single sign-on.
+    pub identity_header: Option<String>,
 }
 
 /// Alerts to the operators, whose addresses are a setting of the fleet.

@@ -12,6 +12,7 @@ pub mod public_address;
 pub mod queue_clock;
 pub mod quota;
 pub mod random;
+pub mod rate;
 pub mod secret;
 #[cfg(test)]
 pub mod simulated;

@@ -2,15 +2,19 @@
 //!
 //! The admin socket of a node has no such limits: only the node's user and root can open it.
 
+use std::time::Duration;
+
 use mxfleet_cluster::settings::{self, SettingKind};
-use mxfleet_cluster::{CustomerStatus, Operator, OperatorRole, domain_of};
+use mxfleet_cluster::{CustomerStatus, OperatorRole, domain_of};
 use serde_json::Value;
+use tokio::time::timeout;
 
 use super::answer::to_json;
 use super::blacklist::BlacklistCall;
 use super::call::Call;
 use super::cluster::ClusterCall;
-use super::customers::CustomerCall;
+use super::credential::Credential;
+use super::customers::{self, CustomerCall};
 use super::domains::{DomainCall, DomainFilter};
 use super::hosts::HostCall;
 use super::letters::LetterCall;
@@ -18,44 +22,38 @@ use super::migrations::MigrationCall;
 use super::names::{CertificateCall, NameCall};
 use super::notices::NoticeCall;
 use super::operators::OperatorCall;
+use super::permission::Permission;
 use super::protocol::{ApiError, CallOptions};
 use super::queue::{QueueCall, QueuesCall};
+use super::quotas::Account;
 use super::senders::SenderCall;
 use super::settings::SettingsCall;
 use super::stats::StatsCall;
 use super::trace;
 use super::{Admin, Answer, domain_name};
 
-/// What a call needs. Each level includes those before it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Permission {
-    /// It changes nothing.
-    Read,
-    /// It helps with a single message, recipient or customer's server.
-    Support,
-    /// It changes customers, hosts, MX names or settings.
-    Admin,
-    /// It could give strangers control of the fleet, so it needs a host's admin socket.
-    Socket,
-}
+/// How long a call that only reads may take. A search waits less than that for silent hosts.
+const READ_TIMEOUT: Duration = Duration::from_secs(45);
 
 /// What a call needs.
 pub fn needed(call: &Call) -> Permission {
-    use Permission::{Admin, Read, Socket, Support};
+    use Permission::{Admin, Assist, Audit, Inspect, Provision, Read, Socket, Support};
     match call {
         Call::Customer(call) => match call {
             CustomerCall::List(_) | CustomerCall::Show { .. } => Read,
-            CustomerCall::Link { .. } => Support,
+            CustomerCall::Link { .. } => Assist,
             CustomerCall::Add(_)
             | CustomerCall::Set(_)
             | CustomerCall::Suspend { .. }
             | CustomerCall::Resume { .. }
-            | CustomerCall::Remove { .. } => Admin,
+            | CustomerCall::Remove { .. } => Provision,
         },
         Call::Domain(call) => domain(call),
-        Call::Top | Call::Stats(_) | Call::Trace(_) | Call::Explain(_) => Read,
+        Call::Top | Call::Stats(_) => Read,
+        Call::Trace(_) | Call::Explain(_) => Inspect,
         Call::Queues(QueuesCall { call, .. }) | Call::Queue(call) => match call {
-            QueueCall::Summary | QueueCall::List { .. } | QueueCall::Show { .. } => Read,
+            QueueCall::Summary => Read,
+            QueueCall::List { .. } | QueueCall::Show { .. } => Inspect,
             QueueCall::Retry(_) => Support,
             // All mail to a domain could wait unnoticed.
             QueueCall::Hold(selection) if selection.ids.is_empty() => Admin,
@@ -63,7 +61,7 @@ pub fn needed(call: &Call) -> Permission {
             QueueCall::Delete { .. } | QueueCall::Bounce { .. } => Admin,
         },
         Call::Blacklist(call) => blacklist(call),
-        Call::Sender(SenderCall::List { .. }) => Read,
+        Call::Sender(SenderCall::List { .. }) => Inspect,
         Call::Sender(_) => Admin,
         Call::Probe(_) => Support,
         Call::Host(call) => match call {
@@ -92,19 +90,23 @@ pub fn needed(call: &Call) -> Permission {
             }
         },
         Call::Settings(call) => match call {
-            SettingsCall::List | SettingsCall::Get { .. } => Read,
+            SettingsCall::List | SettingsCall::Get { .. } => Inspect,
             SettingsCall::Set { name, .. } => setting(name),
         },
         Call::Forget(_) => Admin,
         // A file can have any setting.
         Call::Desired(_) => Socket,
         Call::Operator(call) => match call {
-            OperatorCall::List => Admin,
-            OperatorCall::Add { .. } | OperatorCall::Remove { .. } => Socket,
+            OperatorCall::List => Audit,
+            OperatorCall::Add { .. }
+            | OperatorCall::Link { .. }
+            | OperatorCall::Token { .. }
+            | OperatorCall::Logout { .. }
+            | OperatorCall::Remove { .. } => Socket,
         },
         Call::Cluster(call) => match call {
             ClusterCall::Status | ClusterCall::Members => Read,
-            ClusterCall::Audit { .. } => Admin,
+            ClusterCall::Audit { .. } => Audit,
             ClusterCall::Token { .. }
             | ClusterCall::Remove { .. }
             | ClusterCall::Prefer { .. }
@@ -140,9 +142,9 @@ fn setting(name: &str) -> Permission {
 }
 
 fn blacklist(call: &BlacklistCall) -> Permission {
-    use Permission::{Admin, Read, Support};
+    use Permission::{Admin, Inspect, Support};
     match call {
-        BlacklistCall::List { .. } | BlacklistCall::Show { .. } | BlacklistCall::Stats => Read,
+        BlacklistCall::List { .. } | BlacklistCall::Show { .. } | BlacklistCall::Stats => Inspect,
         BlacklistCall::Remove { .. }
         | BlacklistCall::Allow { .. }
         | BlacklistCall::Disallow { .. } => Support,
@@ -154,7 +156,7 @@ fn letter(call: &LetterCall) -> Permission {
     match call {
         // A template is a program, even if it is only tried.
         LetterCall::Preview(letter) if letter.template.is_some() => Permission::Admin,
-        LetterCall::List | LetterCall::Show { .. } | LetterCall::Preview(_) => Permission::Read,
+        LetterCall::List | LetterCall::Show { .. } | LetterCall::Preview(_) => Permission::Inspect,
         LetterCall::Set { .. } | LetterCall::Reset { .. } | LetterCall::Test { .. } => {
             Permission::Admin
         }
@@ -189,51 +191,55 @@ fn domain(call: &DomainCall) -> Permission {
             Permission::Read
         }
         // The whole list is replaced.
-        DomainCall::Recipients { entries: Some(_), .. } => Permission::Admin,
-        DomainCall::Recipients { .. }
-        | DomainCall::Maintenance { .. }
-        | DomainCall::Onboarding { .. } => Permission::Support,
-        DomainCall::Add(_) | DomainCall::Set(_) | DomainCall::Remove { .. } => Permission::Admin,
+        DomainCall::Recipients { entries: Some(_), .. } => Permission::Provision,
+        DomainCall::Recipients { .. } | DomainCall::Onboarding { .. } => Permission::Assist,
+        // Maintenance stops the delivery to a whole domain, for days.
+        DomainCall::Maintenance { .. }
+        | DomainCall::Add(_)
+        | DomainCall::Set(_)
+        | DomainCall::Remove { .. } => Permission::Provision,
     }
 }
 
 impl Admin {
-    /// Answer a call of an operator, as far as its role allows.
-    pub async fn answer_to(
+    /// Answer a call of an operator, as far as its role and its quota allow.
+    pub(crate) async fn answer_to(
         &self,
-        operator: &Operator,
+        credential: &Credential,
         call: Call,
         options: &CallOptions,
     ) -> Answer<Value> {
-        let allowed = match &operator.role {
-            OperatorRole::Admin => Permission::Admin,
-            OperatorRole::Support => Permission::Support,
-            OperatorRole::Customer(customer) => {
-                return answer_to_customer(self, customer, call, options).await;
+        let needed = needed(&call);
+        // These changes do not pass Raft, which would stop those of a host that was just cut off.
+        if needed.is_change() && matches!(call, Call::Queues(_) | Call::Queue(_)) {
+            self.current().await?;
+        }
+        let operator = self.authorize(credential, needed).await?;
+        let account = Account::from(&operator);
+        if needed.is_change() {
+            self.quotas.change(&account)?;
+        } else if matches!(call, Call::Trace(_)) {
+            self.quotas.search(&account)?;
+        }
+        let answer = async {
+            match (&operator.role, call) {
+                (OperatorRole::Customer(id), call) => {
+                    answer_to_customer(self, id, call, options).await
+                }
+                (_, Call::Customer(CustomerCall::Link { id })) => {
+                    to_json(&customers::link(self, id, Some(&operator.name), options).await?)
+                }
+                (_, call) => self.answer(call, options).await,
             }
         };
-        match needed(&call) {
-            Permission::Socket => {
-                return Err(ApiError::forbidden("only the command line on a host can do this"));
-            }
-            needed if needed > allowed => return Err(forbidden()),
-            _ => {}
+        // A change must not be abandoned between its steps.
+        if needed.is_change() {
+            return answer.await;
         }
-        self.answer(call, options).await
+        timeout(READ_TIMEOUT, answer)
+            .await
+            .map_err(|_| ApiError::unavailable("this took too long"))?
     }
-}
-
-/// Whether the role of an operator of the console allows a call.
-pub(crate) fn allows(operator: &Operator, call: &Call) -> bool {
-    match operator.role {
-        OperatorRole::Admin => needed(call) <= Permission::Admin,
-        OperatorRole::Support => needed(call) <= Permission::Support,
-        OperatorRole::Customer(_) => false,
-    }
-}
-
-fn forbidden() -> ApiError {
-    ApiError::forbidden("the role of this token does not allow it")
 }
 
 /// A customer reaches its own domains and their recipients only. What is not listed here is
@@ -272,13 +278,13 @@ async fn answer_to_customer(
             let domain = domain_name(domain_of(address)).ok();
             domain.and_then(|name| state.row_of(&name)).is_some_and(|row| row.customer == customer)
         }
-        _ => return Err(forbidden()),
+        _ => return Err(ApiError::forbidden("the role of this token does not allow it")),
     };
     if !is_own {
         return Err(ApiError::not_found("this does not belong to the customer of the token"));
     }
     let status = state.customers().get(customer).map(|row| row.status);
-    if status != Some(CustomerStatus::Active) && needed(&call) > Permission::Read {
+    if status != Some(CustomerStatus::Active) && needed(&call).is_change() {
         return Err(ApiError::conflict("the customer is suspended and cannot make changes"));
     }
     admin.answer(call, options).await

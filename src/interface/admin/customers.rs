@@ -46,7 +46,8 @@ pub enum CustomerCall {
     /// Create a login link to the customer page and print it
     #[command(after_help = "Anyone who has the link can see the customer's domains, queued mail \
         and blacklisted recipients, and can remove recipients from the blacklist. The setting \
-        customer.link_lifetime determines how long the link is valid.\n\n\
+        customer.link_lifetime determines how long the link is valid. A link that is made in \
+        the console or with the HTTP API has only the rights of its operator.\n\n\
         Once site.url is set, customers can request links by mail at /customer on the status \
         page.\n\n\
         Example: mxfleet customer link acme")]
@@ -158,7 +159,7 @@ answers! {
         let row = state.customers().get(&id).map(|row| customer_row(&state, row));
         row.ok_or_else(|| ApiError::no_such("customer", &id, "customer list"))?
     };
-    Link { id } => LinkRow = link(admin, id, options).await?;
+    Link { id } => LinkRow = link(admin, id, None, options).await?;
     Add(CustomerArgs { id, values, .. }) => Changed = {
         let state = admin.view();
         let steps = checked(&state, plan_new(&id, &values), options)?;
@@ -247,8 +248,14 @@ pub(super) fn customer_row(state: &State, customer: &Customer) -> CustomerRow {
     }
 }
 
-async fn link(admin: &Admin, customer: String, options: &CallOptions) -> Answer<LinkRow> {
-    let secret = admin.portal.links.issue(&customer, &options.actor).await?;
+/// `operator`: the link has the rights of this operator, and ends with it.
+pub(super) async fn link(
+    admin: &Admin,
+    customer: String,
+    operator: Option<&str>,
+    options: &CallOptions,
+) -> Answer<LinkRow> {
+    let secret = admin.portal.links.issue(&customer, operator, &options.actor).await?;
     let state = admin.view();
     let (_, ends_ms) = state
         .links()

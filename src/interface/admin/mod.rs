@@ -11,6 +11,7 @@ pub mod blacklist;
 pub mod call;
 pub mod client;
 pub mod cluster;
+pub(super) mod credential;
 pub mod customers;
 pub mod desired;
 pub(super) mod dispatch;
@@ -25,9 +26,11 @@ pub mod notices;
 pub mod operators;
 pub mod own;
 pub mod page;
+pub mod permission;
 pub mod probe;
 pub mod protocol;
 pub mod queue;
+pub mod quotas;
 pub mod replay;
 pub mod senders;
 pub(crate) mod server;
@@ -90,6 +93,8 @@ pub struct Admin {
     pub mailer: Mailer,
     /// Login links of customers.
     pub portal: Portal,
+    /// How often operators and customers may call.
+    pub quotas: Arc<quotas::Quotas>,
     /// The decision at RCPT.
     pub policy: Arc<Policy>,
     /// The filters for senders and clients.

@@ -1,8 +1,11 @@
 //! The protocol of the admin API: its path and headers, the options of a call, and errors.
 
 use std::fmt::{self, Write as _};
+use std::time::Duration;
 
 use axum::http::StatusCode;
+use axum::http::header::RETRY_AFTER;
+use axum::response::Response;
 use mxfleet_cluster::{CommandError, ManageError, ProposeError};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -19,6 +22,8 @@ pub const IDEMPOTENCY_KEY: &str = "Idempotency-Key";
 pub const EXPECTED_VERSION_HEADER: &str = "x-expected-version";
 /// The header that carries [`CallOptions::actor`].
 pub const ACTOR_HEADER: &str = "x-actor";
+/// When to retry a call that found no leader: an election takes no longer.
+const ELECTION_SECONDS: u64 = 5;
 
 /// How a change is made.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -97,6 +102,9 @@ pub struct ApiError {
     /// Set if the outcome is unknown: sending the same change with this ID is safe and returns it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub request_id: Option<String>,
+    /// Seconds after which the call may succeed, for the header `Retry-After`.
+    #[serde(skip)]
+    pub retry_after: Option<u64>,
 }
 
 /// Why a call failed, for programs.
@@ -115,6 +123,8 @@ pub enum ErrorKind {
     Forbidden,
     /// The node cannot do it now; a later attempt may succeed.
     Unavailable,
+    /// The operator or customer has used up its quota. The header `Retry-After` has the seconds.
+    TooManyRequests,
 }
 
 impl ErrorKind {
@@ -127,6 +137,7 @@ impl ErrorKind {
             Self::Unauthorized => StatusCode::UNAUTHORIZED,
             Self::Forbidden => StatusCode::FORBIDDEN,
             Self::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
+            Self::TooManyRequests => StatusCode::TOO_MANY_REQUESTS,
         }
     }
 }
@@ -134,7 +145,23 @@ impl ErrorKind {
 impl ApiError {
     /// An error of this kind.
     pub fn new(error: impl Into<String>, kind: ErrorKind) -> Self {
-        Self { error: error.into(), kind, request_id: None }
+        let retry_after = (kind == ErrorKind::Unavailable).then_some(ELECTION_SECONDS);
+        Self { error: error.into(), kind, request_id: None, retry_after }
+    }
+
+    /// The quota of `what` is used up for this time.
+    pub(super) fn too_many(what: &str, wait: Duration) -> Self {
+        let seconds = wait.as_secs() + u64::from(wait.subsec_nanos() > 0);
+        let error = format!("too many {what}; try again in {seconds}s");
+        Self { retry_after: Some(seconds), ..Self::new(error, ErrorKind::TooManyRequests) }
+    }
+
+    /// Add the time for the next attempt, if that can help (RFC 9110 section 10.2.3).
+    pub(crate) fn with_retry_after(&self, mut response: Response) -> Response {
+        if let Some(seconds) = self.retry_after {
+            response.headers_mut().insert(RETRY_AFTER, seconds.into());
+        }
+        response
     }
 
     /// The object does not exist.

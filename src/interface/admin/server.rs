@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use axum::extract::{ConnectInfo, DefaultBodyLimit, State};
-use axum::http::header::{RETRY_AFTER, WWW_AUTHENTICATE};
+use axum::http::header::WWW_AUTHENTICATE;
 use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::post;
@@ -23,9 +23,6 @@ use super::protocol::{
 };
 use super::{Admin, Answer};
 use crate::interface::http::until_stopped;
-
-/// When to retry a change that found no leader: an election takes no longer.
-const RETRY_AFTER_SECONDS: HeaderValue = HeaderValue::from_static("5");
 
 /// Bind the socket. The file of a process that has ended is replaced.
 pub fn bind(socket: &Path) -> std::io::Result<UnixListener> {
@@ -85,10 +82,7 @@ pub(crate) fn respond(answer: Answer<Value>) -> Response {
         Err(error) => error,
     };
     let status = error.kind.status();
-    let mut response = (status, Json(error)).into_response();
-    if status == StatusCode::SERVICE_UNAVAILABLE {
-        response.headers_mut().insert(RETRY_AFTER, RETRY_AFTER_SECONDS);
-    }
+    let mut response = error.with_retry_after((status, Json(&error)).into_response());
     if status == StatusCode::UNAUTHORIZED {
         // RFC 9110 section 15.5.2.
         response.headers_mut().insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));

@@ -16,18 +16,20 @@ use axum::middleware::map_response;
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::{any, get, post};
 use axum::{Json, Router};
-use mxfleet_cluster::OperatorRole;
 use ring::digest::{SHA256, digest};
 use serde_json::{Map, Value};
 use tokio::time::timeout;
 
-use super::{Console, openapi, session};
+use super::{Console, openapi};
 use crate::interface::admin::Answer;
 use crate::interface::admin::call::{Call, PostedCall};
+use crate::interface::admin::credential::{Credential, hash_of};
+use crate::interface::admin::permission::Permission;
 use crate::interface::admin::protocol::{ApiError, BODY_BYTES_MAX, ErrorKind, IDEMPOTENCY_KEY};
 use crate::interface::admin::server::{options, respond};
+use crate::interface::http::Visitor;
 
-/// Size of a body, except from an admin, whose recipient lists may be long.
+/// Size of a body, except from those who provision domains, whose recipient lists may be long.
 const BYTES_MAX: usize = 1 << 20;
 /// How long it may take to arrive.
 const BODY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -75,24 +77,26 @@ async fn answer(
     let token = authorization.and_then(|value| value.to_str().ok()?.split_once(' '));
     // RFC 9110 section 11.1.
     let token = token.filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"));
-    let operator = token.and_then(|(_, token)| session::operator(&console.admin, token.trim()));
-    let operator = operator.ok_or_else(|| {
-        let why = "the token is missing, unknown or expired: send `Authorization: Bearer TOKEN`";
-        ApiError::new(why, ErrorKind::Unauthorized)
-    })?;
+    let (Some((_, token)), Some(&Visitor(client))) = (token, parts.extensions.get::<Visitor>())
+    else {
+        let why = "the token is missing: send `Authorization: Bearer TOKEN`";
+        return Err(ApiError::new(why, ErrorKind::Unauthorized));
+    };
+    let credential = Credential::Token(hash_of(token.trim()));
+    let operator = console.admin.identify(&credential, client).await?;
+    console.admin.quotas.request(&(&operator).into())?;
     let key = parts.headers.get(IDEMPOTENCY_KEY).filter(|key| !key.is_empty());
     let options =
         options(&parts.headers, key.map(|key| request_id(&operator.name, key.as_bytes())))?;
-    let bytes_max = match operator.role {
-        OperatorRole::Admin => BODY_BYTES_MAX,
-        OperatorRole::Support | OperatorRole::Customer(_) => BYTES_MAX,
-    };
+    let sends_lists = Permission::Provision.is_granted_to(&operator.role);
+    let bytes_max = if sends_lists { BODY_BYTES_MAX } else { BYTES_MAX };
     let body = timeout(BODY_TIMEOUT, to_bytes(body, bytes_max)).await;
     let body = body.map_err(|_| ApiError::invalid("the body took too long to arrive"))?;
     let body = body.map_err(|error| ApiError::invalid(format!("cannot read the body: {error}")))?;
     let call = call(subject, verb, &body)?;
     let actor = format!("{} at {} (API)", operator.name, console.admin.node);
-    let answer = |options| async move { console.admin.answer_to(&operator, call, &options).await };
+    let answer =
+        |options| async move { console.admin.answer_to(&credential, call, &options).await };
     options.numbered(actor, answer).await
 }
 

@@ -8,8 +8,10 @@ mod attention;
 mod blacklist;
 mod customers;
 mod hosts;
+mod login;
 mod mail;
 mod openapi;
+mod origin;
 mod overview;
 mod queue;
 mod queues;
@@ -17,16 +19,18 @@ mod recipients;
 mod session;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::Router;
-use axum::extract::Request;
-use axum::http::{HeaderValue, Method, StatusCode, header};
-use axum::middleware::{Next, from_fn, map_response};
+use axum::http::{HeaderValue, header};
+use axum::middleware::{from_fn_with_state, map_response};
 use axum::response::{IntoResponse as _, Response};
 
 use maud::{Markup, html};
 use mxfleet_cluster::settings;
 
+use crate::base::config::ConsoleAccess;
+use crate::base::system::rate::Rate;
 use crate::interface::admin::Admin;
 use crate::interface::admin::protocol::ApiError;
 use crate::interface::web::{Level, Shell, Width, alert, assets, heading};
@@ -42,24 +46,29 @@ const NAVIGATION: &[(&str, &str)] = &[
     ("/hosts", "Hosts"),
 ];
 
+/// How often the audit log records the single sign-on of an operator at one host: once a shift.
+const SIGN_ON_PERIOD: Duration = Duration::from_hours(8);
+
 /// What the handlers work with.
 #[derive(Clone)]
 pub struct Console {
     admin: Arc<Admin>,
-    /// Whether browsers use HTTPS.
-    is_https: bool,
+    config: Arc<ConsoleAccess>,
+    /// The operators whose single sign-on was recorded lately.
+    signed_on: Arc<Rate<String>>,
 }
 
 impl Console {
     /// The console of this node.
-    pub fn new(admin: Arc<Admin>, is_https: bool) -> Self {
-        Self { admin, is_https }
+    pub fn new(admin: Arc<Admin>, config: ConsoleAccess) -> Self {
+        let signed_on = Arc::new(Rate::new(1, SIGN_ON_PERIOD));
+        Self { admin, config: Arc::new(config), signed_on }
     }
 
     /// All pages, and the API.
     pub fn router(self) -> Router {
         Router::new()
-            .merge(session::router())
+            .merge(login::router())
             .merge(overview::router())
             .merge(mail::router())
             .merge(queue::router())
@@ -68,21 +77,16 @@ impl Console {
             .merge(recipients::router())
             .merge(hosts::router())
             .layer(map_response(private))
-            .layer(from_fn(own_forms_only))
+            .layer(from_fn_with_state(self.clone(), origin::own_forms_only))
             .merge(api::router())
             .merge(assets())
             .with_state(self)
     }
 }
 
-/// `SameSite` cookies are also sent with forms of other hosts in the same domain.
-async fn own_forms_only(request: Request, next: Next) -> Response {
-    let site = request.headers().get("sec-fetch-site").map(HeaderValue::as_bytes);
-    let is_own = matches!(site, None | Some(b"same-origin" | b"none"));
-    if request.method() == Method::GET || is_own {
-        return next.run(request).await;
-    }
-    (StatusCode::FORBIDDEN, "This form was sent from another site.\n").into_response()
+/// Without this, the `Origin` of our own forms would be `null`, as that of a stranger's can be.
+fn head() -> Markup {
+    html! { meta name="referrer" content="same-origin"; }
 }
 
 /// Keep pages and answers out of caches.
@@ -97,17 +101,18 @@ fn page(session: &Session, title: &str, place: &str, content: &Markup) -> Respon
     let account = html! {
         form .account action="/logout" method="post" {
             span { span .unseen { "Logged in as " } (session.operator.name) }
-            button .quiet .small { "Log out" }
+            @if session.can_log_out() { button .quiet .small { "Log out" } }
         }
     };
+    let navigation = NAVIGATION.iter().copied().filter(|(path, _)| session.may_open(path));
     let shell = Shell {
         service: view.settings().get(settings::site::TITLE),
         title,
         place,
-        navigation: NAVIGATION,
+        navigation: &navigation.collect::<Vec<_>>(),
         width: Width::Full,
         account,
-        head: html! {},
+        head: head(),
         footer: html! { p { "All times are UTC." } },
     };
     ([(header::CONTENT_TYPE, "text/html; charset=utf-8")], shell.around(content).0).into_response()
@@ -124,7 +129,7 @@ impl Failure {
         };
         let mut response = page(session, "Error", "", &content);
         *response.status_mut() = error.kind.status();
-        Self(Box::new(response))
+        Self(Box::new(error.with_retry_after(response)))
     }
 }
 

@@ -1,73 +1,82 @@
-//! Login with a link. The browser keeps the token in a cookie, which is checked for each request,
-//! so that a removed operator is logged out at once.
+//! An operator who is logged in. Each page takes a [`Session`], and so is closed to everybody else.
 
 use std::sync::Arc;
 
-use axum::Router;
-use axum::extract::{FromRequestParts, Path, Request, State};
+use axum::extract::{FromRequestParts, Request};
+use axum::http::StatusCode;
 use axum::http::request::Parts;
-use axum::http::{HeaderMap, StatusCode, header};
-use axum::response::{IntoResponse as _, Redirect, Response};
-use axum::routing::{get, post};
-use maud::html;
-use mxfleet_cluster::{Operator, OperatorRole, settings};
+use axum::response::{IntoResponse as _, Response};
+use mxfleet_cluster::Operator;
 use serde::de::DeserializeOwned;
 
 use super::{Console, Failure};
-use crate::base::system::clock::wall_ms;
-use crate::base::system::secret::Secret;
 use crate::interface::admin::call::Call;
+use crate::interface::admin::credential::Credential;
 use crate::interface::admin::dispatch::check_answer_type;
+use crate::interface::admin::permission::Permission;
 use crate::interface::admin::protocol::{ApiError, CallOptions};
-use crate::interface::admin::{Admin, access};
-use crate::interface::web::{Shell, Width, fields};
-
-const COOKIE: &str = "mxfleet_console";
-/// How long a browser keeps the cookie. The token may expire earlier.
-const COOKIE_SECONDS: u32 = 30 * 86_400;
+use crate::interface::admin::{Admin, Answer, access};
+use crate::interface::http::{Peer, Visitor};
+use crate::interface::web::fields;
 
 /// An operator who is logged in.
 #[derive(Clone)]
 pub(super) struct Session {
     pub(super) admin: Arc<Admin>,
     pub(super) operator: Operator,
-}
-
-pub(super) fn router() -> Router<Console> {
-    Router::new().route("/login/{token}", get(login)).route("/logout", post(logout))
-}
-
-/// The operator with this token.
-pub(super) fn operator(admin: &Admin, token: &str) -> Option<Operator> {
-    let secret: Secret = token.parse().ok()?;
-    admin.cluster.view().operators().find(&secret.hash(), wall_ms()).cloned()
+    credential: Credential,
+    /// Its name in the audit log.
+    actor: String,
 }
 
 impl FromRequestParts<Console> for Session {
     type Rejection = Response;
 
     async fn from_request_parts(parts: &mut Parts, console: &Console) -> Result<Self, Response> {
-        let admin = Arc::clone(&console.admin);
-        let operator = token(&parts.headers).and_then(|token| operator(&admin, token));
-        match operator {
-            Some(operator) if !matches!(operator.role, OperatorRole::Customer(_)) => {
-                Ok(Self { admin, operator })
-            }
-            _ => Err(logged_out(&admin, "Please log in")),
+        let addresses = parts.extensions.get::<Peer>().zip(parts.extensions.get::<Visitor>());
+        let Some((&peer, &Visitor(client))) = addresses else {
+            return Err(StatusCode::INTERNAL_SERVER_ERROR.into_response());
+        };
+        let found = console.authenticate(&parts.headers, peer, client).await;
+        let (credential, operator) = found.map_err(|page| *page)?;
+        let (admin, actor) = (Arc::clone(&console.admin), console.actor(&operator));
+        let session = Self { admin, operator, credential, actor };
+        match session.enter(parts.uri.path()).await {
+            Ok(()) => Ok(session),
+            Err(error) => Err(Failure::new(&session, &error).into_response()),
         }
     }
 }
 
-fn token(headers: &HeaderMap) -> Option<&str> {
-    let cookies = headers.get_all(header::COOKIE).iter().filter_map(|value| value.to_str().ok());
-    let mut cookies = cookies.flat_map(|line| line.split(';'));
-    cookies.find_map(|cookie| cookie.trim().strip_prefix(COOKIE)?.strip_prefix('='))
+/// What the pages at a path need. Their calls are checked anyway, but pages also read the
+/// replicated state directly.
+fn needed_at(path: &str) -> Permission {
+    match path.split('/').nth(1) {
+        Some("mail" | "blacklist" | "recipients") => Permission::Inspect,
+        Some("audit") => Permission::Audit,
+        _ => Permission::Read,
+    }
 }
 
 impl Session {
+    async fn enter(&self, path: &str) -> Answer<()> {
+        self.admin.quotas.request(&(&self.operator).into())?;
+        self.admin.authorize(&self.credential, needed_at(path)).await.map(drop)
+    }
+
     /// Whether the operator's role allows a call.
     pub(super) fn may(&self, call: &Call) -> bool {
-        access::allows(&self.operator, call)
+        access::needed(call).is_granted_to(&self.operator.role)
+    }
+
+    /// Whether it allows the page at this path, so that a link to it is useful.
+    pub(super) fn may_open(&self, path: &str) -> bool {
+        needed_at(path).is_granted_to(&self.operator.role)
+    }
+
+    /// With single sign-on, that is up to the proxy.
+    pub(super) fn can_log_out(&self) -> bool {
+        matches!(self.credential, Credential::Session(_))
     }
 
     /// Make a call in the name of the operator. An error becomes a page.
@@ -84,9 +93,8 @@ impl Session {
         call: Call,
     ) -> Result<T, ApiError> {
         check_answer_type::<T>(&call);
-        let actor = format!("{} at {} (console)", self.operator.name, self.admin.node);
-        let options = CallOptions { actor, ..CallOptions::default() };
-        let answer = self.admin.answer_to(&self.operator, call, &options).await;
+        let options = CallOptions { actor: self.actor.clone(), ..CallOptions::default() };
+        let answer = self.admin.answer_to(&self.credential, call, &options).await;
         answer.and_then(|answer| {
             serde_json::from_value(answer).map_err(|error| ApiError::unavailable(error.to_string()))
         })
@@ -97,56 +105,4 @@ impl Session {
         let read = fields(request).await;
         read.map_err(|(_, why)| Failure::new(self, &ApiError::invalid(why)))
     }
-}
-
-/// `GET /login/TOKEN`
-async fn login(State(console): State<Console>, Path(token): Path<String>) -> Response {
-    let why = match operator(&console.admin, &token).map(|operator| operator.role) {
-        Some(OperatorRole::Admin | OperatorRole::Support) => {
-            return (cookie(&console, &token, COOKIE_SECONDS), Redirect::to("/")).into_response();
-        }
-        Some(OperatorRole::Customer(_)) => "This token is only for the HTTP API",
-        None => "This link is invalid or has expired",
-    };
-    logged_out(&console.admin, why)
-}
-
-/// `POST /logout`
-async fn logout(State(console): State<Console>) -> Response {
-    (cookie(&console, "", 0), logged_out(&console.admin, "You are logged out")).into_response()
-}
-
-/// `Lax`: other sites can link to the console, but cannot send its forms.
-fn cookie(console: &Console, token: &str, seconds: u32) -> [(header::HeaderName, String); 1] {
-    // A reverse proxy may use HTTPS in its place.
-    let view = console.admin.cluster.view();
-    let url = view.settings().get(settings::console::URL).unwrap_or_default();
-    let is_secure = console.is_https || url.starts_with("https://");
-    let secure = if is_secure { "; Secure" } else { "" };
-    let value =
-        format!("{COOKIE}={token}; Path=/; HttpOnly; SameSite=Lax; Max-Age={seconds}{secure}");
-    [(header::SET_COOKIE, value)]
-}
-
-fn logged_out(admin: &Admin, title: &str) -> Response {
-    let view = admin.cluster.view();
-    let shell = Shell {
-        service: view.settings().get(settings::site::TITLE),
-        title,
-        place: "",
-        navigation: &[],
-        width: Width::Text,
-        account: html! {},
-        head: html! {},
-        footer: html! { p { "Web console" } },
-    };
-    let content = html! {
-        h1 { (title) }
-        p {
-            "The administrators of the fleet create login links with "
-            code { "mxfleet operator add" } "."
-        }
-    };
-    let kind = [(header::CONTENT_TYPE, "text/html; charset=utf-8")];
-    (StatusCode::UNAUTHORIZED, kind, shell.around(&content).0).into_response()
 }

@@ -25,7 +25,7 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use super::STOP_GRACE;
-use super::visitor::Visitor;
+use super::visitor::{Peer, Visitor};
 use crate::base::config::Limits;
 use crate::base::system::gate::{Gate, Pass, Rules};
 use crate::inbound::connection::TlsIdentity;
@@ -125,6 +125,7 @@ async fn attend(
     let service = service_fn(|request: hyper::Request<Incoming>| {
         let served = Served(Arc::clone(&pass));
         let mut request = request.map(|body| RequestBody::new(body, &pass));
+        request.extensions_mut().insert(Peer(pass.ip()));
         request.extensions_mut().insert(Visitor(pass.ip()));
         let answer = router.call(request);
         async move {

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use tokio_util::sync::CancellationToken;
 
-pub(crate) use self::visitor::Visitor;
+pub(crate) use self::visitor::{Peer, Visitor};
 
 /// How long an incomplete request may delay the stop of the node.
 const STOP_GRACE: Duration = Duration::from_secs(5);

@@ -13,6 +13,10 @@ const FORWARDED_FOR: &str = "x-forwarded-for";
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Visitor(pub(crate) IpAddr);
 
+/// The other end of the connection, which may be a proxy.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Peer(pub(crate) IpAddr);
+
 impl Visitor {
     /// The visitor behind this address, according to our `proxies`.
     pub(crate) fn behind(self, proxies: &[IpNet], headers: &HeaderMap) -> Self {

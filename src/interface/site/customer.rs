@@ -38,6 +38,7 @@ use super::{OUTDATED, Shared, not_so, page, refusal, test_page};
 use crate::base::system::clock::wall_ms;
 use crate::base::system::secret::Secret;
 use crate::interface::admin::domain_name;
+use crate::interface::admin::permission::Permission;
 use crate::interface::http::Visitor;
 use crate::interface::web::{Level, fields, mark};
 use crate::service::customers::portal::{self, PortalError};
@@ -103,6 +104,12 @@ struct Login {
 }
 
 impl Login {
+    /// Whether the link has a permission, so that a page shows only what it may. The forms and the
+    /// search for mail are checked before they get here (`site/guard.rs`).
+    fn may(&self, needed: Permission) -> bool {
+        needed.is_granted_to_link(self.tables.links().operator(&self.secret.hash()))
+    }
+
     /// The path of the customer's page.
     fn path(&self) -> String {
         portal::path(&self.secret)
@@ -259,7 +266,7 @@ async fn turn(places: &Arc<Semaphore>) -> Option<OwnedSemaphorePermit> {
 }
 
 /// The response to all invalid and expired links.
-fn no_link(shared: &Shared) -> Response {
+pub(super) fn no_link(shared: &Shared) -> Response {
     if !shared.cluster.is_current() {
         return refusal(shared, StatusCode::SERVICE_UNAVAILABLE, OUTDATED);
     }

@@ -9,6 +9,7 @@ mod board;
 mod customer;
 mod delivery;
 mod feed;
+mod guard;
 mod history;
 mod home;
 mod layout;
@@ -20,9 +21,12 @@ mod test_page;
 #[cfg(test)]
 mod tests;
 
+use std::sync::Arc;
+
 use axum::Router;
 use axum::extract::{Path, Query, State};
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
+use axum::middleware::from_fn_with_state;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use maud::{Markup, html};
@@ -35,6 +39,7 @@ use refresh::Renderer;
 
 use crate::fleet::copies::Copies;
 use crate::fleet::peers::QueryAll;
+use crate::interface::admin::quotas::Quotas;
 use crate::interface::admin::stats::StatsHandler;
 use crate::interface::admin::trace::TraceHandler;
 use crate::interface::web::{Level, assets, mark};
@@ -57,6 +62,7 @@ struct Shared {
     pages: Renderer,
     probes: Probes,
     portal: Portal,
+    quotas: Arc<Quotas>,
     traces: QueryAll<TraceHandler>,
     stats: QueryAll<StatsHandler>,
     policies: Policies,
@@ -73,6 +79,8 @@ pub struct Parts {
     pub probes: Probes,
     /// Login links of customers.
     pub portal: Portal,
+    /// How often customers may use their pages.
+    pub quotas: Arc<Quotas>,
     /// Searches the mail of every node.
     pub traces: QueryAll<TraceHandler>,
     /// Counts the mail of every node.
@@ -84,10 +92,22 @@ pub struct Parts {
 impl Site {
     /// The site of the node `name`.
     pub fn new(name: &str, parts: Parts) -> Self {
-        let Parts { cluster, copies, probes, portal, traces, stats, policies } = parts;
+        let Parts { cluster, copies, probes, portal, quotas, traces, stats, policies } = parts;
         let pages = Renderer::new(cluster.clone(), copies, name);
         let work = customer::Concurrency::default();
-        Self { shared: Shared { cluster, pages, probes, portal, traces, stats, policies, work } }
+        Self {
+            shared: Shared {
+                cluster,
+                pages,
+                probes,
+                portal,
+                quotas,
+                traces,
+                stats,
+                policies,
+                work,
+            },
+        }
     }
 
     /// Render documents until `stop`.
@@ -109,7 +129,10 @@ impl Site {
             .route(delivery::JSON, get(delivery::json))
             .route(delivery::TEXT, get(delivery::text))
             .merge(test_page::router())
-            .merge(customer::router())
+            .merge(
+                customer::router()
+                    .route_layer(from_fn_with_state(self.shared.clone(), guard::check)),
+            )
             .merge(mta_sts::router())
             .merge(assets())
             .method_not_allowed_fallback(not_so)

@@ -5,14 +5,17 @@ use serde_json::{Value, json};
 use crate::interface::admin::protocol::{EXPECTED_VERSION_HEADER, IDEMPOTENCY_KEY};
 
 /// Calls that need the command line on a host. A test compares this with the permissions.
-pub(super) const LOCAL_CALLS: [&str; 7] = [
+pub(super) const LOCAL_CALLS: [&str; 10] = [
     "cluster/backup",
     "cluster/prefer",
     "cluster/remove",
     "cluster/rotate-ca",
     "cluster/token",
     "operator/add",
+    "operator/link",
+    "operator/logout",
     "operator/remove",
+    "operator/token",
 ];
 const PREFIX: &str = "/api/v1/";
 

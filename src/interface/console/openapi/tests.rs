@@ -1,7 +1,8 @@
 //! Tests of the OpenAPI description.
 
 use super::*;
-use crate::interface::admin::access::{Permission, needed};
+use crate::interface::admin::access::needed;
+use crate::interface::admin::permission::Permission;
 
 #[test]
 fn the_description_has_every_call_with_its_fields() {

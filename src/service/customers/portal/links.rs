@@ -44,9 +44,18 @@ impl Links {
         Self { cluster, mailer }
     }
 
-    /// Create a link for an operator.
-    pub async fn issue(&self, customer: &str, actor: &str) -> Result<Secret, PortalError> {
-        let (secret, request) = request(customer, actor, LinkRequest::Operator)?;
+    /// Create a link that is not mailed. With `operator`, it has the rights of that operator of the
+    /// console or the HTTP API, once all hosts can enforce them.
+    pub async fn issue(
+        &self,
+        customer: &str,
+        operator: Option<&str>,
+        actor: &str,
+    ) -> Result<Secret, PortalError> {
+        let operator = operator.filter(|_| self.cluster.view().has_sessions());
+        let requested =
+            operator.map_or(LinkRequest::Operator, |name| LinkRequest::Named(name.to_owned()));
+        let (secret, request) = request(customer, actor, requested)?;
         self.cluster.propose(request).await??;
         Ok(secret)
     }
@@ -127,7 +136,7 @@ impl Links {
         address: String,
     ) -> Result<bool, PortalError> {
         let command = LinkCommand::Unlist { hash: secret.hash(), address };
-        Ok(self.change(customer, command).await? > 0)
+        Ok(self.change(secret, customer, command).await? > 0)
     }
 
     /// Change with this link how mail for domains of its customer waits.
@@ -139,7 +148,7 @@ impl Links {
         change: WaitingChange,
     ) -> Result<(), PortalError> {
         let command = LinkCommand::SetWaiting { hash: secret.hash(), domains, change };
-        self.change(customer, command).await.map(drop)
+        self.change(secret, customer, command).await.map(drop)
     }
 
     /// Accept or reject mail from a sender for domains of the customer; `None` removes the rule.
@@ -152,18 +161,31 @@ impl Links {
         rule: Option<SenderRule>,
     ) -> Result<(), PortalError> {
         let command = LinkCommand::SetSender { hash: secret.hash(), domains, sender, rule };
-        self.change(customer, command).await.map(drop)
+        self.change(secret, customer, command).await.map(drop)
     }
 
     /// Revoke a link.
     pub async fn revoke(&self, secret: &Secret, customer: &Customer) -> Result<(), PortalError> {
-        self.change(customer, LinkCommand::End { hash: secret.hash() }).await?;
+        self.change(secret, customer, LinkCommand::End { hash: secret.hash() }).await?;
         Ok(())
     }
 
-    async fn change(&self, customer: &Customer, command: LinkCommand) -> Result<u64, PortalError> {
-        let command = Command::Link(command);
-        Ok(self.cluster.change(&actor(customer), wall_ms(), command).await??)
+    async fn change(
+        &self,
+        secret: &Secret,
+        customer: &Customer,
+        command: LinkCommand,
+    ) -> Result<u64, PortalError> {
+        let actor = holder(&self.cluster.view(), secret, customer);
+        Ok(self.cluster.change(&actor, wall_ms(), Command::Link(command)).await??)
+    }
+}
+
+/// Who acts with a link, for the audit log: its customer, or the operator who made it.
+pub fn holder(state: &State, secret: &Secret, customer: &Customer) -> String {
+    match state.links().operator(&secret.hash()) {
+        Some(operator) => format!("{} (page of {})", operator.name, actor(customer)),
+        None => actor(customer),
     }
 }
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use mxfleet_cluster::{Cluster, CommandError, ProposeError};
 
-pub use self::links::{Links, Recipient, path, url};
+pub use self::links::{Links, Recipient, holder, path, url};
 pub use self::summary::{MailSummary, SummaryHandler, SummaryQuery, Suppressed, Waiting};
 use crate::fleet::peers::QueryAll;
 use crate::reports::trace::Trace;

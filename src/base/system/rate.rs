@@ -1,0 +1,65 @@
+//! Limits how often each of some known users may do something: a token bucket, stored as the time
+//! at which it is full again.
+
+use std::collections::HashMap;
+use std::hash::Hash;
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+
+/// Allows a number of uses at once, and the same number again in each period, evenly spread.
+#[derive(Debug)]
+pub struct Rate<K> {
+    period: Duration,
+    /// The time after which one use is given back.
+    interval: Duration,
+    buckets: Mutex<Buckets<K>>,
+}
+
+#[derive(Debug)]
+struct Buckets<K> {
+    full_at: HashMap<K, Instant>,
+    /// When those that were full again were forgotten.
+    swept: Option<Instant>,
+}
+
+impl<K: Eq + Hash> Rate<K> {
+    /// Allow each user `uses` within `period`.
+    pub fn new(uses: u32, period: Duration) -> Self {
+        let buckets = Mutex::new(Buckets { full_at: HashMap::new(), swept: None });
+        Self { period, interval: period / uses.max(1), buckets }
+    }
+
+    /// Count one use. An `Err` has the time until one is possible, and nothing is counted.
+    pub fn take(&self, user: K, now: Instant) -> Result<(), Duration> {
+        let mut buckets = self.buckets.lock();
+        if buckets.swept.is_none_or(|at| now.saturating_duration_since(at) >= self.period) {
+            buckets.full_at.retain(|_, at| *at > now);
+            buckets.swept = Some(now);
+        }
+        let full_at = buckets.full_at.entry(user).or_insert(now);
+        let debt = full_at.saturating_duration_since(now) + self.interval;
+        if debt > self.period {
+            return Err(debt.saturating_sub(self.period));
+        }
+        *full_at = now + debt;
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_user_has_a_burst_and_then_an_even_rate() {
+        let (rate, start) = (Rate::new(6, Duration::from_mins(1)), Instant::now());
+        let at = |seconds| start + Duration::from_secs(seconds);
+        let taken = |user, now| (0..100).filter(|_| rate.take(user, now).is_ok()).count();
+        assert_eq!(taken("acme", at(0)), 6);
+        assert_eq!(rate.take("acme", at(3)), Err(Duration::from_secs(7)));
+        assert_eq!((taken("acme", at(10)), taken("bolt", at(10))), (1, 6));
+        assert_eq!(taken("acme", at(3600)), 6, "a long pause saves no more");
+        assert_eq!(rate.buckets.lock().full_at.len(), 1, "bolt is forgotten");
+    }
+}

@@ -1,0 +1,39 @@
+//! Refuses forms from other sites.
+//!
+//! `SameSite` cookies are also sent with forms of other hosts in the same domain, and a proxy for
+//! single sign-on has cookies of its own.
+
+use axum::extract::{Request, State};
+use axum::http::{HeaderMap, StatusCode};
+use axum::middleware::Next;
+use axum::response::{IntoResponse as _, Response};
+use mxfleet_cluster::settings;
+
+use super::Console;
+
+pub(super) async fn own_forms_only(
+    State(console): State<Console>,
+    request: Request,
+    next: Next,
+) -> Response {
+    let view = console.admin.cluster.view();
+    let url = view.settings().get(settings::console::URL);
+    if request.method().is_safe() || is_own(request.headers(), url) {
+        return next.run(request).await;
+    }
+    (StatusCode::FORBIDDEN, "This form was sent from another site.\n").into_response()
+}
+
+/// Browsers send `Sec-Fetch-Site` only over HTTPS and to the loopback address, but `Origin` with
+/// each form. A request with neither is not from a browser.
+fn is_own(headers: &HeaderMap, url: Option<&str>) -> bool {
+    let text = |name| headers.get(name).map(|value| value.to_str().unwrap_or_default());
+    match (text("sec-fetch-site"), text("origin")) {
+        (Some(site), _) => matches!(site, "same-origin" | "none"),
+        (None, Some(origin)) => {
+            let is_host = |(_, host)| Some(host) == text("host");
+            Some(origin) == url || origin.split_once("://").is_some_and(is_host)
+        }
+        (None, None) => true,
+    }
+}

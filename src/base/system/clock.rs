@@ -48,3 +48,17 @@ pub fn timestamp(at_ms: u64) -> Timestamp {
     let at_ms = i64::try_from(at_ms).unwrap_or(i64::MAX);
     Timestamp::from_millisecond(at_ms).unwrap_or(Timestamp::MAX)
 }
+
+/// The one format of a time for people, in pages, commands and letters: `2010-04-28 14:00 UTC`.
+/// Programs get RFC 3339.
+pub fn moment(at_ms: u64) -> String {
+    timestamp(at_ms).strftime(MOMENT).to_string()
+}
+
+/// The format of [`moment`], for `strftime`.
+pub const MOMENT: &str = "%Y-%m-%d %H:%M UTC";
+
+/// The same where seconds matter: `2010-04-28 14:00:05 UTC`.
+pub fn exact_moment(at_ms: u64) -> String {
+    timestamp(at_ms).strftime("%Y-%m-%d %H:%M:%S UTC").to_string()
+}

@@ -4,7 +4,7 @@ use maud::{DOCTYPE, Markup, html};
 use serde::Serialize;
 
 use super::assets::VERSION;
-use super::when::{moment, rfc3339};
+use super::when::{exact_moment, moment, rfc3339};
 
 /// The level of the service or a server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
@@ -108,6 +108,11 @@ pub(crate) fn query_value(text: &str) -> String {
 /// A point in time.
 pub(crate) fn time(at_ms: u64) -> Markup {
     html! { time datetime=(rfc3339(at_ms)) { (moment(at_ms)) } }
+}
+
+/// A point in time where seconds matter.
+pub(crate) fn exact_time(at_ms: u64) -> Markup {
+    html! { time datetime=(rfc3339(at_ms)) { (exact_moment(at_ms)) } }
 }
 
 /// A point in time from a row of the admin API, which has RFC 3339.

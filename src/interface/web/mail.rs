@@ -4,7 +4,7 @@ use maud::{Markup, html};
 use serde::Deserialize;
 
 use super::form::Field;
-use super::layout::{Level, query_value, time};
+use super::layout::{Level, exact_time, query_value};
 use super::parts::{alert, empty, incomplete, number, status};
 use super::table::{Listing, Table};
 use super::when::rfc3339;
@@ -165,7 +165,7 @@ fn table<'a>(link: &'a impl Fn(&TraceRow) -> Option<String>) -> Table<'a, &'a Tr
         .sorted(|a, b| a.to.cmp(&b.to))
         .column("Sender", |row| html! { (sender(&row.from)) })
         .sorted(|a, b| a.from.cmp(&b.from))
-        .column("Received", |row| time(row.at_us / 1000))
+        .column("Received", |row| exact_time(row.at_us / 1000))
         .sorted(|a, b| a.at_us.cmp(&b.at_us))
         .column("Status", |row| {
             html! {

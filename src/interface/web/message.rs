@@ -2,7 +2,7 @@
 
 use maud::{Markup, html};
 
-use super::layout::{Level, mark, time};
+use super::layout::{Level, exact_time, mark};
 use super::mail::{level, sender};
 use super::parts::{card, incomplete, number, properties};
 use crate::interface::admin::trace::FleetTrace;
@@ -19,7 +19,10 @@ pub(crate) fn history(found: &FleetTrace) -> Option<Markup> {
             ol .timeline {
                 li {
                     (mark(Level::Planned))
-                    p { strong { "accepted" } " " span .aside { (time(message.at_us / 1000)) } }
+                    p {
+                        strong { "accepted" } " "
+                        span .aside { (exact_time(message.at_us / 1000)) }
+                    }
                     p { (host) " accepted message " (message.id) "." }
                 }
                 @for event in events { (step(event)) }
@@ -48,8 +51,8 @@ fn step(event: &Event) -> Markup {
                     @if let Some(outcome) = event.outcome { strong { (outcome.as_str()) } " " }
                     span .aside {
                         @if times.count > 1 { (number(times.count)) " times from " }
-                        (time(times.first_us / 1000))
-                        @if times.count > 1 { " to " (time(times.last_us / 1000)) }
+                        (exact_time(times.first_us / 1000))
+                        @if times.count > 1 { " to " (exact_time(times.last_us / 1000)) }
                     }
                 }
             }

@@ -19,7 +19,9 @@ pub(crate) mod when;
 pub(crate) use assets::assets;
 pub(crate) use chart::{Bar, Chart, Series};
 pub(crate) use form::{Field, Refused, fields};
-pub(crate) use layout::{Level, Shell, Width, class, mark, paragraphs, query_value, time, time_of};
+pub(crate) use layout::{
+    Level, Shell, Width, class, exact_time, mark, paragraphs, query_value, time, time_of,
+};
 pub(crate) use message::history;
 pub(crate) use outages::outages;
 pub(crate) use parts::{

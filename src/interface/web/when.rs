@@ -1,23 +1,18 @@
 //! Times and durations for people, always in UTC.
 
-use jiff::Timestamp;
 use mxfleet_cluster::round_duration;
 
 use crate::base::system::clock::timestamp;
+pub(crate) use crate::base::system::clock::{exact_moment, moment};
 
 /// For programs: RFC 3339, in whole seconds.
 pub(crate) fn rfc3339(at_ms: u64) -> String {
     timestamp(at_ms).strftime("%Y-%m-%dT%H:%M:%SZ").to_string()
 }
 
-/// `28 Apr 2010, 14:00 UTC`
-pub(crate) fn moment(at_ms: u64) -> String {
-    timestamp(at_ms).strftime("%-d %b %Y, %H:%M UTC").to_string()
-}
-
-/// `28 Apr 2010`
+/// `2010-04-28`
 pub(crate) fn day(at_ms: u64) -> String {
-    timestamp(at_ms).strftime("%-d %b %Y").to_string()
+    timestamp(at_ms).strftime("%Y-%m-%d").to_string()
 }
 
 /// `April 2010`
@@ -25,16 +20,11 @@ pub(crate) fn month(at_ms: u64) -> String {
     timestamp(at_ms).strftime("%B %Y").to_string()
 }
 
-/// `28 Apr 2010, 14:00 to 16:30 UTC`, or with both days.
+/// `2010-04-28 14:00 to 16:30 UTC`, or with both days.
 pub(crate) fn span(starts_ms: u64, ends_ms: u64) -> String {
-    let (starts, ends) = (timestamp(starts_ms), timestamp(ends_ms));
-    let day = |at: &Timestamp| at.strftime("%-d %b %Y").to_string();
-    let from = starts.strftime("%-d %b %Y, %H:%M");
-    if day(&starts) == day(&ends) {
-        format!("{from} to {}", ends.strftime("%H:%M UTC"))
-    } else {
-        format!("{from} to {}", moment(ends_ms))
-    }
+    let (starts, ends) = (moment(starts_ms), moment(ends_ms));
+    let day = starts.split_inclusive(' ').next().unwrap_or_default();
+    format!("{} to {}", starts.trim_end_matches(" UTC"), ends.trim_start_matches(day))
 }
 
 /// `3 minutes ago`
@@ -66,13 +56,13 @@ mod tests {
     fn times_are_formatted_for_people() {
         // 28 April 2010, 14:00.
         let at_ms = 1_272_463_200_000;
-        assert_eq!(moment(at_ms), "28 Apr 2010, 14:00 UTC");
+        assert_eq!(moment(at_ms), "2010-04-28 14:00 UTC");
         assert_eq!(rfc3339(at_ms), "2010-04-28T14:00:00Z");
         assert_eq!(month(at_ms), "April 2010");
-        assert_eq!(span(at_ms, at_ms + 2 * HOUR_MS), "28 Apr 2010, 14:00 to 16:00 UTC");
-        let two_days = "28 Apr 2010, 14:00 to 30 Apr 2010, 14:00 UTC";
+        assert_eq!(span(at_ms, at_ms + 2 * HOUR_MS), "2010-04-28 14:00 to 16:00 UTC");
+        let two_days = "2010-04-28 14:00 to 2010-04-30 14:00 UTC";
         assert_eq!(span(at_ms, at_ms + 2 * DAY_MS), two_days);
-        assert_eq!(moment(u64::MAX), "30 Dec 9999, 22:00 UTC");
+        assert_eq!(moment(u64::MAX), "9999-12-30 22:00 UTC");
         assert_eq!((ago(0), ahead(2 * DAY_MS)), ("a moment ago".into(), "in 2 days".into()));
     }
 }

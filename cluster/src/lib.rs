@@ -68,6 +68,7 @@ pub use raft::time::Clock;
 pub use random::random_id;
 pub use recovery::{Recovered, RecoveryError};
 pub use start::StartError;
+pub use state::{AUDIT_EVENTS_SINCE, AuditEntry, AuditEvent, AuditKind};
 pub use state::{
     AuditRecord, BlacklistCommand, BlacklistCounts, BlacklistEntry, BlacklistView, CLUSTER_VERSION,
     CONNECTION_REPORTS_MAX, CachedHost, Cause, Certificate, CertificateCommand, CertificatesView,

@@ -15,9 +15,10 @@ use super::run::{in_runtime, load};
 use super::{Output, input};
 use crate::base::config::Config;
 use crate::fleet;
+use crate::interface::admin::audit::{AuditCall, AuditRow, RECORDS_MAX};
 use crate::interface::admin::call::Call;
 use crate::interface::admin::client::AdminClient;
-use crate::interface::admin::cluster::{AuditRow, BackupRow, ClusterCall, TokenRow};
+use crate::interface::admin::cluster::{BackupRow, ClusterCall, TokenRow};
 use crate::interface::admin::protocol::{Changed, word};
 
 /// The most characters of a change or an error in the audit log; JSON has the whole text.
@@ -142,7 +143,7 @@ pub(super) fn run(call: ClusterCall, client: &AdminClient, output: Output) -> an
     let message = match &call {
         ClusterCall::Status => return status(&client.call(&Call::Cluster(call))?, output),
         ClusterCall::Members => return members(&client.call(&Call::Cluster(call))?, output),
-        ClusterCall::Audit { .. } => return audit(&client.call(&Call::Cluster(call))?, output),
+        ClusterCall::Audit(call) => return audit(call.clone(), client, output),
         ClusterCall::Token { .. } => {
             let row: TokenRow = client.call(&Call::Cluster(call))?;
             return match output {
@@ -162,7 +163,11 @@ pub(super) fn run(call: ClusterCall, client: &AdminClient, output: Output) -> an
             };
             return output.message(&row, &message);
         }
-        ClusterCall::Remove { name, force } => {
+        ClusterCall::Remove { name, compromised: true, .. } => {
+            let changed: Changed = client.call(&Call::Cluster(call.clone()))?;
+            return output.changed(&changed, &after_theft(name, changed.warning.is_none()));
+        }
+        ClusterCall::Remove { name, force, compromised: false } => {
             let queue = if *force {
                 "; they deliver the mail in its queue that they have copies of"
             } else {
@@ -179,7 +184,25 @@ pub(super) fn run(call: ClusterCall, client: &AdminClient, output: Output) -> an
         }
     };
     let changed: Changed = client.call(&Call::Cluster(call))?;
-    output.message(&changed, &message)
+    output.changed(&changed, &message)
+}
+
+/// What is done after the removal of a compromised host, and what is left.
+fn after_theft(name: &str, is_revoked: bool) -> String {
+    let revoked = match is_revoked {
+        true => "\nAll join tokens, API tokens, login links and sessions are revoked.",
+        false => "",
+    };
+    format!(
+        "{name} removed; the other hosts no longer accept connections from it.{revoked}\n\
+         Still to do (see the guide \"Respond to a stolen host or backup\"):\n  \
+         1. Replace the CA and the key for return paths: mxfleet cluster rotate-ca\n  \
+         2. Review routes, settings and operators: mxfleet cluster audit --host {name} --all\n  \
+         3. Give operators and programs new links and tokens: mxfleet operator list\n  \
+         4. Replace certificates, the ACME account, the key for DNS updates, the webhook\n     \
+         and the password of the smarthost\n  \
+         5. Create a new backup, and destroy the old ones"
+    )
 }
 
 fn status(status: &Status, output: Output) -> anyhow::Result<()> {
@@ -228,15 +251,28 @@ fn members(members: &Vec<Member>, output: Output) -> anyhow::Result<()> {
     })
 }
 
-fn audit(rows: &Vec<AuditRow>, output: Output) -> anyhow::Result<()> {
-    output.print(rows, &["TIME", "USER", "HOST", "CHANGE"], |rows| {
+fn audit(mut call: AuditCall, client: &AdminClient, output: Output) -> anyhow::Result<()> {
+    let wanted = if call.all { usize::MAX } else { call.limit };
+    let mut rows: Vec<AuditRow> = Vec::new();
+    while rows.len() < wanted {
+        call.limit = (wanted - rows.len()).min(RECORDS_MAX);
+        let page: Vec<AuditRow> = client.call(&Call::Cluster(ClusterCall::Audit(call.clone())))?;
+        let is_last = page.len() < call.limit;
+        call.before = page.last().map(|row| row.id);
+        rows.extend(page);
+        if is_last {
+            break;
+        }
+    }
+    output.print(&rows, &["ID", "TIME", "KIND", "ACTOR", "HOST", "ACTION"], |rows| {
         let row = |row: &AuditRow| {
             let what = brief(&row.what, AUDIT_TEXT_CHARS_MAX);
             let what = match &row.refused {
                 Some(why) => format!("{what} (refused: {})", brief(why, AUDIT_TEXT_CHARS_MAX)),
                 None => what,
             };
-            vec![row.at.clone(), row.actor.clone(), or_dash(row.host.as_ref()), what]
+            let (id, kind) = (row.id.to_string(), row.kind.as_str().to_owned());
+            vec![id, row.at.clone(), kind, row.actor.clone(), or_dash(row.host.as_ref()), what]
         };
         rows.iter().map(row).collect()
     })

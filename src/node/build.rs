@@ -30,6 +30,7 @@ use crate::inbound::connection::{self, Accepted, Inbound, Serving, TlsIdentity};
 use crate::inbound::filter::Filters;
 use crate::inbound::policy::{Policy, RejectionMonitor, SpoolShares};
 use crate::interface::admin::Admin;
+use crate::interface::admin::audit::Recorder;
 use crate::interface::admin::desired::Drafts;
 use crate::interface::admin::queue::{QueueHandler, retry_for_clients};
 use crate::interface::admin::quotas::Quotas;
@@ -256,6 +257,7 @@ impl Node {
         let stats = StatsHandler { cluster: cluster.clone(), stats, queue: queue.clone() };
         let stats = QueryAll::new(cluster.clone(), name, stats);
 
+        let audit = Recorder::new(cluster.clone(), name);
         let admin = Admin {
             node: name.clone(),
             loads: QueryAll::new(cluster.clone(), name, LoadHandler { queue: queue.clone() }),
@@ -278,6 +280,7 @@ impl Node {
             blacklist: blacklist.clone(),
             probes: probes.clone(),
             retention: QueryAll::new(cluster.clone(), name, retention.clone()),
+            audit: audit.clone(),
             drafts: Drafts::default(),
         };
         let site = Site::new(
@@ -290,6 +293,7 @@ impl Node {
                 quotas: Arc::clone(&admin.quotas),
                 traces,
                 stats,
+                audit,
                 policies: mta_sts,
             },
         );

@@ -179,6 +179,7 @@ impl Node {
         spawn(Box::pin(fleet::quorum::watch(cluster.clone(), last_quorum, stop.clone())));
         spawn(Box::pin(verp::rotate(cluster.clone(), stop.clone())));
         spawn(Box::pin(self.site.clone().run(stop.clone())));
+        spawn(Box::pin(self.admin.audit.clone().run(stop.clone())));
         spawn(Box::pin(self.retention.clone().run(stop.clone())));
         spawn(Box::pin(self.incidents.clone().run(stop.clone())));
         for listener in listeners.smtp {

@@ -18,7 +18,7 @@ use super::{
 };
 use crate::state::history::HistoryCommand;
 use crate::state::senders::pattern;
-use crate::state::{Domain, HostId, settings};
+use crate::state::{AuditEvent, Domain, HostId, settings};
 
 /// The versions of a table's commands. Each command must be listed.
 macro_rules! since {
@@ -143,6 +143,8 @@ pub enum Command {
         /// Its end.
         to_ms: u64,
     },
+    /// Records for the audit log of what happened on one host.
+    Audit(Vec<AuditEvent>),
 }
 
 impl Command {
@@ -175,6 +177,7 @@ impl Command {
             | Self::Observations { .. }
             | Self::Connections { .. }
             | Self::History(_)
+            | Self::Audit(_)
             | Self::UsedNames { .. }
             | Self::QuorumLoss { .. }
             | Self::Tick => None,
@@ -209,6 +212,7 @@ impl Command {
             | Self::Observations { .. }
             | Self::Connections { .. }
             | Self::History(_)
+            | Self::Audit(_)
             | Self::UsedNames { .. }
             | Self::QuorumLoss { .. }
             | Self::Tick => None,
@@ -228,6 +232,7 @@ impl Command {
             Self::Cluster(command) => since!(command: ClusterCommand {
                 0: Bootstrap IssueToken Join Announce PreferVoter Remove RaiseVersion;
                 1: ReplaceAuthority ResealSecrets;
+                5: RemoveCompromised;
             }),
             Self::Tick => 0,
             Self::Batch(edits) => batch::since(edits),
@@ -280,6 +285,7 @@ impl Command {
             Self::Letter(command) => since!(command: LetterCommand { 4: Set; }),
             Self::UsedNames { .. } => 4,
             Self::QuorumLoss { .. } => 5,
+            Self::Audit(_) => 5,
             Self::Incident(IncidentCommand::Report { reports, .. }) => {
                 reports.iter().map(|report| report.since()).max().unwrap_or(1)
             }

@@ -46,7 +46,7 @@ mod tests;
 mod text;
 
 use crate::clocks::StateTime;
-pub use audit::AuditRecord;
+pub use audit::{AUDIT_EVENTS_SINCE, AuditEntry, AuditEvent, AuditKind, AuditRecord};
 pub use availability::{Availability, Downtime};
 
 use blacklist::{Blacklist, DefaultPolicy, Policies};
@@ -198,7 +198,8 @@ impl State {
             self.requests.record(request, index, &outcome);
             outcome
         };
-        self.audit.record(index, self.clock_ms, host, request, &outcome);
+        let version = self.hosts.cluster_version();
+        self.audit.record((index, self.clock_ms), version, host.as_deref(), request, &outcome);
         outcome
     }
 
@@ -276,6 +277,7 @@ impl State {
             Command::Batch(edits) => {
                 self.all_or_nothing(|state| command::batch::apply(state, at, edits))
             }
+            Command::Audit(_) => Ok(0),
             Command::Tick => {
                 self.sweep();
                 Ok(0)
@@ -445,11 +447,6 @@ impl State {
     /// The history of incidents.
     pub fn outages(&self) -> OutagesView<'_> {
         OutagesView { state: self }
-    }
-
-    /// The audit log, from the newest to the oldest record.
-    pub fn audit(&self) -> impl Iterator<Item = &AuditRecord> {
-        self.audit.iter()
     }
 
     pub(crate) fn time(&self) -> StateTime {

@@ -24,8 +24,8 @@ use super::recipients::{AnswersChunk, KnownPiece, ListPiece, OutageRecipients};
 use super::requests::AppliedRequest;
 use super::return_paths::ReturnPaths;
 use super::{
-    AuditRecord, Certificate, Customer, Domain, Fault, HostShare, Migration, MigrationStep,
-    NextCertificate, Notice, Operator, RecipientAnswer, SenderRule, Settings, State,
+    AuditEntry, AuditRecord, Certificate, Customer, Domain, Fault, HostShare, Migration,
+    MigrationStep, NextCertificate, Notice, Operator, RecipientAnswer, SenderRule, Settings, State,
 };
 use crate::blob::Blob;
 use crate::state::HostId;
@@ -89,6 +89,7 @@ pub(crate) enum Part {
     Outages(Vec<(String, DomainOutages)>),
     Availability(super::Availability),
     Access(AccessPart),
+    AuditEntries(Vec<AuditEntry>),
 }
 
 impl State {
@@ -104,7 +105,7 @@ impl State {
             .chain(in_pieces(self.customers.rows(), ROWS).map(Part::Customers))
             .chain(in_pieces(self.domains.rows(), ROWS).map(Part::Domains))
             .chain(self.requests.chunks().map(Part::Requests))
-            .chain(self.audit.chunks().map(Part::Audit))
+            .chain(self.audit.former_chunks().map(Part::Audit))
             .chain(self.blacklist.rules(ROWS).map(Part::BlacklistRules))
             .chain(self.blacklist.notes_chunks().map(Part::BlacklistNotes))
             .chain(self.staged_domains.staged().map(Part::StagedDomains))
@@ -134,6 +135,7 @@ impl State {
             .chain(in_pieces(self.letters.rows(), ROWS).map(Part::Letters))
             .chain(in_pieces(self.outages.rows(), OUTAGES).map(Part::Outages))
             .chain(self.operators.access_parts(ROWS).map(Part::Access))
+            .chain(self.audit.pieces(ROWS).map(Part::AuditEntries))
     }
 
     /// Add a part to a state that is being restored.
@@ -150,7 +152,8 @@ impl State {
             Part::Customers(rows) => self.customers.absorb(rows),
             Part::Domains(rows) => self.domains.absorb(rows),
             Part::Requests(chunk) => self.requests.absorb(chunk),
-            Part::Audit(chunk) => self.audit.absorb(chunk),
+            Part::Audit(chunk) => self.audit.absorb_former(chunk),
+            Part::AuditEntries(piece) => self.audit.absorb(piece),
             Part::BlacklistRules(part) => {
                 if let RulesPart::Core { seed, .. } = &part {
                     self.answers.set_seed(*seed);

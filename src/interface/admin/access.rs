@@ -106,7 +106,7 @@ pub fn needed(call: &Call) -> Permission {
         },
         Call::Cluster(call) => match call {
             ClusterCall::Status | ClusterCall::Members => Read,
-            ClusterCall::Audit { .. } => Audit,
+            ClusterCall::Audit(_) => Audit,
             ClusterCall::Token { .. }
             | ClusterCall::Remove { .. }
             | ClusterCall::Prefer { .. }
@@ -257,7 +257,9 @@ async fn answer_to_customer(
     };
     let is_own = match &call {
         Call::Trace(call) => {
-            return to_json(&trace::search(&admin.trace, call, Some(customer)).await?);
+            let found = trace::search(&admin.trace, call, Some(customer)).await?;
+            admin.audit.traced(&options.actor, call, &found);
+            return to_json(&found);
         }
         Call::Stats(call) if call.customer.as_ref().is_some_and(|id| id != customer) => false,
         Call::Stats(call) => {

@@ -3,25 +3,19 @@
 use std::path::PathBuf;
 
 use clap::Subcommand;
-use mxfleet_cluster::{AuditRecord, Member, Status, parse_duration_ms};
+use mxfleet_cluster::{Member, Status, parse_duration_ms};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::answer::answers;
+use super::audit::{self, AuditCall, AuditRow};
 use super::availability::members;
 use super::protocol::{ApiError, CallOptions, Changed};
 use super::{Admin, changed, hosts};
-use crate::base::system::clock::timestamp;
+use crate::reports::bounce::verp;
 
 /// The longest validity of a join token.
 const TOKEN_LIFE_MS_MAX: u64 = 3_600_000;
-
-/// Changes in the answer, if the call has no limit.
-const AUDIT_LIMIT: usize = 50;
-
-fn audit_limit() -> usize {
-    AUDIT_LIMIT
-}
 
 /// Calls about the fleet.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema, Subcommand)]
@@ -54,25 +48,24 @@ pub enum ClusterCall {
         #[arg(long)]
         #[serde(default)]
         force: bool,
+        /// Remove a host that was stolen or broken into, even if it still runs, and revoke all
+        /// tokens, login links and sessions. Run this on another host
+        #[arg(long)]
+        #[serde(default)]
+        compromised: bool,
     },
     /// Make a host a Raft voter, in place of another voter if necessary
     Prefer {
         /// Name of the host
         name: String,
     },
-    /// Show the changes to the fleet and who made them, newest first
-    Audit {
-        /// Maximum number of changes
-        #[arg(long, default_value_t = AUDIT_LIMIT)]
-        #[serde(default = "audit_limit")]
-        limit: usize,
-    },
+    /// Show the audit log: changes, logins and searches for mail, newest first
+    Audit(AuditCall),
     /// Replace the fleet's certificate authority, for example after the theft of a disk or backup
-    #[command(
-        after_help = "Remove a stolen host first (`mxfleet cluster remove`). Certificates of \
-        the old authority and unused join tokens become invalid. Hosts that are down receive the \
-        new authority when they return. Create a new backup afterwards."
-    )]
+    #[command(after_help = "Remove a stolen host first (`mxfleet cluster remove --compromised`). \
+        Certificates of the old authority and unused join tokens become invalid, and return paths \
+        get a new key. Hosts that are down receive the new authority when they return. Create a \
+        new backup afterwards.")]
     RotateCa,
     /// Write a backup of customers, domains, settings, MX names and the fleet's keys to a new file
     Backup {
@@ -96,23 +89,6 @@ pub struct TokenRow {
     pub life_seconds: u64,
 }
 
-/// An entry of the audit log.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct AuditRow {
-    /// When the change was requested.
-    pub at: String,
-    /// Who requested it, as reported by `host`.
-    pub actor: String,
-    /// The host that sent the change, proved by its certificate; absent for the first change.
-    pub host: Option<String>,
-    /// The change, as a command line.
-    pub what: String,
-    /// Why it was refused; absent if it was applied.
-    pub refused: Option<String>,
-    /// Its log index.
-    pub index: u64,
-}
-
 /// A backup was written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct BackupRow {
@@ -129,27 +105,24 @@ answers! {
         let token = admin.cluster.token(&name, life_ms, &options.actor).await?.to_string();
         TokenRow { name, token, life_seconds: life_ms / 1000 }
     };
-    Remove { name, force } => Changed = {
+    Remove { name, compromised: true, .. } => Changed =
+        hosts::remove_compromised(admin, name, options).await?;
+    Remove { name, force, compromised: false } => Changed = {
         hosts::check_removal(admin, &name, force).await?;
         admin.cluster.remove(&name, force, &options.actor).await.map(|_| changed(1))?
     };
     Prefer { name } => Changed =
         admin.cluster.prefer_voter(&name, &options.actor).await.map(|_| changed(1))?;
-    Audit { limit } => Vec<AuditRow> = admin.view().audit().take(limit).map(audit_row).collect();
-    RotateCa => Changed = admin.cluster.rotate_ca(&options.actor).await.map(|_| changed(1))?;
+    Audit(call) => Vec<AuditRow> = audit::rows(admin, call).await?;
+    RotateCa => Changed = {
+        admin.cluster.rotate_ca(&options.actor).await?;
+        let failed = verp::replace(&admin.cluster).await.err();
+        changed(1).warn(failed.map(|error| {
+            format!("the key that signs return paths was not replaced: {error}; repeat the command")
+        }))
+    };
     Backup { path, allow_stale } => BackupRow =
         BackupRow { stale_ms: admin.cluster.backup(&path, allow_stale).await? };
-}
-
-fn audit_row(record: &AuditRecord) -> AuditRow {
-    AuditRow {
-        at: format!("{:.3}", timestamp(record.at_ms)),
-        actor: record.actor.clone(),
-        host: record.host.clone(),
-        what: record.what.clone(),
-        refused: record.refused.clone(),
-        index: record.index,
-    }
 }
 
 fn token_life(text: &str) -> Result<u64, String> {

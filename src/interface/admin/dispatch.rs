@@ -25,7 +25,11 @@ answers! {
     Stats(call) => FleetStats = stats::answer(admin, call).await?;
     Survey(call) => SurveyReport = survey::answer(admin, &call).await?;
     Top => FleetLoad = top::load(admin).await;
-    Trace(call) => FleetTrace = trace::search(&admin.trace, &call, None).await?;
+    Trace(call) => FleetTrace = {
+        let found = trace::search(&admin.trace, &call, None).await?;
+        admin.audit.traced(&options.actor, &call, &found);
+        found
+    };
     ..Blacklist(call) => blacklist::answers(call, admin, options);
     ..Cluster(call) => cluster(call, admin, options);
     ..Customer(call) => customers(call, admin, options);

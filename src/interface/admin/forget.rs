@@ -14,9 +14,9 @@ use crate::service::retention::{Erased, Forget};
 
 /// Records that `forget` does not erase, and when they expire.
 pub const NOT_ERASED: &str = "Not erased: mail that is still queued (`mxfleet queue list`), \
-    delivery logs (rotated after 14 days), backups, the audit log (1 year), customers' contacts \
-    (`mxfleet customer set`), recipient lists, and recipients allowed with `mxfleet blacklist \
-    allow`.";
+    delivery logs (rotated after 14 days), backups, the logs of the nodes, changes in the audit \
+    log (1 year), customers' contacts (`mxfleet customer set`), recipient lists, and recipients \
+    allowed with `mxfleet blacklist allow`.";
 
 /// Whose records to erase.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema, Args)]

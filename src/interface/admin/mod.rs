@@ -6,6 +6,7 @@
 pub mod access;
 mod actor;
 mod answer;
+pub mod audit;
 mod availability;
 pub mod blacklist;
 pub mod call;
@@ -120,6 +121,8 @@ pub struct Admin {
     pub probes: Probes,
     /// Erases records about people on every node.
     pub retention: QueryAll<Retention>,
+    /// Adds logins and searches to the audit log.
+    pub audit: audit::Recorder,
     /// The copies of the state that `export` and `apply` work on.
     pub drafts: desired::Drafts,
 }

@@ -5,6 +5,7 @@
 
 mod api;
 mod attention;
+mod audit;
 mod blacklist;
 mod customers;
 mod hosts;
@@ -44,6 +45,7 @@ const NAVIGATION: &[(&str, &str)] = &[
     ("/customers", "Customers"),
     ("/blacklist", "Blacklist"),
     ("/hosts", "Hosts"),
+    (audit::PATH, "Audit log"),
 ];
 
 /// How often the audit log records the single sign-on of an operator at one host: once a shift.
@@ -76,6 +78,7 @@ impl Console {
             .merge(blacklist::router())
             .merge(recipients::router())
             .merge(hosts::router())
+            .merge(audit::router())
             .layer(map_response(private))
             .layer(from_fn_with_state(self.clone(), origin::own_forms_only))
             .merge(api::router())

@@ -53,7 +53,7 @@ impl FromRequestParts<Console> for Session {
 fn needed_at(path: &str) -> Permission {
     match path.split('/').nth(1) {
         Some("mail" | "blacklist" | "recipients") => Permission::Inspect,
-        Some("audit") => Permission::Audit,
+        Some("audit" | "audit.csv") => Permission::Audit,
         _ => Permission::Read,
     }
 }

@@ -39,6 +39,7 @@ use refresh::Renderer;
 
 use crate::fleet::copies::Copies;
 use crate::fleet::peers::QueryAll;
+use crate::interface::admin::audit::Recorder;
 use crate::interface::admin::quotas::Quotas;
 use crate::interface::admin::stats::StatsHandler;
 use crate::interface::admin::trace::TraceHandler;
@@ -65,6 +66,7 @@ struct Shared {
     quotas: Arc<Quotas>,
     traces: QueryAll<TraceHandler>,
     stats: QueryAll<StatsHandler>,
+    audit: Recorder,
     policies: Policies,
     work: customer::Concurrency,
 }
@@ -85,6 +87,8 @@ pub struct Parts {
     pub traces: QueryAll<TraceHandler>,
     /// Counts the mail of every node.
     pub stats: QueryAll<StatsHandler>,
+    /// Adds searches to the audit log.
+    pub audit: Recorder,
     /// The MTA-STS policies that the fleet hosts.
     pub policies: Policies,
 }
@@ -92,7 +96,8 @@ pub struct Parts {
 impl Site {
     /// The site of the node `name`.
     pub fn new(name: &str, parts: Parts) -> Self {
-        let Parts { cluster, copies, probes, portal, quotas, traces, stats, policies } = parts;
+        let Parts { cluster, copies, probes, portal, quotas, traces, stats, audit, policies } =
+            parts;
         let pages = Renderer::new(cluster.clone(), copies, name);
         let work = customer::Concurrency::default();
         Self {
@@ -104,6 +109,7 @@ impl Site {
                 quotas,
                 traces,
                 stats,
+                audit,
                 policies,
                 work,
             },

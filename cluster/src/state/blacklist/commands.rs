@@ -93,11 +93,12 @@ impl BlacklistCommand {
             Self::Erase { address } => {
                 let wildcard = state.domains.wildcard_over(domain_of(address));
                 let key = wildcard.map(|row| recipient_key(address.clone(), &row.name));
-                key.iter().chain([address]).try_fold(0, |before, key| {
+                let erased: Outcome = key.iter().chain([address]).try_fold(0, |before, key| {
                     let had_answer = state.answers.erase(key);
                     let erased = state.blacklist.erase(key)?;
                     Ok(before + erased + u64::from(had_answer) + u64::from(erase_known(state, key)))
-                })
+                });
+                erased.inspect(|_| state.audit.erase(address))
             }
         }
     }

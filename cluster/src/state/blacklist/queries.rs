@@ -99,6 +99,11 @@ impl<'a> BlacklistView<'a> {
         (now_ms < until_ms && !self.table.is_allowed(record.address, now_ms)).then_some(until_ms)
     }
 
+    /// Whether a domain has recipients that accepted mail recently, and so can be frozen.
+    pub fn has_trusted(self, domain: &str) -> bool {
+        self.table.domain_counts(domain).trusted > 0
+    }
+
     /// The size of the table, and what happened so far.
     pub fn counts(self) -> BlacklistCounts {
         self.table.counts()

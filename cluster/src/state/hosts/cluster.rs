@@ -73,6 +73,12 @@ pub enum ClusterCommand {
         /// The secrets. Those that changed in the meantime are skipped.
         secrets: Vec<Resealed>,
     },
+    /// Remove a host by force, and revoke every token, link and session: its thief may have seen
+    /// or made any of them.
+    RemoveCompromised {
+        /// The host.
+        name: String,
+    },
 }
 
 /// A secret that was sealed again.
@@ -93,6 +99,7 @@ impl ClusterCommand {
             Self::PreferVoter { name, .. } => format!("cluster prefer {name}"),
             Self::Remove { name, force: true } => format!("cluster remove {name} --force"),
             Self::Remove { name, force: false } => format!("cluster remove {name}"),
+            Self::RemoveCompromised { name } => format!("cluster remove {name} --compromised"),
             Self::RaiseVersion { to } => format!("cluster version {to}"),
             Self::ReplaceAuthority { .. } => "cluster rotate-ca".to_owned(),
             Self::Announce { .. } | Self::ResealSecrets { .. } => return None,
@@ -128,14 +135,12 @@ impl ClusterCommand {
                 let id = state.hosts.require(name)?.id;
                 state.hosts.edit(id, |host| host.preferred = *preferred)
             }
-            Self::Remove { name, force } => {
-                release(state, name, *force)?;
-                let id = state.hosts.require(name)?.id;
-                state.remember_hosts(|host| host == id);
-                let removed = state.hosts.remove(name)?;
-                if state.hosts.presence(id) == Presence::RemovedLost {
-                    state.declare_lost(id);
-                }
+            Self::Remove { name, force } => remove(state, name, *force),
+            Self::RemoveCompromised { name } => {
+                let removed = remove(state, name, true)?;
+                state.hosts.tokens = Default::default();
+                state.links.revoke_all();
+                state.operators.revoke_all(now_ms);
                 Ok(removed)
             }
             Self::RaiseVersion { to } => state.hosts.raise_version(*to),
@@ -143,6 +148,17 @@ impl ClusterCommand {
             Self::ResealSecrets { secrets } => Ok(reseal(state, secrets)),
         }
     }
+}
+
+fn remove(state: &mut State, name: &str, force: bool) -> Outcome {
+    release(state, name, force)?;
+    let id = state.hosts.require(name)?.id;
+    state.remember_hosts(|host| host == id);
+    let removed = state.hosts.remove(name)?;
+    if state.hosts.presence(id) == Presence::RemovedLost {
+        state.declare_lost(id);
+    }
+    Ok(removed)
 }
 
 /// Check that a host can be removed: no mail arrives there, and its queue is empty or given up.

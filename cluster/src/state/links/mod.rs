@@ -143,6 +143,11 @@ impl Links {
         }
     }
 
+    /// Delete all links. The letters still count.
+    pub(super) fn revoke_all(&mut self) {
+        self.rows = Arc::default();
+    }
+
     /// Delete a customer's links. The letters still count.
     pub(super) fn forget(&mut self, customer: &str) {
         if self.rows.values().any(|link| link.customer == customer) {

@@ -178,6 +178,14 @@ impl Operators {
         self.logins.remove_all(|login| login.operator == name);
     }
 
+    /// End all tokens, login links and sessions. The operators remain.
+    pub(super) fn revoke_all(&mut self, now_ms: u64) {
+        (self.logins, self.uses) = Default::default();
+        for operator in Arc::make_mut(&mut self.rows).values_mut() {
+            (operator.token, operator.expires_ms) = ([0; 32], Some(now_ms));
+        }
+    }
+
     /// A customer was removed. Another one may get its ID later.
     pub(super) fn forget_customer(&mut self, customer: &str) {
         let role = OperatorRole::Customer(customer.to_owned());

@@ -1,5 +1,6 @@
 //! Calls about hosts and their service.
 
+mod compromised;
 mod removal;
 mod rows;
 mod stop;
@@ -13,6 +14,7 @@ use mxfleet_cluster::{Fleet, HostCommand, HostId, MemberState, parse_duration_ms
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+pub(super) use self::compromised::remove_compromised;
 pub(super) use self::removal::check_removal;
 pub use self::stop::StopRow;
 use self::votes::{quorum_objection, vote_waits_for};

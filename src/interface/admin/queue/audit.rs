@@ -1,9 +1,5 @@
-//! Adds changes of queued mail to the audit log of the fleet.
+//! Changes of queued mail, as the audit log describes them.
 
-use mxfleet_cluster::OperatorCommand;
-
-use super::super::protocol::CallOptions;
-use super::super::{Admin, request};
 use super::{QueueCall, Selection};
 
 /// Queue IDs in a record.
@@ -32,19 +28,6 @@ pub(super) fn command(call: &QueueCall, host: Option<&str>) -> Option<String> {
         text += " --all";
     }
     Some(text)
-}
-
-/// Record a change that was made. The change does not wait for this, so that queues can also be
-/// operated while the fleet has no leader. Then only the logs of the hosts have it.
-pub(super) fn record(admin: &Admin, what: String, actor: &str) {
-    let options = CallOptions { actor: actor.to_owned(), ..CallOptions::default() };
-    let request = request(OperatorCommand::Record { what }.into(), &options);
-    let cluster = admin.cluster.clone();
-    tokio::spawn(async move {
-        if let Err(error) = cluster.propose(request).await {
-            tracing::warn!(%error, "a change of the queue is missing in the audit log");
-        }
-    });
 }
 
 #[cfg(test)]

@@ -19,6 +19,7 @@ use crate::delivery::worker::QueueManager;
 use crate::fleet::copies::Copies;
 use crate::fleet::peers::{NodeAnswer, QUERY_TIMEOUT, QueryAll, QueryHandler};
 use crate::inbound::connection::Retry;
+use crate::interface::admin::audit::Event;
 
 /// The time for a change of many messages. It goes on when nobody waits for it any more.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(55);
@@ -148,11 +149,19 @@ pub struct HostQueue {
 answers! {
     QueueCall(hosts: &Hosts<'_>);
     Summary => FromHosts<QueuesSummary> = summary(hosts).await?;
-    List { domain, after, limit } => FromHosts<Vec<OnHost<EntryView>>> =
-        list(hosts, &QueueCall::List { domain, after, limit }, limit).await?;
+    List { domain, after, limit } => FromHosts<Vec<OnHost<EntryView>>> = {
+        let of = domain.as_ref().map(|domain| format!(" --domain {domain}")).unwrap_or_default();
+        let found = list(hosts, &QueueCall::List { domain, after, limit }, limit).await?;
+        if !found.result.is_empty() {
+            hosts.admin.record(hosts.actor, Event::Search { what: format!("queue list{of}") });
+        }
+        found
+    };
     Show { id } => OnHost<EntryView> = {
         queue_id(&id)?;
-        hosts.find(&QueueCall::Show { id: id.clone() }, &id).await?
+        let found = hosts.find(&QueueCall::Show { id: id.clone() }, &id).await?;
+        hosts.admin.record(hosts.actor, Event::Search { what: format!("queue show {id}") });
+        found
     };
     Retry(which) => FromHosts<QueueChanged> = change(hosts, QueueCall::Retry(which)).await?;
     Hold(which) => FromHosts<QueueChanged> = change(hosts, QueueCall::Hold(which)).await?;
@@ -172,7 +181,7 @@ async fn change(hosts: &Hosts<'_>, mut call: QueueCall) -> Answer<FromHosts<Queu
         false => change_each(hosts, call, &selection.ids).await?,
     };
     if let Some(command) = command.filter(|_| changes.result.changed > 0) {
-        audit::record(hosts.admin, command, hosts.actor);
+        hosts.admin.record(hosts.actor, Event::Change { what: command });
     }
     Ok(changes)
 }

@@ -13,6 +13,7 @@ use crate::interface::admin::protocol::ErrorKind;
 use crate::interface::admin::trace::{self, FleetTrace, TraceCall};
 use crate::interface::web::history;
 use crate::interface::web::mail::MailForm;
+use crate::service::customers::portal::holder;
 
 /// The search form on the customer page.
 pub(super) fn section(login: &Login) -> Markup {
@@ -92,7 +93,8 @@ async fn ask(shared: &Shared, login: &Login, call: &TraceCall) -> Result<FleetTr
     let Some(_one) = shared.work.open(&login.secret) else { return Err(busy(shared)) };
     let Some(_turn) = turn(&shared.work.pages).await else { return Err(busy(shared)) };
     let found = trace::search(&shared.traces, call, Some(&login.customer.id)).await;
-    found.map_err(|error| {
+    let actor = holder(&shared.cluster.view(), &login.secret, &login.customer);
+    found.inspect(|found| shared.audit.traced(&actor, call, found)).map_err(|error| {
         tracing::debug!(%error, "a customer's search failed");
         match error.kind {
             ErrorKind::Invalid => refusal(shared, StatusCode::NOT_FOUND, "Message not found."),

@@ -149,7 +149,7 @@ async fn all_that_is_known_is_shown_and_none_of_it_is_markup() {
         "<strong>mx3</strong> did not answer within 4 seconds",
         "4 waiting, the oldest for 2 hours",
         "3 more domains with less queued mail are not shown.",
-        "28 Apr 2010, 15:00 UTC",
+        "2010-04-28 15:00 UTC",
         "rejected 2 times, last ",
         "And 5 more.",
         "<strong>40</strong><code>acme.test</code>",

@@ -62,6 +62,14 @@ pub async fn ensure(cluster: &Cluster) -> Result<(), KeyError> {
     }
 }
 
+/// Sign with a new key from now on, if there is any. Mail that was sent can still be returned.
+pub async fn replace(cluster: &Cluster) -> Result<(), KeyError> {
+    match cluster.view().return_paths().keys() {
+        [] => Ok(()),
+        _ => next(cluster).await,
+    }
+}
+
 /// Replace the key when it is old, until `stop`.
 pub async fn rotate(cluster: Cluster, stop: CancellationToken) {
     let mut every = tokio::time::interval(EVERY);

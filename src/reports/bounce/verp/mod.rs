@@ -26,7 +26,7 @@ mod sender;
 mod token;
 
 pub use awaited::Awaited;
-pub use keys::{KeyError, SigningKey, ensure, rotate, signing_keys};
+pub use keys::{KeyError, SigningKey, ensure, replace, rotate, signing_keys};
 pub use processed::ProcessedBounces;
 pub use receive::VerpReceiver;
 pub use records::{Sent, VerpRecords};

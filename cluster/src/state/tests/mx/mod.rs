@@ -140,8 +140,12 @@ impl Bench {
 
     /// What a refused command must not change.
     fn tables(&self) -> Vec<Part> {
-        let kept =
-            |part: &Part| !matches!(part, Part::Core { .. } | Part::Audit(_) | Part::Requests(_));
+        let kept = |part: &Part| {
+            !matches!(
+                part,
+                Part::Core { .. } | Part::Audit(_) | Part::AuditEntries(_) | Part::Requests(_)
+            )
+        };
         self.state.parts().filter(kept).collect()
     }
 

@@ -1,0 +1,86 @@
+//! Which records a full audit log gives up: the oldest of whoever has the most.
+//!
+//! Each kind of record has a section of its own, and customers have their own sections, because
+//! they are many. A full section is shared equally among the hosts, and each host's part among its
+//! actors. Hosts come first, because a stolen one can invent any number of actors.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet, BinaryHeap, VecDeque};
+
+use super::{AuditEntry, AuditKind};
+
+/// About 30,000 usual records. At most eight sections are in use.
+pub(super) const SECTION_BYTES_MAX: usize = 4 << 20;
+/// What is left of a full section, so that the log is examined once for many records.
+const SECTION_BYTES_KEPT: usize = SECTION_BYTES_MAX / 8 * 7;
+/// What a record counts for besides its texts.
+const ENTRY_BYTES: usize = 64;
+/// How the actor of a customer page begins.
+const CUSTOMER: &str = "customer ";
+
+/// Records that compete for space.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Section {
+    kind: AuditKind,
+    is_of_customers: bool,
+}
+
+impl Section {
+    pub(super) fn of(entry: &AuditEntry) -> Self {
+        Self { kind: entry.kind, is_of_customers: entry.record.actor.starts_with(CUSTOMER) }
+    }
+}
+
+/// The bytes that an entry counts for.
+pub(super) fn size(entry: &AuditEntry) -> usize {
+    let record = &entry.record;
+    let refused = record.refused.as_ref().map_or(0, String::len);
+    ENTRY_BYTES + record.actor.len() + record.what.len() + refused
+}
+
+/// The name in an actor, without the way in which it acted: `jane` in `jane at mx1 (API)`, and
+/// `acme` in `customer acme`.
+fn name(actor: &str) -> &str {
+    let rest = actor.strip_prefix(CUSTOMER).unwrap_or(actor);
+    rest.split(' ').next().unwrap_or(rest)
+}
+
+/// The records of one actor on one host. The greatest loses one: the largest, then the oldest.
+#[derive(Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+struct Share {
+    bytes: usize,
+    /// IDs and sizes, the oldest first.
+    records: VecDeque<(Reverse<u64>, usize)>,
+}
+
+/// The IDs to delete from a full section. `entries` are all of the log, the oldest first.
+pub(super) fn excess<'a>(
+    entries: impl Iterator<Item = &'a AuditEntry>,
+    section: Section,
+) -> BTreeSet<u64> {
+    let mut by_host: BTreeMap<Option<&str>, BTreeMap<&str, Share>> = BTreeMap::new();
+    for entry in entries.filter(|entry| Section::of(entry) == section) {
+        let actors = by_host.entry(entry.record.host.as_deref()).or_default();
+        let share = actors.entry(name(&entry.record.actor)).or_default();
+        share.bytes += size(entry);
+        share.records.push_back((Reverse(entry.id), size(entry)));
+    }
+    let mut hosts: Vec<(usize, BinaryHeap<Share>)> = Vec::new();
+    for actors in by_host.into_values() {
+        let bytes = actors.values().map(|share| share.bytes).sum();
+        hosts.push((bytes, actors.into_values().collect()));
+    }
+    let mut total: usize = hosts.iter().map(|(bytes, _)| bytes).sum();
+    let mut excess = BTreeSet::new();
+    while total > SECTION_BYTES_KEPT
+        && let Some((of_host, shares)) = hosts.iter_mut().max_by_key(|(bytes, _)| *bytes)
+        && let Some(mut share) = shares.peek_mut()
+        && let Some((Reverse(id), bytes)) = share.records.pop_front()
+    {
+        excess.insert(id);
+        share.bytes -= bytes;
+        *of_host -= bytes;
+        total -= bytes;
+    }
+    excess
+}

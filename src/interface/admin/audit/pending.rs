@@ -1,0 +1,162 @@
+//! Events of this host that are not in the audit log yet. Pure; times are milliseconds since 1970.
+
+use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::net::{IpAddr, Ipv6Addr};
+
+use mxfleet_cluster::{AuditEvent, AuditKind};
+
+/// Events that wait for a quorum: at most 7 MB.
+const WAITING_MAX: usize = 10_000;
+/// Events of one actor and kind, until all that wait have been sent.
+const OF_ACTOR_MAX: usize = 500;
+/// The same search within this time continues the one before, as in `trace --follow`.
+const REPEAT_MS: u64 = 60_000;
+/// Searches that are remembered for that. Others are recorded each time.
+const SEARCHES_MAX: usize = 1000;
+/// Failed logins cause records at most this often.
+const SUMMARY_MS: u64 = 10_000;
+/// Clients and reasons that a summary names. Others are only counted.
+const CLIENTS_MAX: usize = 5;
+
+/// What waits, and what is summarized.
+#[derive(Debug, Default)]
+pub(super) struct Pending {
+    waiting: VecDeque<AuditEvent>,
+    /// The numbers of waiting events by kind and actor.
+    counts: HashMap<(AuditKind, String), usize>,
+    /// The numbers of events that found no room.
+    left_out: BTreeMap<AuditKind, u64>,
+    /// When an actor last made a search.
+    searches: HashMap<(String, String), u64>,
+    /// Failed logins since the last summary, by client and reason.
+    failures: BTreeMap<(IpAddr, &'static str), u64>,
+    other_failures: u64,
+    summarized_ms: u64,
+}
+
+impl Pending {
+    /// Let an event wait, or count it if there is no room.
+    pub(super) fn push(&mut self, event: AuditEvent) {
+        let key = (event.kind, event.actor.clone());
+        let count = self.counts.get(&key).copied().unwrap_or(0);
+        // Strangers have any number of addresses.
+        let is_stranger = event.kind == AuditKind::FailedLogin;
+        let waiting_max = if is_stranger { WAITING_MAX / 4 } else { WAITING_MAX };
+        if count >= OF_ACTOR_MAX || self.waiting.len() >= waiting_max {
+            *self.left_out.entry(event.kind).or_default() += 1;
+        } else {
+            self.counts.insert(key, count + 1);
+            self.waiting.push_back(event);
+        }
+    }
+
+    /// The oldest events. After the last, a record tells how many were left out.
+    pub(super) fn take(&mut self, count: usize, now_ms: u64) -> Vec<AuditEvent> {
+        let count = count.min(self.waiting.len());
+        let mut events: Vec<AuditEvent> = self.waiting.drain(..count).collect();
+        if self.waiting.is_empty() {
+            self.counts.clear();
+            for (kind, count) in std::mem::take(&mut self.left_out) {
+                let what = format!("{count} more records are only in the log of this host");
+                events.push(AuditEvent::new(kind, now_ms, "node", &what));
+            }
+        }
+        events
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.waiting.is_empty()
+    }
+
+    /// Whether this search is not the continuation of another one.
+    pub(super) fn is_new_search(&mut self, search: &AuditEvent) -> bool {
+        let is_recent = |last_ms: u64| last_ms.abs_diff(search.at_ms) < REPEAT_MS;
+        let key = (search.actor.clone(), search.what.clone());
+        let last_ms = self.searches.remove(&key);
+        if self.searches.len() >= SEARCHES_MAX {
+            self.searches.retain(|_, last_ms| is_recent(*last_ms));
+        }
+        if self.searches.len() < SEARCHES_MAX {
+            self.searches.insert(key, search.at_ms);
+        }
+        !last_ms.is_some_and(is_recent)
+    }
+
+    /// Count a failed login. A client of IPv6 is a network of 64 bits.
+    pub(super) fn fail(&mut self, client: IpAddr, reason: &'static str) {
+        let client = match client.to_canonical() {
+            IpAddr::V6(ip) if !ip.is_loopback() => {
+                IpAddr::V6(Ipv6Addr::from_bits(ip.to_bits() >> 64 << 64))
+            }
+            ip @ (IpAddr::V4(_) | IpAddr::V6(_)) => ip,
+        };
+        if self.failures.len() < CLIENTS_MAX || self.failures.contains_key(&(client, reason)) {
+            *self.failures.entry((client, reason)).or_default() += 1;
+        } else {
+            self.other_failures += 1;
+        }
+    }
+
+    /// The records about failed logins, if they are due or this `is_last`.
+    pub(super) fn summary(&mut self, now_ms: u64, is_last: bool) -> Vec<AuditEvent> {
+        let is_due = is_last || self.summarized_ms.abs_diff(now_ms) >= SUMMARY_MS;
+        if self.failures.is_empty() || !is_due {
+            return Vec::new();
+        }
+        self.summarized_ms = now_ms;
+        let event = |actor: &str, count: u64, why: &str| {
+            let what = format!("{count} failed login{}: {why}", if count == 1 { "" } else { "s" });
+            AuditEvent::new(AuditKind::FailedLogin, now_ms, actor, &what)
+        };
+        let named = std::mem::take(&mut self.failures).into_iter();
+        let named = named.map(|((client, why), count)| event(&client.to_string(), count, why));
+        let others = Some(std::mem::take(&mut self.other_failures)).filter(|count| *count > 0);
+        named
+            .chain(others.map(|count| event("others", count, "too many clients to name")))
+            .collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn search(actor: &str, at_ms: u64) -> AuditEvent {
+        AuditEvent::new(AuditKind::Search, at_ms, actor, "trace --follow")
+    }
+
+    #[test]
+    fn a_busy_actor_leaves_room_for_others_and_what_is_left_out_is_counted() {
+        let mut pending = Pending::default();
+        (0..WAITING_MAX).for_each(|_| pending.push(search("customer acme", 0)));
+        pending.push(search("jane", 0));
+        let events = pending.take(usize::MAX, 0);
+        let [.., jane, last] = events.as_slice() else { panic!("{events:?}") };
+        assert_eq!((events.len(), jane.actor.as_str()), (OF_ACTOR_MAX + 2, "jane"));
+        assert_eq!(last.what, "9500 more records are only in the log of this host");
+        assert!(pending.take(usize::MAX, 0).is_empty());
+    }
+
+    #[test]
+    fn a_search_that_goes_on_is_recorded_once() {
+        let mut pending = Pending::default();
+        let is_new = |second: &u64| pending.is_new_search(&search("jane", second * 1000));
+        assert_eq!((0..600).chain([700]).filter(is_new).collect::<Vec<_>>(), [0, 700]);
+        assert!(pending.is_new_search(&search("joe", 700_000)));
+    }
+
+    #[test]
+    fn any_number_of_failed_logins_makes_a_few_records_with_the_right_sum() {
+        let mut pending = Pending::default();
+        (0..1000_u32).for_each(|n| pending.fail(IpAddr::from(n.to_be_bytes()), "unknown token"));
+        let records = pending.summary(SUMMARY_MS, false);
+        assert_eq!(records.len(), CLIENTS_MAX + 1);
+        assert_eq!(records[0].what, "1 failed login: unknown token");
+        assert!(records[CLIENTS_MAX].what.starts_with("995 failed logins"));
+        for client in ["2001:db8::1", "2001:db8::2"] {
+            pending.fail(client.parse().unwrap(), "unknown token");
+        }
+        assert!(pending.summary(2 * SUMMARY_MS - 1, false).is_empty());
+        assert_eq!(pending.summary(2 * SUMMARY_MS, false)[0].actor, "2001:db8::");
+    }
+}

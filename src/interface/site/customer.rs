@@ -1,38 +1,48 @@
-//! Customer pages: the form that requests a login link, and the page behind the link.
+//! Customer pages: the form that requests a login link, and the pages behind the link.
 //!
-//! The secret is in the path only: there is no cookie and no script, and the page loads nothing.
+//! The secret is in the path only: there is no cookie, and the pages load nothing from other sites.
 //! All invalid links get the same response.
 
+mod blacklist;
+mod changes;
+mod checks;
+mod dns;
+mod domain;
+mod failures;
+mod figures;
 mod form;
-mod gather;
+mod frame;
 mod incidents;
 mod mail;
-mod parts;
+mod migration;
+mod options;
+mod overview;
+mod queued;
 mod records;
-mod senders;
+mod setup;
 mod test_message;
 #[cfg(test)]
 mod tests;
-mod view;
-mod waiting;
+mod visit;
 
 use std::collections::HashSet;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use axum::Router;
-use axum::extract::{Extension, Path, Query, Request, State};
+use axum::extract::{Extension, Path};
 use axum::http::{HeaderName, HeaderValue, StatusCode, header};
 use axum::middleware::map_response;
-use axum::response::{IntoResponse as _, Redirect, Response};
+use axum::response::{Redirect, Response};
 use axum::routing::{get, post};
 use maud::{Markup, html};
-use mxfleet_cluster::{Customer, ProposeError, State as Tables, address_of_key, domain_of};
+use mxfleet_cluster::{Customer, CustomerStatus, Domain, ProposeError, State as Tables};
 use parking_lot::Mutex;
 use serde::Deserialize;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
+use self::visit::{Shown, Visit};
 use super::layout::Page;
 use super::{OUTDATED, Shared, not_so, page, refusal, test_page};
 use crate::base::system::clock::wall_ms;
@@ -40,7 +50,7 @@ use crate::base::system::secret::Secret;
 use crate::interface::admin::domain_name;
 use crate::interface::admin::permission::Permission;
 use crate::interface::http::Visitor;
-use crate::interface::web::{Level, fields, mark};
+use crate::interface::web::{Level, mark, query_value};
 use crate::service::customers::portal::{self, PortalError};
 
 /// Pages that are prepared at the same time: each one queries all nodes.
@@ -60,6 +70,8 @@ pub(super) struct Concurrency {
     letters: Arc<Semaphore>,
     /// Links whose page is being prepared. Only one page a link, so that no customer blocks others.
     open: Arc<Mutex<HashSet<[u8; 32]>>>,
+    /// Lookups of DNS records.
+    checks: checks::Checks,
 }
 
 /// Marks that the page of a link is being prepared.
@@ -91,6 +103,7 @@ impl Default for Concurrency {
             changes: places(CHANGES_MAX),
             letters: places(LETTERS_MAX),
             open: Arc::default(),
+            checks: checks::Checks::default(),
         }
     }
 }
@@ -114,19 +127,48 @@ impl Login {
     fn path(&self) -> String {
         portal::path(&self.secret)
     }
+
+    /// Whether it can use a form that needs this permission.
+    fn may_change(&self, needed: Permission) -> bool {
+        self.customer.status != CustomerStatus::Suspended && self.may(needed)
+    }
+
+    /// The path of the page of a domain.
+    fn domain_path(&self, name: &str) -> String {
+        format!("{}/domains/{}", self.path(), query_value(name))
+    }
+
+    /// The domain with this name, if it is the customer's.
+    fn domain(&self, name: &str) -> Option<&Domain> {
+        self.tables.domains().get(name).filter(|row| row.customer == self.customer.id)
+    }
+
+    fn domains(&self) -> impl Iterator<Item = &Domain> {
+        self.tables.domains().of_customer(&self.customer.id)
+    }
+
+    /// The domains that have options and a server of their own: all but aliases.
+    fn targets(&self) -> impl Iterator<Item = &Domain> {
+        self.domains().filter(|row| row.alias_of().is_none())
+    }
 }
 
 pub(super) fn router() -> Router<Shared> {
     Router::new()
         .route("/customer", get(form::show).post(form::ask))
-        .route("/customer/{secret}", get(show))
+        .route("/customer/{secret}", get(overview::show))
+        .route("/customer/{secret}/domains/{name}", get(domain::show))
+        .route("/customer/{secret}/blacklist", get(blacklist::show))
+        .route("/customer/{secret}/options", get(options::show))
+        .route("/customer/{secret}/setup", get(setup::show))
         .route("/customer/{secret}/mail", get(mail::search))
+        .route("/customer/{secret}/mail/failures", get(mail::failed))
         .route("/customer/{secret}/mail/{id}", get(mail::message))
-        .route("/customer/{secret}/unblock", post(unblock).get(back))
-        .route("/customer/{secret}/deliver", post(waiting::deliver).get(back))
-        .route("/customer/{secret}/maintenance", post(waiting::maintenance).get(back))
-        .route("/customer/{secret}/lifetime", post(waiting::lifetime).get(back))
-        .route("/customer/{secret}/senders", post(senders::save).get(back))
+        .route("/customer/{secret}/unblock", post(blacklist::unblock).get(back))
+        .route("/customer/{secret}/deliver", post(changes::deliver).get(back))
+        .route("/customer/{secret}/maintenance", post(changes::maintenance).get(back))
+        .route("/customer/{secret}/lifetime", post(changes::lifetime).get(back))
+        .route("/customer/{secret}/senders", post(changes::senders).get(back))
         .route("/customer/{secret}/end", post(end).get(back))
         .route("/customer/{secret}/test-message", post(test_message::send).get(back))
         .route("/customer/{secret}/tools/{tool}", get(tools))
@@ -152,113 +194,54 @@ fn login(shared: &Shared, secret: &str) -> Option<Login> {
     Some(Login { secret, customer, ends_ms, tables })
 }
 
-/// `GET /customer/SECRET`
-async fn show(State(shared): State<Shared>, Path(secret): Path<String>) -> Response {
-    let Some(login) = login(&shared, &secret) else { return no_link(&shared) };
-    let Some(_one) = shared.work.open(&login.secret) else { return busy(&shared) };
-    let Some(_turn) = turn(&shared.work.pages).await else { return busy(&shared) };
-    let Some(gathered) = gather::gather(&shared, &login).await else {
-        let why = "Your page could not be loaded. Please try again in a minute.";
-        return refusal(&shared, StatusCode::INTERNAL_SERVER_ERROR, why);
-    };
-    let pages = shared.pages.last();
-    page(StatusCode::OK, view::render(&pages.board, &login, &gathered))
-}
-
-#[derive(Deserialize)]
-struct Unblocked {
-    address: String,
-}
-
-/// `POST /customer/SECRET/unblock`
-async fn unblock(
-    State(shared): State<Shared>,
-    Path(secret): Path<String>,
-    request: Request,
-) -> Response {
-    let Some(login) = login(&shared, &secret) else { return no_link(&shared) };
-    let Unblocked { address } = match fields(request).await {
-        Ok(fields) => fields,
-        Err((status, why)) => return refusal(&shared, status, why),
-    };
-    let row = login.tables.domains().get(domain_of(&address));
-    if row.is_none_or(|row| row.customer != login.customer.id) {
-        let why = "This recipient is not in one of your domains.";
-        return refusal(&shared, StatusCode::NOT_FOUND, why);
-    }
-    let (address, key) = (address_of_key(&address), &address);
-    // No change of the replicated state if the recipient is not blocked.
-    if !login.tables.blacklist().has_rejections(key) {
-        return done(&shared, &login, &format!("{address} is not blocked."));
-    }
-    let Some(_turn) = turn(&shared.work.changes).await else { return busy(&shared) };
-    match shared.portal.links.unblock(&login.secret, &login.customer, key.clone()).await {
-        Ok(true) => done(&shared, &login, &format!("{address} can receive mail again.")),
-        Ok(false) => done(&shared, &login, &format!("{address} is not blocked.")),
-        Err(error) => not_done(&shared, &error),
-    }
-}
-
 /// `POST /customer/SECRET/end`
-async fn end(State(shared): State<Shared>, Path(secret): Path<String>) -> Response {
-    let Some(login) = login(&shared, &secret) else { return no_link(&shared) };
-    let Some(_turn) = turn(&shared.work.changes).await else { return busy(&shared) };
-    match shared.portal.links.revoke(&login.secret, &login.customer).await {
-        Ok(()) => {
-            let content = html! {
-                h1 { (mark(Level::Good)) span { "The link is revoked." } }
-                p { a href="/customer" { "Request a new link" } }
-            };
-            page(StatusCode::OK, around(&shared, "Link revoked", &content))
-        }
-        Err(error) => not_done(&shared, &error),
-    }
+async fn end(visit: Visit) -> Shown {
+    let Visit { shared, login, .. } = &visit;
+    let _turn = visit.change_turn().await?;
+    let revoked = shared.portal.links.revoke(&login.secret, &login.customer).await;
+    revoked.map_err(|error| visit.not_done(&error))?;
+    let content = html! {
+        h1 { (mark(Level::Good)) span { "The link is revoked." } }
+        p { a href="/customer" { "Request a new link" } }
+    };
+    Ok(page(StatusCode::OK, around(shared, "Link revoked", &content)))
 }
 
 /// A restarted browser repeats a submitted form as GET.
-async fn back(State(shared): State<Shared>, Path(secret): Path<String>) -> Response {
-    match login(&shared, &secret) {
-        Some(login) => Redirect::to(&login.path()).into_response(),
-        None => no_link(&shared),
-    }
+async fn back(visit: Visit) -> Redirect {
+    Redirect::to(&visit.login.path())
 }
 
-#[derive(Deserialize)]
+#[derive(Default, Deserialize)]
 struct Tested {
     domain: String,
 }
 
 /// `GET /customer/SECRET/tools/...`: the tools for a domain. The link proves its ownership.
 async fn tools(
-    State(shared): State<Shared>,
-    Path((secret, tool)): Path<(String, String)>,
+    visit: Visit,
+    Path((_, tool)): Path<(String, String)>,
     Extension(Visitor(visitor)): Extension<Visitor>,
-    asked: Result<Query<Tested>, axum::extract::rejection::QueryRejection>,
-) -> Response {
-    let Some(login) = login(&shared, &secret) else { return no_link(&shared) };
+) -> Shown {
+    let Visit { shared, login, .. } = &visit;
     let Some(tool) = test_page::tool_at(&format!("/tools/{tool}")) else {
-        return refusal(&shared, StatusCode::NOT_FOUND, "Tool not found.");
+        return Err(visit.stop(StatusCode::NOT_FOUND, "Tool not found."));
     };
-    let domain = asked.ok().and_then(|Query(Tested { domain })| domain_name(domain.trim()).ok());
-    let is_theirs = |domain: &String| {
-        login.tables.domains().get(domain).is_some_and(|row| row.customer == login.customer.id)
+    let domain = domain_name(visit.query::<Tested>().domain.trim()).ok();
+    let Some(domain) = domain.filter(|name| login.domain(name).is_some()) else {
+        return Err(visit.stop(StatusCode::NOT_FOUND, "This is not one of your domains."));
     };
-    let Some(domain) = domain.filter(is_theirs) else {
-        return refusal(&shared, StatusCode::NOT_FOUND, "This is not one of your domains.");
-    };
-    let limiter = &shared.probes.local().limiter;
-    let turn = match limiter.use_once(visitor, Instant::now()).and_then(|()| limiter.take(&domain))
-    {
-        Ok(turn) => turn,
-        Err(busy) => return super::records::wait(&shared, busy),
-    };
-    let view = login.path();
-    let href = |tool| format!("{view}{}?domain={domain}", test_page::path(tool));
+    let turn = visit.test_turn(visitor, &domain)?;
+    let (first, own) = (login.path(), login.domain_path(&domain));
+    let href = |tool| format!("{first}{}?domain={domain}", test_page::path(tool));
     let head = html! {
+        nav .trail aria-label="Breadcrumb" {
+            a href=(first) { "Domains" } a href=(own) { (domain) }
+        }
         (test_page::heading(tool, href))
-        p { strong { (domain) } ". " a href=(view) { "Back to your page" } }
     };
-    test_page::examine(&shared, tool, domain, &head, turn)
+    let around = |content: &Markup| visit.around("Test your servers", "", &head, content);
+    Ok(test_page::examine(shared, tool, domain, around, turn))
 }
 
 async fn turn(places: &Arc<Semaphore>) -> Option<OwnedSemaphorePermit> {
@@ -277,22 +260,9 @@ pub(super) fn no_link(shared: &Shared) -> Response {
     page(StatusCode::NOT_FOUND, around(shared, "Invalid link", &content))
 }
 
-fn busy(shared: &Shared) -> Response {
-    let why = "The server is busy. Please try again in a minute.";
-    refusal(shared, StatusCode::SERVICE_UNAVAILABLE, why)
-}
-
-fn done(shared: &Shared, login: &Login, words: &str) -> Response {
-    let content = html! {
-        h1 { (mark(Level::Good)) span { (words) } }
-        p { a href=(login.path()) { "Back to your page" } }
-    };
-    page(StatusCode::OK, around(shared, "Changed", &content))
-}
-
-/// The response to a change that failed, or whose result is unknown.
-fn not_done(shared: &Shared, error: &PortalError) -> Response {
-    let (status, why) = match error {
+/// The status and the words for a change that failed, or whose result is unknown.
+fn not_done(error: &PortalError) -> (StatusCode, String) {
+    match error {
         PortalError::Refused(refusal) => {
             (StatusCode::CONFLICT, format!("Nothing was changed: {refusal}."))
         }
@@ -306,8 +276,7 @@ fn not_done(shared: &Shared, error: &PortalError) -> Response {
                        few minutes.";
             (StatusCode::SERVICE_UNAVAILABLE, why.to_owned())
         }
-    };
-    refusal(shared, status, &why)
+    }
 }
 
 fn around(shared: &Shared, title: &str, content: &Markup) -> Markup {

@@ -25,7 +25,7 @@ const CUT_OFF: &str =
 /// first word of its path after the secret.
 fn needed(is_form: bool, action: &str) -> Permission {
     match (is_form, action) {
-        (false, "mail") => Permission::Inspect,
+        (false, "mail" | "blacklist") => Permission::Inspect,
         (false, "tools") | (true, "test-message") => Permission::Assist,
         (false, _) | (true, "end") => Permission::Read,
         (true, "unblock" | "deliver") => Permission::Support,

@@ -50,14 +50,14 @@ impl Page<'_> {
         };
         shell.around(content)
     }
+}
 
-    /// The page in two halves: up to the end of `content`, and the rest.
-    pub(super) fn halves(&self, content: &Markup) -> (String, String) {
-        let whole = self.around(&html! { (content) (PreEscaped(CUT)) }).into_string();
-        match whole.split_once(CUT) {
-            Some((before, after)) => (before.to_owned(), after.to_owned()),
-            None => (whole, String::new()),
-        }
+/// A page in two halves: up to the end of `content`, and the rest.
+pub(super) fn halves(around: impl FnOnce(&Markup) -> Markup, content: &Markup) -> (String, String) {
+    let whole = around(&html! { (content) (PreEscaped(CUT)) }).into_string();
+    match whole.split_once(CUT) {
+        Some((before, after)) => (before.to_owned(), after.to_owned()),
+        None => (whole, String::new()),
     }
 }
 

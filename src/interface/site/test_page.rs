@@ -13,7 +13,7 @@ use http_body_util::channel::{Channel, Sender};
 use maud::{Markup, html};
 use tokio::time::timeout;
 
-use super::layout::{Page, domain_form};
+use super::layout::{Page, domain_form, halves};
 use super::records::{Asked, AskedQuery, asked_domain, wait};
 use super::side_by_side::{OPENING, conclusion, section};
 use super::{HTML, Shared, page, refusal};
@@ -83,25 +83,26 @@ async fn answer(
         let content = html! { (introduction(tool, Some(&domain), None)) (proof) };
         return page(StatusCode::OK, shell(service, tool).around(&content));
     }
-    examine(&shared, tool, domain.clone(), &introduction(tool, Some(&domain), Some(&code)), turn)
+    let head = introduction(tool, Some(&domain), Some(&code));
+    let around = |content: &Markup| shell(service, tool).around(&html! { (head) (content) });
+    examine(&shared, tool, domain, around, turn)
 }
 
-/// Stream the results for a domain below `head`.
+/// Stream the results for a domain. `around` makes a whole page of its content.
 pub(super) fn examine(
     shared: &Shared,
     tool: Tool,
     domain: String,
-    head: &Markup,
+    around: impl FnOnce(&Markup) -> Markup,
     turn: TestPermit,
 ) -> Response {
-    let head = html! {
-        (head)
+    let note = html! {
         p .aside {
             "No mail is sent to your servers. The results of each of our servers appear here \
              within " (QUERY_TIMEOUT.as_secs()) " seconds. Reload the page to repeat the test."
         }
     };
-    let halves = shell(&shared.pages.last().board.title, tool).halves(&head);
+    let halves = halves(around, &note);
     let request = TestRequest { tool, domain, local_part: None, requester: Requester::Visitor };
     let replies = shared.probes.ask(&request, QUERY_TIMEOUT);
     stream(tool, halves, replies, turn)

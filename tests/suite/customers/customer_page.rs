@@ -171,7 +171,7 @@ fn a_mailed_link_opens_the_customer_page_on_every_node() {
     for (node, name) in ["mx1", "mx2"].into_iter().enumerate() {
         fleet.nodes[node].kill();
         let page = see(&fleet.nodes[2], &acme);
-        assert!(page.contains(&format!("<strong>{name}</strong> did not answer")), "{page}");
+        assert!(page.contains(&format!("{name} did not answer")), "{page}");
     }
     let (status, page) =
         post(&fleet.nodes[2], &format!("{acme}/unblock"), "address=gone%40acme.test");
@@ -184,15 +184,17 @@ fn a_mailed_link_opens_the_customer_page_on_every_node() {
 /// On every node.
 fn reads(fleet: &Fleet, acme: &str, gone: &str) {
     for node in &fleet.nodes {
-        let waiting = "One message has been waiting";
-        eventually("one that waits", SOON, || see(node, acme).contains(waiting));
-        let page = see(node, acme);
+        let see = |path: &str| see(node, &format!("{acme}{path}"));
+        let queued = "1 message, the oldest for";
+        eventually("one that is queued", SOON, || see("/domains/acme.org").contains(queued));
+        let page = ["", "/blacklist", "/mail/failures", "/options"].map(see).concat();
         for part in [
             "&lt;script&gt;alert(1)&lt;/script&gt; &amp; sons",
             "acme.org",
             gone,
             "User unknown",
-            "<code>a@sender.test</code>",
+            ">a@sender.test<",
+            "mail deferred",
         ] {
             assert!(page.contains(part), "{part:?} is not in\n{page}");
         }
@@ -203,7 +205,8 @@ fn reads(fleet: &Fleet, acme: &str, gone: &str) {
 
 /// Neither sees, nor changes, what is the other's.
 fn stay_apart(fleet: &Fleet, acme: &str, bolt: &str) {
-    let page = see(&fleet.nodes[0], bolt);
+    let paths = ["", "/domains/bolt.test", "/blacklist", "/mail/failures", "/options", "/setup"];
+    let page = paths.map(|path| see(&fleet.nodes[0], &format!("{bolt}{path}"))).concat();
     assert!(page.contains("bolt.test") && !page.contains("acme"), "{page}");
     for (path, address) in [
         (bolt, "gone@acme.test"),
@@ -215,25 +218,22 @@ fn stay_apart(fleet: &Fleet, acme: &str, bolt: &str) {
             post(&fleet.nodes[2], &format!("{path}/unblock"), &format!("address={address}"));
         assert_eq!(status, 404, "{address}: {page}");
     }
-    let path = format!("{bolt}/tools/mx?domain=acme.test");
-    assert_eq!(http_get(fleet.nodes[2].http(), &path).unwrap().0, 404);
+    for path in ["tools/mx?domain=acme.test", "domains/acme.test"] {
+        assert_eq!(http_get(fleet.nodes[2].http(), &format!("{bolt}/{path}")).unwrap().0, 404);
+    }
 }
 
 fn unblocks(fleet: &Fleet, acme: &str) {
     let (status, page) =
         post(&fleet.nodes[2], &format!("{acme}/unblock"), "address=gone%40acme.test");
     let unblocked = Instant::now();
-    assert_eq!(
-        (status, page.contains("gone@acme.test can receive mail again.")),
-        (200, true),
-        "{page}"
-    );
+    assert_eq!((status, page.contains("can receive mail again.")), (200, true), "{page}");
     for node in &fleet.nodes {
         let again = || rcpt(node, "gone@acme.test") == 250;
         eventually("mail for the unblocked recipient", UNBLOCKED, again);
     }
     println!("unblocked everywhere after {:?}", unblocked.elapsed());
-    assert!(!see(&fleet.nodes[1], acme).contains("Unblock gone@acme.test"));
+    assert!(!see(&fleet.nodes[1], &format!("{acme}/blacklist")).contains("gone@acme.test"));
     let asked = audit(&fleet.nodes[0]);
     for what in
         ["blacklist remove gone@acme.test, by a link", "customer link acme, to its contacts"]
@@ -251,7 +251,7 @@ fn looks_while_suspended(fleet: &Fleet, acme: &str) {
     list(fleet, 0, "gone@acme.test");
     first.admin(&["customer", "suspend", "acme"]);
     eventually("the suspension", SOON, || see(last, acme).contains("is suspended"));
-    let page = see(last, acme);
+    let page = see(last, &format!("{acme}/blacklist"));
     assert!(page.contains("mailto:support@relay.test") && !page.contains("Unblock gone"), "{page}");
     let (status, page) = post(last, &format!("{acme}/unblock"), "address=gone%40acme.test");
     assert_eq!(status, 409, "{page}");
@@ -425,59 +425,59 @@ fn busy(fleet: &Fleet, strict: &Sink) -> String {
     node.admin(&["migration", "announce"]);
     node.admin(&["name", "point", "mx-c.relay.test", "mx3", "--published"]);
     let path = link(node, "acme");
-    eventually("a refusal that counts", SOON, || see(node, &path).contains("gone-x@acme.example"));
-    eventually("mail that waits", SOON, || see(node, &path).contains("2 messages are waiting, "));
+    let shows = |page: &str, words| see(node, &format!("{path}{page}")).contains(words);
+    eventually("a refusal that counts", SOON, || shows("/blacklist", "gone-x@acme.example"));
+    eventually("queued mail", SOON, || shows("/domains/acme.org", "2 messages, the oldest"));
     path
 }
 
 #[test]
-fn the_customer_page_works_in_a_browser() {
+fn the_customer_pages_work_in_a_browser() {
     let (dns, strict, bolt) = (names(), strict(), Sink::start());
     let fleet = fleet(&dns, strict.address(), &bolt);
-    let node = &fleet.nodes[1];
-    let path = busy(&fleet, &strict);
-    let url = format!("http://{}{path}", node.http());
+    let site = format!("http://{}", fleet.nodes[1].http());
+    let url = format!("{site}{}", busy(&fleet, &strict));
     for screen in SCREENS {
         let browser = Browser::open(*screen);
-        browser.go(&format!("http://{}/customer", node.http()));
-        inspect(&browser);
-        picture(&browser, *screen, "customer-form");
-        browser.go(&url);
-        assert_eq!(browser.text("h1"), format!("Mail for {HOSTILE}"));
-        let page = browser.text("main");
-        for part in [
-            "2 messages are waiting",
-            "User unknown",
-            "Your MX names",
-            "Some of your MX names are changing.",
-            "Add to your DNS",
+        for (name, address, words) in [
+            ("form", format!("{site}/customer"), "Send me a link"),
+            ("domain", format!("{url}/domains/acme.test"), "Add to your DNS"),
+            ("domains", url.clone(), "Some of your MX names are changing."),
+            ("blacklist", format!("{url}/blacklist"), "not blacklisted yet"),
+            ("failures", format!("{url}/mail/failures"), "User unknown"),
+            ("setup", format!("{url}/setup"), "Your MX names"),
+            ("test", format!("{url}/tools/mx?domain=acme.test"), "accept mail"),
         ] {
-            assert!(page.contains(part), "{part:?} is not in\n{page}");
-        }
-        inspect(&browser);
-        picture(&browser, *screen, "customer");
-        browser.evaluate("document.querySelector('#recipients').scrollIntoView()");
-        picture(&browser, *screen, "customer-recipients");
-        assert_eq!(browser.count(&format!("a[href='{path}/tools/mx?domain=acme.test']")), 1);
-        browser.go(&format!("{url}/tools/mx?domain=acme.test"));
-        assert!(browser.text("main").contains("accept mail"));
-        inspect(&browser);
-        picture(&browser, *screen, "customer-test");
-        if screen.dark {
-            browser.go(&url);
-            let before = browser.count("button[name=address]");
-            browser.click("button[value='gone-1@acme.test']");
-            assert_eq!(browser.text("h1"), "gone-1@acme.test can receive mail again.");
+            browser.go(&address);
+            assert!(browser.text("main").contains(words), "{}", browser.text("main"));
             inspect(&browser);
-            picture(&browser, *screen, "customer-unblocked");
-            browser.click("main p a");
-            assert_eq!(browser.count("button[name=address]"), before - 1);
+            picture(&browser, *screen, &format!("customer-{name}"));
         }
     }
+    changes_a_domain(&Browser::open(SCREENS[0]), &url);
     let browser = Browser::without_scripts(SCREENS[0]);
-    browser.go(&url);
+    browser.go(&format!("{url}/domains/acme.test"));
     let page = browser.text("main");
-    assert!(page.contains("gone-2@acme.test") && page.contains("2 messages are waiting"), "{page}");
-    browser.go(&format!("http://{}/customer/{}", node.http(), "0".repeat(40)));
-    assert_eq!(browser.text("h1"), "This link is invalid or has expired.");
+    assert!(page.contains("gone-2@acme.test") && !page.contains("Copy"), "{page}");
+}
+
+fn changes_a_domain(browser: &Browser, url: &str) {
+    browser.go(url);
+    assert_eq!(browser.text("h1"), format!("Mail for {HOSTILE}"));
+    browser.click("table a[href$='/domains/acme.test']");
+    browser.click("button[value='gone-1@acme.test']");
+    assert!(browser.address().ends_with("/domains/acme.test?done=unblocked"));
+    assert_eq!(browser.count("button[name=address]"), 2);
+    browser.fill("#sender", "not a sender");
+    browser.click("form:has(#sender) button");
+    assert_eq!(browser.count("#sender[aria-invalid][value='not a sender']"), 1);
+    inspect(browser);
+    browser.go(&format!("{url}/options"));
+    browser.fill("#sender", "friend.test");
+    browser.click("form:has(#sender) button");
+    browser.go(&format!("{url}/domains/acme.org"));
+    browser.click("button[aria-label='Remove the rule for friend.test']");
+    browser.go(&format!("{url}/options"));
+    let rules = browser.text("table[aria-label=Senders]");
+    assert!(rules.contains("acme.test") && !rules.contains("acme.org"), "{rules}");
 }

@@ -35,6 +35,10 @@ fn send(node: &Node, to: &str) {
     assert_eq!(node.client().deliver("a@sender.test", &[to], TEXT).code, 250);
 }
 
+fn see(node: &Node, path: &str) -> String {
+    http_get(node.http(), path).unwrap().1
+}
+
 /// The incident of a domain, as `problem cause`.
 fn incident(node: &Node, domain: &str) -> Option<String> {
     let rows = node.json(&["domain", "list"]);
@@ -115,6 +119,46 @@ fn failing_servers_are_named_everywhere_and_their_customers_notified() {
 }
 
 #[test]
+fn an_outage_is_remembered_with_the_mail_of_all_hosts_counted_once() {
+    let mut fleet = Fleet::with(&["mx1", "mx2", "mx3"].map(setup));
+    let down = free_address();
+    hurry(&fleet.nodes[0]);
+    fleet.nodes[0].serve("acme.test", &down.to_string());
+    fleet.nodes[0].serve("bolt.test", &down.to_string());
+    let [acme, bolt] = ["acme", "bolt"].map(|id| fleet.nodes[0].admin(&["customer", "link", id]));
+    fleet.await_same_state();
+    let outages = |node: &Node, link: &str| {
+        let page = see(node, &format!("{}/domains/acme.test", link.trim()));
+        let card = page.split_once("Outages of your server").map_or("", |(_, rest)| rest);
+        card.split("</section>").next().unwrap().to_owned()
+    };
+    let shows = |node: &Node, messages: &str, is_ongoing: bool| {
+        // Pages are limited in rate.
+        std::thread::sleep(std::time::Duration::from_millis(200));
+        let table = outages(node, &acme);
+        table.contains(&format!(">{messages}<")) && table.contains("ongoing") == is_ongoing
+    };
+    for (node, messages) in fleet.nodes.iter().zip([3, 4, 5]) {
+        (0..messages).for_each(|_| send(node, "jane@acme.test"));
+    }
+    let (first, second) = (&fleet.nodes[0], &fleet.nodes[1]);
+    eventually("the outage", SOON, || shows(first, "12 messages", true));
+    first.admin(&["host", "drain", "mx3"]);
+    eventually("the transfer", SOON, || first.queued() + second.queued() == 12);
+    (0..2).for_each(|_| send(second, "jane@acme.test"));
+    eventually("the later mail", SOON, || shows(first, "14 messages", true));
+    let back = Sink::with(SinkOptions { listen: Some(down), ..SinkOptions::default() });
+    back.await_count(14, SOON);
+    eventually("its end", SOON, || shows(second, "14 messages", false));
+    let table = outages(second, &acme);
+    assert_eq!(table.matches("server down").count(), 1, "{table}");
+    assert!(table.contains(&down.port().to_string()), "the reply is kept: {table}");
+    assert_eq!(outages(first, &bolt), "", "it is not bolt's domain");
+    first.admin(&["domain", "set", "acme.test", "--customer", "bolt"]);
+    assert!(outages(first, &bolt).contains("No outage was recorded"));
+}
+
+#[test]
 fn during_a_pilot_no_letter_is_sent_and_afterwards_only_those_that_still_matter() {
     let fleet = Fleet::with(&[setup("mx1")]);
     let (node, letters) = (&fleet.nodes[0], Sink::start());
@@ -154,8 +198,8 @@ fn mail_waits_during_announced_maintenance_and_is_delivered_when_it_is_over() {
     let shown: Value = node.json(&["domain", "show", "acme.test"]);
     assert!(shown["maintenance"]["ends"].is_string(), "{shown}");
     let link = node.admin(&["customer", "link", "acme"]);
-    let (status, page) = http_get(node.http(), link.trim()).unwrap();
-    assert!(status == 200 && page.contains("maintenance from"), "{page}");
+    let page = see(node, &format!("{}/domains/acme.test", link.trim()));
+    assert!(page.contains("Maintenance from") && page.contains("No outage was"), "{page}");
     let path = format!("{}/maintenance", link.trim());
     let (status, page) = http_post(node.http(), &path, "domain=&starts=&hours=0").unwrap();
     assert_eq!(status, 200, "{page}");

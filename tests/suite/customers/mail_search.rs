@@ -25,7 +25,7 @@ fn a_customer_finds_its_own_recipients_only() {
         link["link"].as_str().unwrap().to_owned()
     };
     let (acme, bolt) = (page("acme"), page("bolt"));
-    assert!(see(&node, &acme).contains("Find a message"));
+    assert!(see(&node, &acme).contains(&format!("href=\"{acme}/mail\"")));
     let mut found = String::new();
     eventually("the message", SOON, || {
         found = see(&node, &format!("{acme}/mail?from=carol&result=delivered"));

@@ -140,7 +140,8 @@ fn a_test_message_shows_how_a_server_treats_senders_with_strict_spf() {
 
     let link = node.json(&["customer", "link", "acme"])["link"].as_str().unwrap().to_owned();
     let path = &link[link.find("/customer/").unwrap()..];
-    assert!(http_get(node.http(), path).unwrap().1.contains("Send one test message"));
+    let (_, page) = http_get(node.http(), &format!("{path}/domains/acme.test")).unwrap();
+    assert!(page.contains("Send one test message"), "{page}");
     let post = format!("POST {path}/test-message HTTP/1.1");
     let page = request(&node, &post, "recipient=jane%40acme.test");
     assert!(page.contains("it checks SPF or DMARC") && page.contains("550 5.7.23"), "{page}");

@@ -118,16 +118,16 @@ fn the_pages_keep_the_records_of_the_customer() {
         node.admin(&["domain", "add", domain, "--customer", "acme", "--route", "mx"]);
     }
     let link = node.admin(&["customer", "link", "acme"]);
+    let own = |domain: &str| format!("{}/domains/{domain}", link.trim());
     let no_server = "no MX record that we can deliver to";
     let (right, moved) =
         ("right.test. IN MX 5 mail.right.test.", "ahead.test. IN MX 30 mx-a.relay.test.");
     let pages = [
-        (
-            "backup-customer",
-            link.trim(),
-            &["records are correct", moved, no_server, "see each domain"][..],
-            "IN MX 5",
-        ),
+        ("customer-right", &*own("right.test"), &["records are correct", right][..], "Remove"),
+        ("customer-ahead", &own("ahead.test"), &["wrong MX records", moved], "are correct"),
+        ("customer-alone", &own("alone.test"), &["wrong MX records", no_server], "IN MX"),
+        ("backup-customer", link.trim(), &["wrong MX records", "records to change"], "IN MX 5"),
+        ("backup-setup", &format!("{}/setup", link.trim()), &["see each domain"], "IN MX"),
         ("backup-right", "/help/mx?domain=right.test", &[right], "not one of your"),
         ("backup-ahead", "/help/mx?domain=ahead.test", &[moved, "needs a higher"], "Remove all"),
         ("backup-alone", "/help/mx?domain=alone.test", &[no_server], "IN MX"),

@@ -113,9 +113,12 @@ fn a_customer_sees_its_record_but_not_the_generated_mail_to_its_domain() {
     eventually("the record of the failure", SOON, || id().is_some());
     let link = node.json(&["customer", "link", "free"])["link"].as_str().unwrap().to_owned();
     let see = |path: &str| http_get(node.http(), &format!("{link}{path}")).unwrap().1;
-    assert!(see("").contains(&RECORD.replace('"', "&quot;")), "{}", see(""));
+    for path in ["/domains/free.example", ""] {
+        assert!(see(path).contains(&RECORD.replace('"', "&quot;")), "{}", see(path));
+    }
     assert!(node.admin(&["domain", "show", "free.example"]).contains(RECORD));
-    for path in ["", "/mail", "/mail?to=free.example", &format!("/mail/{}", id().unwrap())] {
+    let message = format!("/mail/{}", id().unwrap());
+    for path in ["/blacklist", "/mail/failures", "/mail", "/mail?to=free.example", &message] {
         assert!(!see(path).contains("gone@"), "{path}: {}", see(path));
     }
 }

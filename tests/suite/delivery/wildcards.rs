@@ -95,8 +95,8 @@ fn a_customer_sees_only_the_mail_that_its_own_rows_matched() {
     for (own, other) in [("acme", "bolt"), ("bolt", "acme")] {
         let link = node.json(&["customer", "link", own])["link"].as_str().unwrap().to_owned();
         let see = |path: &str| http_get(node.http(), &format!("{link}{path}")).unwrap().1;
-        let page = see("");
-        assert!(page.contains(&format!("<code>unknown-{own}@shop.acme.test")), "{page}");
+        let page = see("/mail/failures");
+        assert!(page.contains(&format!(">unknown-{own}@shop.acme.test")), "{page}");
         assert!(!page.contains(&format!("unknown-{other}")), "{page}");
         for search in ["/mail?to=shop.acme.test", "/mail?from=sender.test", "/mail?to=e"] {
             let found = see(search);

@@ -266,7 +266,8 @@ pub fn inspect(browser: &Browser) {
     for once in ["main", "header", "footer", "h1", "html[lang]", "a.skip"] {
         assert_eq!(browser.count(once), 1, "{once} on {place}");
     }
-    for never in ["script", "img:not([alt])", "[style]", "input:not([id])"] {
+    let foreign = "script:not([src^='/copy.js'])";
+    for never in [foreign, "img:not([alt])", "[style]", "input:not([id], [type=hidden])"] {
         assert_eq!(browser.count(never), 0, "{never} on {place}");
     }
     assert_eq!(browser.complaints(), Vec::<String>::new(), "{place}");

@@ -260,7 +260,7 @@ fn the_size_of_a_destination_is_the_sum_of_its_messages() {
     assert_eq!(size(&world), 0);
 }
 
-impl super::Id for u32 {
+impl Id for u32 {
     fn origin(self) -> mxfleet_cluster::HostId {
         u16::from(self % 2 == 1)
     }

@@ -115,9 +115,8 @@ fn introduction(below: &Markup) -> Markup {
     html! {
         h1 { "Customer page" }
         p {
-            "Customers can see their domains and MX names, mail that is waiting for their server, \
-             and blocked recipients. There is no password: we send a login link to your \
-             contact addresses."
+            "Customers can see the status, the mail and the DNS records of their domains. There is \
+             no password: we send a login link to your contact addresses."
         }
         (below)
     }

@@ -1,54 +1,65 @@
-//! The parts of a customer page about a failing server: the incident, and how mail waits. Pure.
+//! The most urgent problem: mail cannot be delivered to the customer's server. Pure.
 
 use maud::{Markup, html};
-use mxfleet_cluster::{Cause, Incident, round_duration, settings, spell_duration};
+use mxfleet_cluster::{Cause, Incident, spell_duration};
 
 use super::Login;
-use super::gather::Gathered;
-use super::waiting::{HOURS, LIFETIMES};
-use crate::interface::web::{Level, class, mark, time};
+use super::queued::Queues;
+use crate::base::system::clock::millis;
+use crate::interface::admin::permission::Permission;
+use crate::interface::web::{Level, class, counted, mark, time};
 use crate::service::incidents::words;
 
-/// The most urgent problem: mail cannot be delivered to the customer's server.
-pub(super) fn banner(login: &Login, gathered: &Gathered) -> Markup {
-    let tables = &login.tables;
-    let mut open = tables.incidents().open(gathered.agreed);
-    open.retain(|incident| incident.customer == login.customer.id);
-    if open.is_empty() {
-        return html! {};
-    }
+/// Incidents that are described. A customer's domains often share a server, and the list of
+/// domains has them all.
+const SHOWN_MAX: usize = 3;
+
+/// The box about these incidents; nothing if there are none. `page`: the domain that the page is
+/// about, or empty.
+pub(super) fn banner(login: &Login, open: &[&Incident<'_>], queues: &Queues, page: &str) -> Markup {
+    let lifetimes = open.iter().map(|one| login.tables.incidents().lifetime(Some(one.domain)));
+    let Some(lifetime) = lifetimes.min() else { return html! {} };
     let is_ours = open.iter().all(|incident| incident.cause == Cause::Host);
+    let more = open.len().saturating_sub(SHOWN_MAX) as u64;
     html! {
         section .banner .(class(Level::Issue)) aria-labelledby="incident" {
             h2 #incident { (mark(Level::Issue)) " We are having problems delivering your mail" }
-            ul .findings { @for incident in &open { (row(incident, gathered)) } }
-            p {
-                "We keep waiting messages for "
-                (spell_duration(tables.settings().ms(settings::queue::LIFETIME)))
-                ", or longer if you change that below, and deliver them as soon as your server \
-                 accepts them. After that time they expire, and we notify their senders where \
-                 possible."
+            ul .findings {
+                @for incident in open.iter().take(SHOWN_MAX) { (row(login, incident, queues)) }
+                @if more > 0 { li { "And " (counted(more, "more domain")) "." } }
             }
-            @if is_ours {
-                p { "The cause seems to be on our side. You do not have to do anything." }
-            } @else {
-                p {
+            p {
+                "We hold your mail for " (spell_duration(millis(lifetime)))
+                ", and deliver it as soon as your server accepts it. After that time it expires, \
+                 and we notify the senders where possible. "
+                @if is_ours {
+                    "The cause seems to be on our side. You do not have to do anything."
+                } @else {
                     "Please check your server, and that it and your firewall allow "
-                    a href="#addresses" { "our addresses" } "."
+                    a href={ (login.path()) "/setup#addresses" } { "our addresses" } "."
                 }
             }
+            @if login.may_change(Permission::Support) && !is_ours { (deliver(login, page)) }
         }
     }
 }
 
-fn row(incident: &Incident<'_>, gathered: &Gathered) -> Markup {
-    let domain = gathered.domains.iter().find(|domain| domain.name == incident.domain);
+/// The button that retries all mail of the customer, and returns to the page of `domain`.
+pub(super) fn deliver(login: &Login, domain: &str) -> Markup {
+    html! {
+        form action={ (login.path()) "/deliver" } method="post" {
+            button .quiet name="domain" value=(domain) { "Deliver queued mail now" }
+        }
+    }
+}
+
+fn row(login: &Login, incident: &Incident<'_>, queues: &Queues) -> Markup {
     html! {
         li {
-            strong { (incident.domain) }
+            strong { a href=(login.domain_path(incident.domain)) { (incident.domain) } }
             span {
-                (words(incident.kind)) " since " (time(incident.since_ms))
-                @if let Some(domain) = domain { ", " (domain.messages) " waiting" }
+                (words(incident.kind)) " since " (time(incident.since_ms)) ", "
+                (counted(queues.messages_of(incident.domain), "message")) " queued"
             }
             span .detail {
                 "Details: " (incident.reply)
@@ -59,85 +70,4 @@ fn row(incident: &Incident<'_>, gathered: &Gathered) -> Markup {
             }
         }
     }
-}
-
-/// Forms that change how mail waits.
-pub(super) fn waiting(login: &Login, gathered: &Gathered) -> Markup {
-    let path = login.path();
-    let incidents = login.tables.incidents();
-    let rules = gathered.domains.iter().map(|domain| (domain, incidents.waiting(&domain.name)));
-    let rules: Vec<_> = rules.collect();
-    html! {
-        section aria-labelledby="waiting" {
-            h2 #waiting { "Outages and maintenance" }
-            p {
-                "When your server is back after an outage, we notice within minutes. You can also \
-                 start the delivery yourself."
-            }
-            form action={ (path) "/deliver" } method="post" {
-                button name="domain" value="" { "Deliver waiting mail now" }
-            }
-            p {
-                "If you schedule maintenance for your server, we keep your mail in our queue until \
-                 it ends, and send no alerts."
-            }
-            ul .findings {
-                @for (domain, rules) in &rules {
-                    @if let Some(window) = rules.maintenance {
-                        li {
-                            (mark(Level::Planned)) strong { (domain.name) }
-                            span {
-                                "maintenance from " (time(window.starts_ms)) " to "
-                                (time(window.ends_ms))
-                            }
-                        }
-                    }
-                    @if let Some(lifetime_ms) = rules.lifetime_ms {
-                        li {
-                            (mark(Level::Planned)) strong { (domain.name) }
-                            span { "mail is kept for " (days(lifetime_ms)) }
-                        }
-                    }
-                }
-            }
-            form action={ (path) "/maintenance" } method="post" {
-                (domains(gathered, "maintained"))
-                label for="starts" { "Start (UTC). Leave blank to start immediately." }
-                input #starts name="starts" type="datetime-local";
-                label for="hours" { "Duration" }
-                select #hours name="hours" {
-                    @for hours in HOURS { option value=(hours) { (days(hours * 3_600_000)) } }
-                    option value="0" { "Maintenance is over: deliver now" }
-                }
-                button { "Save" }
-            }
-            form action={ (path) "/lifetime" } method="post" {
-                (domains(gathered, "kept"))
-                label for="days" { "Keep undelivered mail for" }
-                select #days name="days" {
-                    option value="0" { "the usual time" }
-                    @for days in LIFETIMES { option value=(days) { (days) " days" } }
-                }
-                button { "Save" }
-            }
-        }
-    }
-}
-
-/// The choice of a domain; an empty value means all.
-pub(super) fn domains(gathered: &Gathered, id: &str) -> Markup {
-    html! {
-        label for=(id) { "Domain" }
-        select id=(id) name="domain" {
-            option value="" { "all domains" }
-            // An alias has the options of its target.
-            @for domain in gathered.domains.iter().filter(|domain| domain.alias_of.is_none()) {
-                option { (domain.name) }
-            }
-        }
-    }
-}
-
-fn days(ms: u64) -> String {
-    round_duration(ms).unwrap_or_default()
 }

@@ -1,9 +1,42 @@
-//! What is still to be changed in a domain's MX records. Pure.
+//! What was found in the DNS of a domain, and what is still to be changed there. Pure.
 
-use crate::service::mx::advice::MxRecord;
+use crate::interface::admin::domains::OwnershipRow;
+use crate::service::mx::advice::{MxRecord, NoOwnServer};
+use crate::service::mx::mta_sts::AliasRow;
 
 /// Records that are named at most.
 const RECORDS_MAX: usize = 20;
+
+/// The records of a domain.
+#[derive(Debug)]
+pub(super) struct Records {
+    pub(super) mx: Checked,
+    /// Whether it is verified; `None` if the lookup took too long.
+    pub(super) ownership: Option<OwnershipRow>,
+    /// The records that its MTA-STS policy needs.
+    pub(super) mta_sts: Vec<AliasRow>,
+}
+
+/// The result of a check of a domain's MX records.
+#[derive(Debug)]
+pub(super) enum Checked {
+    Compared(Changes),
+    Unusable(NoOwnServer),
+    /// Why they must not be changed yet.
+    Waiting(String),
+    /// Why the lookup failed.
+    Failed(String),
+}
+
+impl Records {
+    pub(super) fn has_wrong_mx(&self) -> bool {
+        match &self.mx {
+            Checked::Compared(changes) => !changes.is_none(),
+            Checked::Unusable(_) => true,
+            Checked::Waiting(_) | Checked::Failed(_) => false,
+        }
+    }
+}
 
 /// Lines as a zone file has them.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -12,6 +45,8 @@ pub(super) struct Changes {
     pub(super) add: Vec<String>,
     /// What is to be taken away.
     pub(super) remove: Vec<String>,
+    /// What is right already.
+    pub(super) keep: Vec<String>,
 }
 
 impl Changes {
@@ -31,7 +66,9 @@ impl Changes {
         };
         let missing = wanted.iter().filter(|record| !has(now, record));
         let extra = now.iter().filter(|record| !has(wanted, record));
+        let right = now.iter().filter(|record| has(wanted, record));
         Self {
+            keep: right.take(RECORDS_MAX).map(line).collect(),
             add: missing.take(RECORDS_MAX).map(line).collect(),
             remove: extra.take(RECORDS_MAX).map(line).collect(),
         }
@@ -62,6 +99,7 @@ mod tests {
         let changes = Changes::between("acme.test", &now, &wanted, false);
         assert_eq!(changes.add, ["acme.test. IN MX 10 mx-c.relay.test."]);
         assert_eq!(changes.remove, ["acme.test. IN MX 10 mx-a.relay.test."]);
+        assert_eq!(changes.keep, ["acme.test. IN MX 5 mx-b.relay.test."]);
         assert!(Changes::between("acme.test", &wanted, &wanted, false).is_none());
         let null = Changes::between("acme.test", &records(&[(0, "")]), &wanted, false);
         assert_eq!((null.remove, null.add.len()), (vec!["acme.test. IN MX 0 .".to_owned()], 2));

@@ -3,20 +3,25 @@
 use std::sync::Arc;
 
 use mxfleet_cluster::{
-    Cluster, ClusterCommand, Command, CustomerCommand, CustomerStatus, DomainCommand, Finding,
-    HostCommand, IncidentCommand, LinkCommand, LinkRequest, MigrationCommand, NameCommand,
+    AgreedTime, Cluster, ClusterCommand, Command, CustomerCommand, CustomerStatus, DomainCommand,
+    Finding, HostCommand, IncidentCommand, LinkCommand, LinkRequest, MigrationCommand, NameCommand,
     ProblemKind, RecipientPolicy, Request, ServerProblem, ServerReport, SettingCommand, SurveyRow,
     TlsPolicy, random_id,
 };
 
 use super::super::board::{Board, Snapshot};
-use super::gather::{Checked, Domain, Gathered, Refusal, Refusals};
-use super::records::Changes;
+use super::domain::DomainPage;
+use super::frame::Frame;
+use super::options::Typed;
+use super::overview::Overview;
+use super::queued::Queues;
+use super::records::{Changes, Checked, Records};
 use super::*;
 use crate::fleet::peers::{NodeAnswer, QueryError};
 use crate::fleet::tests::new_host;
+use crate::interface::web::Listing;
 use crate::reports::trace::Failure;
-use crate::service::customers::portal::{MailSummary, Suppressed};
+use crate::service::customers::portal::{MailSummary, Suppressed, Waiting};
 
 const NOW_MS: u64 = 1_272_463_200_000; // 28 April 2010, 14:00 UTC
 const HOUR_MS: u64 = 3_600_000;
@@ -76,15 +81,29 @@ async fn login(commands: Vec<Command>) -> Login {
     Login { secret, customer, ends_ms, tables }
 }
 
-fn read(login: &Login, gathered: &Gathered, agreed_ms_ago: Option<u64>) -> String {
-    let state = Arc::clone(&login.tables);
-    let from = "mx1".to_owned();
-    let (members, copies) = Default::default();
-    let snapshot = Snapshot { state, members, copies, from, agreed_ms_ago, now_ms: NOW_MS };
-    view::render(&Board::new(snapshot), login, gathered).into_string()
+fn add(name: &str) -> Command {
+    Command::Domain(DomainCommand::Add(Domain {
+        name: name.to_owned(),
+        customer: "acme".to_owned(),
+        route: "mx".parse().unwrap(),
+        tls: TlsPolicy::Opportunistic,
+        connections_max: None,
+        copies: None,
+        smtp: mxfleet_cluster::SmtpOptions::default(),
+        recipients: RecipientPolicy::default(),
+        filter: Default::default(),
+    }))
 }
 
-fn gathered() -> Gathered {
+fn fails(domain: &str) -> Command {
+    let (kind, reply) = (ProblemKind::RejectsRelay, format!("550 blocked {HOSTILE}"));
+    let finding = Finding::Fails(ServerProblem { kind, since_ms: NOW_MS - HOUR_MS, reply });
+    let reports = vec![ServerReport { domain: domain.to_owned(), finding }];
+    Command::Incident(IncidentCommand::Report { host: 1, servers: 9, reports })
+}
+
+/// Two hosts have mail and failures, and the third is silent.
+fn replies() -> Vec<NodeAnswer<MailSummary>> {
     let line = |minute: u64| Failure {
         at_us: (NOW_MS - HOUR_MS + minute * 60_000) * 1000,
         id: "1".to_owned(),
@@ -95,135 +114,133 @@ fn gathered() -> Gathered {
     let found = |minutes: [u64; 2], since: Option<&str>| MailSummary {
         messages: 2,
         oldest_seconds: Some(60 * minutes[0]),
+        waiting: vec![Waiting {
+            domain: "acme.test".to_owned(),
+            messages: 2,
+            oldest_seconds: Some(60 * minutes[0]),
+            error: Some(HOSTILE.to_owned()),
+            is_deferred: true,
+        }],
         suppressed: Suppressed {
             counts: vec![("acme.test".to_owned(), 20)],
             newest: minutes.map(line).to_vec(),
             since: since.map(str::to_owned),
         },
-        ..MailSummary::default()
     };
     let reply = |node: &str, answer| NodeAnswer { node: node.to_owned(), answer };
-    let domain = Domain {
-        alias_of: None,
-        name: "acme.test".to_owned(),
-        route: HOSTILE.to_owned(),
-        messages: 4,
-        oldest_seconds: Some(7200),
-        error: Some(HOSTILE.to_owned()),
-        is_backup: false,
-        mta_sts: Vec::new(),
-        ownership: None,
-        records: Some(Checked::Compared(Changes {
-            add: vec![HOSTILE.to_owned()],
-            remove: Vec::new(),
-        })),
-    };
-    let refusal = |address: &str, until_ms| Refusal {
-        address: address.to_owned(),
-        last_ms: NOW_MS - HOUR_MS,
-        times: 2,
-        until_ms,
-    };
-    Gathered {
-        agreed: mxfleet_cluster::AgreedTime::from_ms(NOW_MS),
-        now_ms: NOW_MS,
-        domains: vec![domain],
-        more_domains: 3,
-        listed: Refusals { rows: vec![refusal(HOSTILE, Some(NOW_MS + HOUR_MS))], more: 5 },
-        refused: Refusals { rows: vec![refusal("new@acme.test", None)], more: 0 },
-        replies: vec![
-            reply("mx1", Ok(found([10, 30], None))),
-            reply("mx2", Ok(found([120, 20], Some("2010-04-28T01:00:00Z")))),
-            reply("mx3", Err(QueryError::Late(4))),
-        ],
+    vec![
+        reply("mx1", Ok(found([10, 30], None))),
+        reply("mx2", Ok(found([120, 20], Some("2010-04-28T01:00:00Z")))),
+        reply("mx3", Err(QueryError::Late(4))),
+    ]
+}
+
+/// The content of the first page, and the number of domains that it would look up.
+fn overview(login: &Login, find: &str) -> (String, usize) {
+    let (content, unchecked) = Overview {
+        now: AgreedTime::from_ms(NOW_MS),
+        queues: Queues::new(&replies()),
+        checks: checks::Checks::default(),
+        totals: html! {},
+        listing: Listing { find: find.to_owned(), ..Listing::default() },
     }
+    .render(login);
+    (content.into_string(), unchecked.len())
+}
+
+/// The whole page of acme.test, on a host that had a quorum this long ago.
+fn domain_page(login: &Login, typed: Typed, agreed_ms_ago: u64) -> String {
+    let changes = Changes { add: vec![HOSTILE.to_owned()], ..Changes::default() };
+    let records = Records { mx: Checked::Compared(changes), ownership: None, mta_sts: Vec::new() };
+    let (head, content) = DomainPage {
+        domain: login.domain("acme.test").unwrap().clone(),
+        now: AgreedTime::from_ms(NOW_MS),
+        queues: Queues::new(&replies()),
+        mail: html! {},
+        typed,
+        listing: Listing::default(),
+    }
+    .render(login, &records);
+    let (state, from) = (Arc::clone(&login.tables), "mx1".to_owned());
+    let ((members, copies), agreed_ms_ago) = (Default::default(), Some(agreed_ms_ago));
+    let board =
+        Board::new(Snapshot { state, members, copies, from, agreed_ms_ago, now_ms: NOW_MS });
+    let frame = Frame { board: &board, login, title: "acme.test", place: "", done: None };
+    frame.around(&head, &content).into_string()
+}
+
+fn assert_has(page: &str, parts: &[&str]) {
+    for part in parts {
+        assert!(page.contains(part), "{part:?} is not in\n{page}");
+    }
+    assert!(!page.contains("<script>"), "{page}");
 }
 
 #[tokio::test]
-async fn all_that_is_known_is_shown_and_none_of_it_is_markup() {
-    let login = login(Vec::new()).await;
-    let page = read(&login, &gathered(), Some(0));
-    let path = login.path();
-    for part in [
-        "4 messages are waiting, the oldest for 2 hours.",
-        "<strong>mx3</strong> did not answer within 4 seconds",
-        "4 waiting, the oldest for 2 hours",
-        "3 more domains with less queued mail are not shown.",
-        "2010-04-28 15:00 UTC",
-        "rejected 2 times, last ",
-        "And 5 more.",
-        "<strong>40</strong><code>acme.test</code>",
-        "counted only failures since 2010-04-28T01:00:00Z",
-        &format!("<form action=\"{path}/unblock\" method=\"post\">"),
-        &format!("href=\"{path}/tools/mx?domain=acme.test\""),
-        "This link is valid until <time datetime=\"2010-04-29T14:00:00Z\">",
-        "<code>mx-a.relay.test</code><span>active</span>",
-    ] {
-        assert!(page.contains(part), "{part:?} is not in\n{page}");
-    }
-    // The newest failure stands first, whichever node has it.
+async fn the_page_of_a_domain_keeps_what_was_typed_and_takes_nothing_for_markup() {
+    let login = login(vec![add("acme.test")]).await;
+    let error = Some(("sender", "Not a sender.".to_owned()));
+    let typed = Typed { sender: HOSTILE.to_owned(), error, ..Typed::default() };
+    let page = domain_page(&login, typed, 600_000);
+    let parts = [
+        "mail deferred",
+        "4 messages, the oldest for 2 hours",
+        "data-copy=\"&lt;script&gt;",
+        "name=\"sender\" type=\"text\" value=\"&lt;script&gt;",
+        "<a href=\"#sender\">Not a sender.</a>",
+        "last updated 10 minutes ago",
+        "until <time datetime=\"2010-04-29T14:00:00Z\">",
+    ];
+    assert_has(&page, &parts);
+    assert_eq!(page.matches("aria-invalid").count(), 1, "{page}");
+}
+
+#[test]
+fn failures_of_all_hosts_are_merged_with_the_newest_first() {
+    let page = failures::render(&replies()).into_string();
+    assert_has(&page, &[">40<", "mx2 counted only failures since", "mx3 did not answer within 4"]);
     let at = |to: &str| page.find(to).unwrap();
     assert!(at("u30@acme.test") < at("u20@acme.test") && at("u20@acme.test") < at("u10@"));
-    assert!(!page.contains("<script") && !page.contains("Action required"), "{page}");
 }
 
 #[tokio::test]
-async fn an_incident_comes_first_with_what_to_allow() {
-    let domain = Command::Domain(DomainCommand::Add(mxfleet_cluster::Domain {
-        name: "acme.test".to_owned(),
-        customer: "acme".to_owned(),
-        route: "mx".parse().unwrap(),
-        tls: TlsPolicy::Opportunistic,
-        connections_max: None,
-        copies: None,
-        smtp: mxfleet_cluster::SmtpOptions::default(),
-        recipients: RecipientPolicy::default(),
-        filter: Default::default(),
-    }));
-    let (kind, reply) = (ProblemKind::RejectsRelay, format!("550 blocked {HOSTILE}"));
-    let problem = ServerProblem { kind, since_ms: NOW_MS - HOUR_MS, reply };
-    let (domain_name, finding) = ("acme.test".to_owned(), Finding::Fails(problem));
-    let reports = vec![ServerReport { domain: domain_name, finding }];
-    let report = Command::Incident(IncidentCommand::Report { host: 1, servers: 9, reports });
-    let login = login(vec![domain, report]).await;
-    let page = read(&login, &gathered(), Some(0));
-    for part in [
-        "We are having problems delivering your mail",
-        "<strong>acme.test</strong><span>the server rejects mail from us since <time \
-         datetime=\"2010-04-28T13:00:00Z\">",
+async fn an_incident_comes_first_and_is_among_the_outages() {
+    let login = login(vec![add("acme.test"), fails("acme.test")]).await;
+    let (page, _) = overview(&login, "");
+    let parts = [
+        "the server rejects mail from us since <time datetime=\"2010-04-28T13:00:00Z\">",
+        "4 messages queued",
         "Details: 550 blocked &lt;script&gt;",
-        "We keep waiting messages for 5 days",
-        "<code>192.0.2.1</code><span>mx1</span>",
-        "<code>192.0.2.2</code><span>mx2</span>",
-    ] {
-        assert!(page.contains(part), "{part:?} is not in\n{page}");
-    }
-    let headings: Vec<_> = page.match_indices("<h2").map(|(at, _)| at).collect();
-    assert!(page[headings[0]..headings[1]].contains("problems delivering your mail"), "{page}");
+        "We hold your mail for 5 days",
+        "mx3 did not answer",
+    ];
+    assert_has(&page, &parts);
+    assert!(page.starts_with("<section class=\"banner issue\""), "{page}");
+    assert_has(&domain_page(&login, Typed::default(), 0), &["server rejects us", "ongoing"]);
+    let setup = setup::render(&login, NOW_MS).into_string();
+    assert_has(&setup, &["<code>192.0.2.2</code><span>mx2</span>", "<code>mx-a.relay.test</code>"]);
 }
 
 #[tokio::test]
-async fn a_suspended_customer_can_look_but_not_unblock() {
+async fn many_domains_have_pages_with_the_failing_ones_first() {
+    let domains = (100..220).map(|n| add(&format!("d{n}.test")));
+    let login = login(domains.chain([fails("d219.test")]).collect()).await;
+    let (page, looked_up) = overview(&login, "");
+    let table = &page[page.find("<tbody>").unwrap()..];
+    assert!(table.find("d219.test").unwrap() < table.find("d100.test").unwrap(), "{page}");
+    assert!(looked_up == 50 && page.contains("1 to 50 of 120"), "{page}");
+    assert_eq!(overview(&login, "D15").1, 10);
+}
+
+#[tokio::test]
+async fn a_suspended_customer_can_look_but_only_revoke_its_link() {
     let suspend = Command::Customer(CustomerCommand::SetStatus {
         id: "acme".to_owned(),
         status: CustomerStatus::Suspended,
     });
-    let login = login(vec![suspend]).await;
-    let page = read(&login, &gathered(), Some(0));
-    assert!(page.contains("Your service is suspended") && page.contains("new@acme.test"));
-    assert!(
-        page.contains("mailto:support@relay.test") && !page.contains("aria-label=\"Unblock"),
-        "{page}"
-    );
-}
-
-#[tokio::test]
-async fn an_outdated_state_and_empty_lists_are_shown() {
-    let login = login(Vec::new()).await;
-    let page = read(&login, &Gathered { now_ms: NOW_MS, ..Gathered::default() }, Some(600_000));
-    for part in ["last updated 10 minutes ago", "No mail is waiting.", " None.</p>"] {
-        assert!(page.contains(part), "{part:?} is not in\n{page}");
-    }
+    let page = domain_page(&login(vec![add("acme.test"), suspend]).await, Typed::default(), 0);
+    assert_has(&page, &["Your service is suspended", "mailto:support@relay.test", "/end\""]);
+    assert_eq!(page.matches("<form").count(), 1, "{page}");
 }
 
 #[tokio::test]
@@ -248,7 +265,7 @@ async fn a_migration_lists_the_required_changes_and_the_date() {
     };
     let steps = [plan, announce].map(Command::Migration).to_vec();
     let before = login(steps.clone()).await;
-    let page = read(&before, &gathered(), Some(0));
+    let page = overview(&before, "").0 + &setup::render(&before, NOW_MS).0;
     for part in [
         "Some of your MX names are changing. We will send you a message about it.",
         "<code>mx-a.relay.test</code><span>works until <time datetime=\"2010-04-29T14:00:00Z\">",
@@ -259,7 +276,7 @@ async fn a_migration_lists_the_required_changes_and_the_date() {
         assert!(page.contains(part), "{part:?} is not in\n{page}");
     }
     let after = login([steps, vec![Command::Migration(surveyed)]].concat()).await;
-    let page = read(&after, &gathered(), Some(0));
+    let page = overview(&after, "").0;
     assert!(page.contains("Your MX records are up to date, checked 1 hour ago."));
     assert!(page.contains("The MTA-STS policy of acme.test does not allow all of your MX names"));
 }

@@ -59,7 +59,7 @@ impl Portal {
     /// Attempt the delivery of a customer's mail on every node. One that does not answer in time
     /// delivers at its next attempt.
     pub async fn deliver_now(&self, customer: &str) {
-        let query = SummaryQuery { customer: customer.to_owned(), deliver: true };
+        let query = SummaryQuery { customer: customer.to_owned(), deliver: true, queue_only: true };
         let mut replies = self.summaries.ask(&query, DELIVER_TIMEOUT);
         while let Some(reply) = replies.receiver.recv().await {
             if let Err(error) = reply.answer {

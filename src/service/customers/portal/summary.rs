@@ -7,13 +7,15 @@ use mxfleet_cluster::{Cluster, Topic};
 use serde::{Deserialize, Serialize};
 
 use crate::base::smtp::Destination;
-use crate::delivery::queue::DestinationView;
+use crate::delivery::queue::{DestinationState, DestinationView};
 use crate::delivery::worker::QueueManager;
 use crate::fleet::peers::QueryHandler;
 use crate::reports::trace::{Failure, FailureQuery, Failures, Trace};
 
 /// Domains with waiting mail in one answer, those with the most messages.
-const WAITING_MAX: usize = 200;
+const WAITING_MAX: usize = 4000;
+/// Those of them that have their last error, so that the answer stays below 2 MiB.
+const ERRORS_MAX: usize = 200;
 /// Domains with suppressed bounces in one answer, those with the most.
 const COUNTS_MAX: usize = 200;
 /// The newest suppressed bounces in one answer.
@@ -31,6 +33,9 @@ pub struct SummaryQuery {
     /// Attempt the delivery of all its mail now.
     #[serde(default)]
     pub deliver: bool,
+    /// Leave out the failures, for which the trace must be read.
+    #[serde(default)]
+    pub queue_only: bool,
 }
 
 /// One node's part of a customer's mail.
@@ -62,6 +67,9 @@ pub struct Waiting {
     pub oldest_seconds: Option<u64>,
     /// The last error.
     pub error: Option<String>,
+    /// Whether this host gets no mail through. One full mailbox does not count.
+    #[serde(default)]
+    pub is_deferred: bool,
 }
 
 /// Failures without a bounce.
@@ -104,6 +112,9 @@ impl SummaryHandler {
         let is_theirs = |domain: &str| domains.contains(domain);
         let is_waiting = |to: &Destination| to.relayed_domain().is_some_and(is_theirs);
         let mut summary = waiting(self.deliveries.destinations(is_waiting));
+        if query.queue_only {
+            return Ok(summary);
+        }
         let names: Vec<&str> = domains.iter().copied().collect();
         // Hosts that have left are not asked, so one of their keepers counts for them.
         let inherited = state.history().tenures().filter(|host| {
@@ -147,11 +158,13 @@ fn waiting(destinations: Vec<DestinationView>) -> MailSummary {
         summary.messages += view.messages;
         summary.oldest_seconds = summary.oldest_seconds.max(view.oldest_seconds);
         if view.messages > 0 && summary.waiting.len() < WAITING_MAX {
+            let has_room = summary.waiting.len() < ERRORS_MAX;
             summary.waiting.push(Waiting {
+                is_deferred: view.state != DestinationState::Ok,
                 domain: view.domain,
                 messages: view.messages,
                 oldest_seconds: view.oldest_seconds,
-                error: view.error.map(clipped),
+                error: view.error.filter(|_| has_room).map(clipped),
             });
         }
     }
@@ -179,7 +192,7 @@ mod tests {
     fn view(domain: &str, messages: usize, oldest_seconds: Option<u64>) -> DestinationView {
         DestinationView {
             domain: domain.to_owned(),
-            state: crate::delivery::queue::DestinationState::Ok,
+            state: DestinationState::Ok,
             messages,
             recipients: messages as u64,
             due: 0,
@@ -210,8 +223,8 @@ mod tests {
         assert_eq!(names, ["acme.test", "acme.example"]);
         let error = summary.waiting[0].error.as_ref().unwrap();
         assert_eq!(error.len(), REPLY_CHARACTERS_MAX + 3);
-        let names: Vec<String> = (0..500).map(|n| format!("d{n}.test")).collect();
+        let names: Vec<String> = (0..5000).map(|n| format!("d{n}.test")).collect();
         let summary = waiting(names.iter().map(|name| view(name, 1, None)).collect());
-        assert_eq!((summary.messages, summary.waiting.len()), (500, WAITING_MAX));
+        assert_eq!((summary.messages, summary.waiting.len()), (5000, WAITING_MAX));
     }
 }

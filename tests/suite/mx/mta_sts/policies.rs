@@ -133,12 +133,16 @@ fn operators_and_customers_see_which_records_are_missing() {
     let link = link.replace("https://status.relay.test", &format!("http://{}", site.node().http()));
     let screen = Screen { width: 1000, dark: false };
     let browser = Browser::open(screen);
-    browser.go(&link);
-    inspect(&browser);
-    picture(&browser, screen, "mta-sts");
-    let text = browser.text("main");
-    assert!(text.contains("mta-sts.acme.test. IN CNAME status.relay.test. ; published"), "{text}");
-    assert!(text.contains("_mta-sts.bolt2.test. IN CNAME _mta-sts.test. ; missing"), "{text}");
+    for (domain, record, verdict) in [
+        ("acme.test", "mta-sts.acme.test. IN CNAME status.relay.test.", "published"),
+        ("bolt2.test", "_mta-sts.bolt2.test. IN CNAME _mta-sts.test.", "missing"),
+    ] {
+        browser.go(&format!("{link}/domains/{domain}"));
+        inspect(&browser);
+        picture(&browser, screen, "mta-sts");
+        let text = browser.text(&format!("li:has([data-copy='{record}'])"));
+        assert!(text.contains(record) && text.contains(verdict), "{text}");
+    }
 
     site.admin("name add mx-c.relay.test --host mx1");
     site.await_name("mx-c.relay.test");

@@ -2,9 +2,9 @@
 
 use maud::{Markup, html};
 
-use super::chart::{Bar, Chart, Series};
 use super::parts::{empty, incomplete};
 use super::when::{day, moment};
+use super::{Bar, Chart, Series};
 use crate::base::system::clock::timestamp;
 use crate::interface::admin::stats::{FleetStats, Period, Reason, StatsRow};
 

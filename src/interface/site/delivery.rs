@@ -10,7 +10,7 @@ use mxfleet_cluster::{round_duration, settings};
 use super::board::Board;
 use super::layout::Page;
 use super::{Shared, for_all_sites};
-use crate::interface::web::{Level, mark};
+use crate::interface::web::{Level, mark, time_of};
 use crate::service::customers::onboarding::{DeliveryHosts, Guide, guides};
 
 pub(super) const PAGE: &str = "/help/delivery";
@@ -47,7 +47,7 @@ pub(super) fn render(board: &Board, hosts: &DeliveryHosts) -> Markup {
              sender's. Until it trusts them, it can reject legitimate mail, because SPF or DMARC \
              fails, or because of blocklists and rate limits."
         }
-        section aria-labelledby="addresses" {
+        section .card aria-labelledby="addresses" {
             h2 #addresses { "Our addresses" }
             (addresses(hosts))
             p .aside {
@@ -56,7 +56,7 @@ pub(super) fn render(board: &Board, hosts: &DeliveryHosts) -> Markup {
                 }
                 "Programs can read the list as " a href=(JSON) { "JSON" } " or "
                 a href=(TEXT) { "text" } ". It last changed at "
-                time datetime=(hosts.changed) { (hosts.changed) } "."
+                (time_of(&hosts.changed)) "."
             }
         }
         @if !hosts.addresses.is_empty() {
@@ -69,7 +69,7 @@ pub(super) fn render(board: &Board, hosts: &DeliveryHosts) -> Markup {
                 ". With other servers and firewalls, allow these addresses on port 25, and exempt \
                  them from SPF, DMARC, blocklists, greylisting and rate limits."
             }
-            @for guide in &guides { (steps(guide)) }
+            @for guide in &guides { div .card .guide { (steps(guide)) } }
         }
     };
     let title = "Let your mail server accept our mail";
@@ -91,7 +91,7 @@ pub(super) fn addresses(hosts: &DeliveryHosts) -> Markup {
                             @if let Some(from) = &host.planned_for {
                                 span .detail {
                                     "new: in use from "
-                                    time datetime=(from) { (from) }
+                                    (time_of(from))
                                     " at the earliest"
                                 }
                             }

@@ -2,7 +2,7 @@
 
 use maud::{Markup, PreEscaped, html};
 
-use crate::interface::web::{Shell, Width};
+use crate::interface::web::{Field, Shell, Width};
 
 /// A page of the site.
 pub(super) struct Page<'a> {
@@ -61,17 +61,12 @@ pub(super) fn halves(around: impl FnOnce(&Markup) -> Markup, content: &Markup) -
     }
 }
 
-/// The form that asks for a customer's domain.
-pub(super) fn domain_form(action: &str, button: &str, domain: Option<&str>) -> Markup {
+/// The form that asks for a customer's domain. `error`: what is wrong with the one that was typed.
+pub(super) fn domain_form(action: &str, button: &str, domain: &str, error: Option<&str>) -> Markup {
     html! {
-        form action=(action) method="get" {
-            label for="domain" { "Your domain" }
-            div .field {
-                input #domain name="domain" required maxlength="253" value=[domain]
-                    placeholder="example.org" autocapitalize="off" spellcheck="false"
-                    inputmode="url";
-                button { (button) }
-            }
+        form .card action=(action) method="get" {
+            (Field::new("domain", "Your domain", domain).error(error).input())
+            button { (button) }
         }
     }
 }

@@ -13,7 +13,7 @@ use super::{OUTDATED, Shared, page, refusal};
 use crate::base::system::clock::wall_ms;
 use crate::interface::admin::domain_name;
 use crate::interface::http::Visitor;
-use crate::interface::web::{Level, mark};
+use crate::interface::web::{Level, alert, mark};
 use crate::service::customers::mail::moment;
 use crate::service::mx::advice::{Advice, Adviser, MxRecord, Obstacle, from_scratch, look_up};
 use crate::service::probe::LimitExceeded;
@@ -40,14 +40,16 @@ pub(super) async fn answer(
     asked: AskedQuery,
 ) -> Response {
     let pages = shared.pages.last();
-    let written = asked.as_ref().ok().and_then(|asked| asked.domain.as_deref());
-    let written = written.and_then(|written| domain_name(written.trim()).ok());
+    let typed = typed(&asked);
+    let written = domain_name(typed.trim()).ok();
     let domain = match asked_domain(&shared, asked) {
         Ok(Asked { domain: Some(domain), .. }) => domain,
         Ok(Asked { domain: None, .. }) => {
-            return page(StatusCode::OK, render(&pages.board.title, &introduction(None)));
+            return page(StatusCode::OK, render(&pages.board.title, &introduction("", None)));
         }
-        Err((status, why)) => return refusal(&shared, status, why),
+        Err((status, why)) => {
+            return page(status, render(&pages.board.title, &introduction(&typed, Some(why))));
+        }
     };
     if let Err(busy) = shared.probes.local().limiter.use_once(visitor, std::time::Instant::now()) {
         return wait(&shared, busy);
@@ -64,9 +66,9 @@ pub(super) async fn answer(
         adviser.advise(row, &look_up(prober.dns(), prober.router(), &tables, &domain).await);
     let (names, is_backup) = (adviser.names_of(&row.customer), row.route == Route::Mx);
     let content = html! {
-        (introduction(Some(&domain)))
+        (introduction(&domain, None))
         @match adviser.wait(row, &advice, wall_ms()) {
-            Some(why) => p { (mark(Level::Planned)) " " (why) },
+            Some(why) => (alert(Level::Planned, &html! { (why) })),
             None => (comparison(&domain, &advice, &names, is_backup, |name| ends(&tables, name))),
         }
     };
@@ -76,6 +78,11 @@ pub(super) async fn answer(
 /// The response to too many requests (RFC 6585).
 pub(super) fn wait(shared: &Shared, busy: LimitExceeded) -> Response {
     refusal(shared, StatusCode::TOO_MANY_REQUESTS, &busy.to_string())
+}
+
+/// What was typed into the form.
+pub(super) fn typed(asked: &AskedQuery) -> String {
+    asked.as_ref().ok().and_then(|asked| asked.domain.clone()).unwrap_or_default()
 }
 
 /// The normalized domain and the code of a form; no domain if the form is empty. An `Err` has the
@@ -114,7 +121,7 @@ fn render(service: &str, content: &Markup) -> Markup {
 }
 
 /// An explanation of MX records, and the form.
-fn introduction(domain: Option<&str>) -> Markup {
+fn introduction(domain: &str, error: Option<&str>) -> Markup {
     html! {
         h1 { "Adding MX records" }
         p {
@@ -124,7 +131,7 @@ fn introduction(domain: Option<&str>) -> Markup {
              at your DNS provider. Also "
             a href=(super::delivery::PAGE) { "let your mail server accept our mail" } "."
         }
-        (domain_form("/help/mx", "Show the records", domain))
+        (domain_form("/help/mx", "Show the records", domain, error))
     }
 }
 
@@ -136,7 +143,7 @@ fn comparison(
     ends: impl Fn(&str) -> Option<u64>,
 ) -> Markup {
     html! {
-        section aria-labelledby="wanted" {
+        section .card aria-labelledby="wanted" {
             h2 #wanted { "MX records that " (domain) " needs" }
             @match &advice.wanted {
                 Err(Obstacle::NoOwnServer(why)) => p { (mark(Level::Issue)) " " (why) },
@@ -155,7 +162,7 @@ fn comparison(
                 }
             }
         }
-        section aria-labelledby="now" {
+        section .card aria-labelledby="now" {
             h2 #now { "MX records that it has now" }
             @match &advice.wanted {
                 Ok(_) if advice.now.is_empty() => p { (mark(Level::Issue)) " No MX records." },

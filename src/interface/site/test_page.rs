@@ -14,9 +14,9 @@ use maud::{Markup, html};
 use tokio::time::timeout;
 
 use super::layout::{Page, domain_form, halves};
-use super::records::{Asked, AskedQuery, asked_domain, wait};
+use super::records::{Asked, AskedQuery, asked_domain, typed, wait};
 use super::side_by_side::{OPENING, conclusion, section};
-use super::{HTML, Shared, page, refusal};
+use super::{HTML, Shared, page};
 use crate::base::system::random::random_u64;
 use crate::delivery::route::proof_name;
 use crate::fleet::peers::{self, QUERY_TIMEOUT};
@@ -50,13 +50,20 @@ async fn answer(
 ) -> Response {
     let pages = shared.pages.last();
     let service = &pages.board.title;
+    let typed = typed(&asked);
     let (domain, code) = match asked_domain(&shared, asked) {
         Ok(Asked { domain: Some(domain), code }) => (domain, code),
         Ok(Asked { domain: None, .. }) => {
             let content = introduction(tool, None, None);
             return page(StatusCode::OK, shell(service, tool).around(&content));
         }
-        Err((status, why)) => return refusal(&shared, status, why),
+        Err((status, why)) => {
+            let content = html! {
+                (heading(tool, |other| path(other).to_owned()))
+                (domain_form(path(tool), "Start test", &typed, Some(why)))
+            };
+            return page(status, shell(service, tool).around(&content));
+        }
     };
     let Some(code) = code.filter(|code| is_code(code)) else {
         let code = format!("{:016x}", random_u64());
@@ -174,7 +181,7 @@ fn introduction(tool: Tool, domain: Option<&str>, code: Option<&str>) -> Markup 
     };
     html! {
         (heading(tool, |other| format!("{}{query}", path(other))))
-        (domain_form(path(tool), "Start test", domain))
+        (domain_form(path(tool), "Start test", domain.unwrap_or_default(), None))
     }
 }
 
@@ -182,7 +189,7 @@ fn introduction(tool: Tool, domain: Option<&str>, code: Option<&str>) -> Markup 
 pub(super) fn heading(tool: Tool, href: impl Fn(Tool) -> String) -> Markup {
     html! {
         h1 { (title(tool)) }
-        nav .tools aria-label="Tools" {
+        nav .tabs .tools aria-label="Tools" {
             @for other in TOOLS {
                 a href=(href(other)) aria-current=[(other == tool).then_some("page")] {
                     (word(other))
@@ -201,7 +208,7 @@ pub(super) fn tool_at(wanted: &str) -> Option<Tool> {
 fn how_to_prove(tool: Tool, domain: &str, code: &str, fault: Option<&str>) -> Markup {
     let record = format!("{}. IN TXT \"{}\"", proof_name(domain), proof(code));
     html! {
-        section aria-labelledby="prove" {
+        section .card aria-labelledby="prove" {
             h2 #prove { "Verify that you own the domain" }
             @if let Some(fault) = fault {
                 p role="status" { (mark(Level::Reduced)) " " (fault) }

@@ -22,6 +22,7 @@ mod blacklist {
 }
 
 mod customers {
+    mod availability;
     mod customer_page;
     mod incidents;
     mod letters;
@@ -64,6 +65,7 @@ mod fleet {
     mod reverted;
     mod rollback;
     mod second_copy;
+    mod stats;
     mod takeover;
 }
 

@@ -1,12 +1,15 @@
 //! The state of the service for the public, derived from the replicated state. Pure.
 
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use mxfleet_cluster::{
-    HostState, Member, MemberState, NameStatus, Notice, NoticeStatus, State, settings,
+    Downtime, HostState, Member, MemberState, NameStatus, Notice, NoticeStatus, State, settings,
 };
 use serde::Serialize;
 
+use super::uptime::Uptime;
 use crate::fleet::copies::CopyStatus;
 use crate::interface::web::Level;
 use crate::interface::web::when::{ago, moment};
@@ -42,6 +45,10 @@ pub(super) struct Board {
     pub(super) level: Level,
     /// A summary in one sentence.
     pub(super) sentence: String,
+    /// Whether mail may be late.
+    pub(super) is_mail_affected: bool,
+    /// The availability of the service.
+    pub(super) uptime: Uptime,
     pub(super) servers: Vec<Server>,
 }
 
@@ -59,6 +66,35 @@ pub(super) struct Server {
     pub(super) messages_without_copy: u64,
     /// The MX names that point to it.
     pub(super) names: Vec<Name>,
+    /// Its availability.
+    #[serde(rename = "availability")]
+    pub(super) uptime: Uptime,
+}
+
+/// An entry of the history.
+#[derive(Clone, Copy)]
+pub(super) enum Event<'a> {
+    Notice(&'a Notice),
+    /// The fleet has recorded it by itself.
+    Outage(&'a Downtime),
+}
+
+impl Event<'_> {
+    /// When it was opened or began.
+    pub(super) fn at_ms(self) -> u64 {
+        match self {
+            Self::Notice(notice) => notice.opened_ms,
+            Self::Outage(outage) => outage.starts_ms,
+        }
+    }
+}
+
+impl Snapshot {
+    /// The state may lack what happened after this time.
+    fn confirmed_ms(&self) -> u64 {
+        let confirmed_ms = self.agreed_ms_ago.map(|ms| self.now_ms.saturating_sub(ms));
+        confirmed_ms.unwrap_or_else(|| self.state.changed_ms().min(self.now_ms))
+    }
 }
 
 /// An MX name.
@@ -74,10 +110,65 @@ impl Board {
         let servers: Vec<Server> =
             snapshot.members.iter().filter_map(|member| server(&snapshot, member)).collect();
         let title = snapshot.state.settings().get(settings::site::TITLE).to_owned();
+        let uptime = Uptime::of(&snapshot.state, None, snapshot.confirmed_ms(), snapshot.now_ms);
+        let (level, sentence, is_mail_affected) = (Level::Good, String::new(), false);
         let mut board =
-            Self { snapshot, title, level: Level::Good, sentence: String::new(), servers };
+            Self { snapshot, title, level, sentence, is_mail_affected, uptime, servers };
         (board.level, board.sentence) = board.overall();
+        board.is_mail_affected = board.may_delay_mail();
         board
+    }
+
+    /// The answer to the question that visitors come with.
+    pub(super) fn answer(&self) -> &'static str {
+        match (self.is_mail_affected, self.level) {
+            (true, _) => "Your mail may be delayed",
+            (false, Level::Good) => "Mail is flowing normally",
+            (false, Level::Planned | Level::Reduced | Level::Issue) => "Your mail is not affected",
+        }
+    }
+
+    /// Senders try all MX names of a domain, so one server that works is enough for it.
+    fn may_delay_mail(&self) -> bool {
+        let Snapshot { state, members, now_ms, .. } = &self.snapshot;
+        let is_up = |id| members.iter().any(|one| one.id == id && one.state == MemberState::Up);
+        let names =
+            state.names().iter().filter(|row| row.desired_host().is_some_and(|id| !is_up(id)));
+        let silent: BTreeSet<&str> = names.map(|row| row.name.as_str()).collect();
+        let is_cut_off = |names: &[String]| {
+            !names.is_empty() && names.iter().all(|name| silent.contains(name.as_str()))
+        };
+        // Work on the whole service is announced because it has an effect.
+        self.open().any(|notice| !notice.is_planned() || notice.component.is_none())
+            || self.stale().is_some()
+            || state.names().orphaned(*now_ms).next().is_some()
+            || members.iter().any(|one| one.state == MemberState::Unknown)
+            || !state.hosts().iter().any(|host| host.is_in_service() && is_up(host.id))
+            || (!silent.is_empty() && state.names().assignments().any(|(_, all)| is_cut_off(all)))
+    }
+
+    /// All notices and outages, the newest first.
+    pub(super) fn events(&self) -> Vec<Event<'_>> {
+        let state = &self.snapshot.state;
+        let outages = state.availability().downtimes().map(Event::Outage);
+        let mut events: Vec<_> = state.notices().iter().map(Event::Notice).chain(outages).collect();
+        events.sort_by_key(|event| Reverse(event.at_ms()));
+        events
+    }
+
+    /// Outages that last, or ended recently.
+    pub(super) fn recent_outages(&self) -> impl Iterator<Item = &Downtime> {
+        let since_ms = self.snapshot.now_ms.saturating_sub(RECENT_MS);
+        let all = self.snapshot.state.availability().downtimes();
+        all.filter(move |row| row.ends_ms.is_none_or(|ms| ms >= since_ms)).take(RECENT_MAX)
+    }
+
+    /// Those outages with the notices that were resolved recently, the newest first.
+    pub(super) fn recent_events(&self) -> Vec<Event<'_>> {
+        let outages = self.recent_outages().map(Event::Outage);
+        let mut events: Vec<_> = self.recent().map(Event::Notice).chain(outages).collect();
+        events.sort_by_key(|event| Reverse(event.at_ms()));
+        events
     }
 
     /// When the state was last confirmed, if that is too long ago.
@@ -110,7 +201,11 @@ impl Board {
     }
 
     pub(super) fn status(&self, notice: &Notice) -> NoticeStatus {
-        notice.status(self.snapshot.now_ms)
+        match notice.status(self.snapshot.now_ms) {
+            // A migration is announced weeks ahead, and changes nothing until then.
+            NoticeStatus::Open if notice.is_decided => NoticeStatus::Planned,
+            status => status,
+        }
     }
 
     fn with_status(&self, status: NoticeStatus) -> impl Iterator<Item = &Notice> {
@@ -162,6 +257,22 @@ impl Board {
     }
 }
 
+/// The title of an outage, and what it means for mail.
+pub(super) fn describe(outage: &Downtime) -> (String, &'static str) {
+    match (&outage.host, outage.ends_ms) {
+        (Some((_, name)), None) => {
+            (format!("{name} is down"), "The other servers accept and deliver mail.")
+        }
+        (Some((_, name)), Some(_)) => {
+            (format!("{name} was down"), "The other servers accepted and delivered mail.")
+        }
+        (None, _) => (
+            "The service was interrupted".to_owned(),
+            "Too many servers were down or cut off. Mail may have been delayed.",
+        ),
+    }
+}
+
 /// When a resolved notice ended.
 pub(super) fn ended_ms(notice: &Notice) -> u64 {
     notice.resolved_ms.or(notice.ends_ms).unwrap_or(notice.opened_ms)
@@ -191,9 +302,12 @@ fn server(snapshot: &Snapshot, member: &Member) -> Option<Server> {
     let is_down = member.state == MemberState::Down;
     let messages_without_copy = snapshot.copies.without_copy.get(&host.id).copied().unwrap_or(0);
     let name = host.name.clone();
-    let mut server = Server { name, level, condition, is_down, messages_without_copy, names };
+    let uptime = Uptime::of(&snapshot.state, Some(host), snapshot.confirmed_ms(), snapshot.now_ms);
+    let mut server =
+        Server { name, level, condition, is_down, messages_without_copy, names, uptime };
     let about = |notice: &&Notice| {
         notice.status(snapshot.now_ms) == NoticeStatus::Open
+            && !notice.is_decided
             && notice.component.as_deref().is_some_and(|component| server.has_component(component))
     };
     let (mut planned, mut issue) = (false, false);

@@ -1,11 +1,11 @@
-//! Notices as an Atom feed (RFC 4287).
+//! Notices and outages as an Atom feed (RFC 4287).
 
 use maud::{Markup, PreEscaped, html};
-use mxfleet_cluster::{Notice, settings};
+use mxfleet_cluster::{Downtime, Notice, settings};
 
-use super::board::Board;
+use super::board::{Board, describe};
 use super::delivery;
-use crate::interface::web::when::{rfc3339, span};
+use crate::interface::web::when::{moment, rfc3339, span};
 use crate::service::customers::onboarding::{DeliveryHost, DeliveryHosts};
 
 /// The newest notices that a feed has.
@@ -19,8 +19,11 @@ pub(super) fn render(board: &Board) -> String {
     let zone = settings.get(settings::mx::ZONE);
     let id = format!("tag:{},2010:mxfleet", zone.unwrap_or("mxfleet.invalid"));
     let notices: Vec<&Notice> = board.snapshot.state.notices().iter().take(ENTRIES).collect();
+    let outages: Vec<_> = board.snapshot.state.availability().downtimes().take(ENTRIES).collect();
     let hosts = board.snapshot.state.hosts();
-    let changed = notices.iter().map(|notice| changed_ms(notice)).max();
+    let changed = notices.iter().map(|notice| changed_ms(notice));
+    let changed =
+        changed.chain(outages.iter().map(|row| row.ends_ms.unwrap_or(row.starts_ms))).max();
     let changed = changed.max(Some(hosts.delivery_addresses_changed_ms()).filter(|ms| *ms > 0));
     let changed_ms = changed.or_else(|| hosts.iter().map(|host| host.joined_ms).min());
     let feed = html! {
@@ -33,6 +36,7 @@ pub(super) fn render(board: &Board) -> String {
             link rel="self" href={ (site) "/feed.atom" } {}
             link rel="alternate" type="text/html" href={ (site) "/" } {}
             @for notice in notices { (entry(notice, &id, site)) }
+            @for row in outages { (outage(row, &id, site)) }
             (addresses(board, &id, site))
         }
     };
@@ -71,6 +75,22 @@ fn entry(notice: &Notice, feed: &str, site: &str) -> Markup {
             link rel="alternate" type="text/html" href={ (site) "/notice/" (notice.id) } {}
             category term=(if notice.is_planned() { "planned" } else { "issue" }) {}
             content type="text" { (printable(&text(notice))) }
+        }
+    }
+}
+
+fn outage(outage: &Downtime, feed: &str, site: &str) -> Markup {
+    let (Downtime { id, starts_ms, ends_ms, .. }, (title, effect)) = (outage, describe(outage));
+    let when = ends_ms.map_or(format!("Since {}", moment(*starts_ms)), |ms| span(*starts_ms, ms));
+    html! {
+        entry {
+            title { (title) }
+            id { (feed) "/outage/" (id) }
+            published { (rfc3339(*starts_ms)) }
+            updated { (rfc3339(ends_ms.unwrap_or(*starts_ms))) }
+            link rel="alternate" type="text/html" href={ (site) "/history#outage-" (id) } {}
+            category term="outage" {}
+            content type="text" { (when) "\n\n" (effect) }
         }
     }
 }

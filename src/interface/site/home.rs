@@ -1,13 +1,14 @@
 //! The first page: the current state, planned work, the servers, and recent notices.
 
 use maud::{Markup, html};
-use mxfleet_cluster::{Notice, NoticeStatus, round_duration};
+use mxfleet_cluster::{Downtime, Notice, NoticeStatus, round_duration};
 
-use super::board::{Board, Server, ended_ms};
+use super::board::{Board, Event, Server, describe, ended_ms};
 use super::layout::Page;
+use super::uptime::length;
 use crate::fleet::copies::Takeover;
 use crate::interface::web::when::{ago, ahead, rfc3339, span};
-use crate::interface::web::{Level, class, mark, paragraphs, time};
+use crate::interface::web::{Level, card, class, empty, mark, paragraphs, status, time};
 
 /// The newest updates that are shown with a notice; its own page has all of them.
 const UPDATES_SHOWN_MAX: usize = 3;
@@ -19,22 +20,24 @@ pub(super) fn render(board: &Board) -> Markup {
         @if board.open().next().is_some() {
             section aria-labelledby="now" {
                 h2 #now { "Now" }
-                @for notice in board.open() { (card(board, notice)) }
+                @for notice in board.open() { (announcement(board, notice)) }
             }
         }
         @if !planned.is_empty() {
             section aria-labelledby="planned" {
                 h2 #planned { "Planned" }
                 p .aside { "Times are approximate and may change." }
-                @for notice in planned { (card(board, notice)) }
+                @for notice in planned { (announcement(board, notice)) }
             }
         }
-        section aria-labelledby="servers" {
-            h2 #servers { "Servers" }
-            ul .servers { @for server in &board.servers { (row(server)) } }
+        (card("Availability", &html! {
+            ul .components {
+                (service(board))
+                @for server in &board.servers { (row(server)) }
+            }
             @for one in &board.snapshot.copies.takeovers { (takeover(one)) }
-        }
-        (recent(board))
+        }))
+        (card("Recent", &recent(board)))
     };
     Page { service: &board.title, title: &board.sentence, place: "/" }.around(&content)
 }
@@ -42,10 +45,11 @@ pub(super) fn render(board: &Board) -> Markup {
 fn banner(board: &Board) -> Markup {
     html! {
         div .banner .(class(board.level)) {
-            h1 { (mark(board.level)) span { (board.sentence) } }
-            p {
-                "As seen by " strong { (board.snapshot.from) }
-                " at " (time(board.snapshot.now_ms)) "."
+            h1 { (mark(board.level)) span { (board.answer()) } }
+            p .summary { (board.sentence) }
+            p .aside {
+                "As seen by " (board.snapshot.from) " at " (time(board.snapshot.now_ms)) ". "
+                "Your " a href="/customer" { "customer page" } " shows your own server and mail."
             }
             @if let Some(stale) = board.stale() {
                 p .stale role="note" {
@@ -58,15 +62,26 @@ fn banner(board: &Board) -> Markup {
 }
 
 fn recent(board: &Board) -> Markup {
+    let events = board.recent_events();
     html! {
-        section aria-labelledby="recent" {
-            h2 #recent { "Recent" }
-            @if board.recent().next().is_none() {
-                p .aside { "Nothing in the last two weeks." }
-            } @else {
-                ul .past { @for notice in board.recent() { (past(notice)) } }
-            }
-            p { a href="/history" { "All notices" } }
+        @if events.is_empty() {
+            (empty("No outages or issues in the last two weeks."))
+        } @else {
+            ul .past { @for one in events { (event(board, one)) } }
+        }
+        p { a href="/history" { "Full history" } }
+    }
+}
+
+fn service(board: &Board) -> Markup {
+    let (level, condition) = match board.is_mail_affected {
+        true => (board.level, "Mail may be delayed"),
+        false => (Level::Good, "Operational"),
+    };
+    html! {
+        li {
+            div .line { h3 { "Mail service" } (status(level, condition)) }
+            (board.uptime.render("Mail service"))
         }
     }
 }
@@ -74,12 +89,7 @@ fn recent(board: &Board) -> Markup {
 fn row(server: &Server) -> Markup {
     html! {
         li {
-            div .line {
-                h3 { (server.name) }
-                span .condition .(class(server.level)) {
-                    (mark(server.level)) (server.condition)
-                }
-            }
+            div .line { h3 { (server.name) } (status(server.level, server.condition)) }
             @if server.messages_without_copy > 0 {
                 p .aside {
                     "Queued messages without a copy on another server: "
@@ -95,6 +105,7 @@ fn row(server: &Server) -> Markup {
                     }
                 }
             }
+            (server.uptime.render(&server.name))
         }
     }
 }
@@ -113,7 +124,7 @@ fn takeover(takeover: &Takeover) -> Markup {
 }
 
 /// An open or planned notice with its newest updates.
-fn card(board: &Board, notice: &Notice) -> Markup {
+fn announcement(board: &Board, notice: &Notice) -> Markup {
     let hidden = notice.updates.len().saturating_sub(UPDATES_SHOWN_MAX);
     html! {
         article .notice .(class(level(notice))) {
@@ -144,6 +155,7 @@ pub(super) fn facts(board: &Board, notice: &Notice) -> Markup {
             span { (when(notice, status)) }
             span .relative {
                 @match status {
+                    NoticeStatus::Planned if notice.is_decided => "see your customer page",
                     NoticeStatus::Planned => {
                         (ahead(notice.starts_ms.saturating_sub(now_ms)))
                     }
@@ -167,6 +179,7 @@ fn when(notice: &Notice, status: NoticeStatus) -> Markup {
             // A notice that was resolved before its start has no span.
             html! { @if ended_ms > from { (span(from, ended_ms)) } @else { (time(ended_ms)) } }
         }
+        _ if notice.is_decided => html! { "announced " (time(from)) },
         (_, Some(ends_ms)) => html! {
             "about " time datetime=(rfc3339(from)) { (span(from, ends_ms)) }
         },
@@ -188,8 +201,39 @@ pub(super) fn updates(notice: &Notice, most: usize) -> Markup {
     }
 }
 
+/// An entry of a list.
+pub(super) fn event(board: &Board, event: Event<'_>) -> Markup {
+    match event {
+        Event::Outage(row) => outage(row),
+        Event::Notice(notice) if board.status(notice) == NoticeStatus::Resolved => past(notice),
+        Event::Notice(notice) => html! {
+            li { a href={ "/notice/" (notice.id) } { (notice.title) } (facts(board, notice)) }
+        },
+    }
+}
+
+fn outage(outage: &Downtime) -> Markup {
+    let ((title, effect), starts_ms) = (describe(outage), outage.starts_ms);
+    html! {
+        li id={ "outage-" (outage.id) } {
+            strong { (title) }
+            p .facts {
+                span .kind { "Outage" }
+                @match outage.ends_ms {
+                    Some(ends_ms) => {
+                        span { (span(starts_ms, ends_ms)) }
+                        span { (length(ends_ms.saturating_sub(starts_ms))) }
+                    }
+                    None => span { "since " (time(starts_ms)) },
+                }
+            }
+            p .aside { (effect) }
+        }
+    }
+}
+
 /// A resolved notice in one line.
-pub(super) fn past(notice: &Notice) -> Markup {
+fn past(notice: &Notice) -> Markup {
     let lasted = round_duration(ended_ms(notice).saturating_sub(notice.starts_ms));
     html! {
         li {

@@ -20,6 +20,7 @@ mod side_by_side;
 mod test_page;
 #[cfg(test)]
 mod tests;
+mod uptime;
 
 use std::sync::Arc;
 
@@ -172,7 +173,7 @@ fn for_all_sites(mut answer: Response) -> Response {
 
 #[derive(Deserialize)]
 struct Before {
-    before: Option<u64>,
+    before: Option<usize>,
 }
 
 async fn history(
@@ -219,7 +220,7 @@ fn refusal(shared: &Shared, status: StatusCode, why: &str) -> Response {
     let pages = shared.pages.last();
     let content = html! {
         h1 { (mark(Level::Reduced)) span { (why) } }
-        p { a href="/" { "Service status" } }
+        p { a .button .quiet href="/" { "Service status" } }
     };
     let whole = Page { service: &pages.board.title, title: why, place: "" }.around(&content);
     page(status, whole)

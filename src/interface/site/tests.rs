@@ -87,6 +87,21 @@ async fn the_worst_problem_is_the_summary() {
 }
 
 #[tokio::test]
+async fn the_first_sentence_is_about_the_mail() {
+    let work = open("mx1 moves", Some(NOW_MS - 1), None);
+    for (commands, up, agreed_ms_ago, answer) in [
+        (vec![], MemberState::Up, 0, "Mail is flowing normally"),
+        (vec![work.clone()], MemberState::Up, 0, "Your mail is not affected"),
+        // There is no other server.
+        (vec![work], MemberState::Down, 0, "Your mail may be delayed"),
+        (vec![open("Slow", None, None)], MemberState::Up, 0, "Your mail may be delayed"),
+        (vec![], MemberState::Up, HOUR_MS, "Your mail may be delayed"),
+    ] {
+        assert_eq!(board(state(commands).await, up, Some(agreed_ms_ago)).answer(), answer);
+    }
+}
+
+#[tokio::test]
 async fn messages_without_a_copy_are_shown() {
     let mut snapshot = board(state(vec![]).await, MemberState::Up, Some(0)).snapshot;
     snapshot.copies.without_copy.insert(1, 7);

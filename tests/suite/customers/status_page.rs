@@ -47,15 +47,18 @@ fn the_status_page_works_in_all_screen_sizes_and_color_schemes() {
         let browser = Browser::open(*screen);
         browser.go(&format!("http://{server}/"));
         assert_eq!(browser.title(), "Mail through mx1 is slow – Mail relay");
-        assert_eq!(browser.text("h1"), "Mail through mx1 is slow");
+        assert_eq!(browser.text("h1"), "Your mail may be delayed");
+        assert_eq!(browser.text(".summary"), "Mail through mx1 is slow");
         assert!(browser.text("#now ~ article").contains(HOSTILE));
         let planned = browser.text("section[aria-labelledby=planned] article");
         let when = format!("about 28 Apr {}, 14:00 to 16:00 UTC", next_year());
         assert!(planned.contains(&when), "{planned}");
-        let servers = browser.text(".servers");
-        assert!(servers.contains("mx1\nHas an issue") && servers.contains("mx2\nAccepts mail"));
+        let server_at =
+            |place: usize| browser.text(&format!(".components > li:nth-child({place})"));
+        assert!(server_at(2).contains("Has an issue") && server_at(3).contains("Accepts mail"));
+        assert_eq!(browser.count(".uptime rect"), 3 * 90);
         let paper = browser.style("body", "background-color");
-        assert_eq!(paper.starts_with("rgba(252,"), !screen.dark, "{paper}");
+        assert_eq!(paper.starts_with("rgba(246,"), !screen.dark, "{paper}");
         inspect(&browser);
         picture(&browser, *screen, "home");
         browser.click(".notice h3 a");

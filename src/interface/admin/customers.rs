@@ -1,7 +1,9 @@
 //! Calls about customers.
 
+use std::collections::BTreeMap;
+
 use clap::{Args, Subcommand};
-use mxfleet_cluster::{Customer, CustomerCommand, CustomerStatus, State};
+use mxfleet_cluster::{Customer, CustomerCommand, CustomerStatus, State, random_id};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -9,7 +11,7 @@ use super::answer::answers;
 use super::names::canonical;
 use super::page::Page;
 use super::protocol::{ApiError, CallOptions, Changed};
-use super::steps::{Fault, Plan, ROW, Step, checked};
+use super::steps::{Fault, Plan, ROW, Step, checked, refused};
 use super::time::render;
 use super::{Admin, Answer, run_blocking, with_contact_warning};
 use crate::base::system::clock::wall_ms;
@@ -163,13 +165,15 @@ answers! {
     Add(CustomerArgs { id, values, .. }) => Changed = {
         let state = admin.view();
         let steps = checked(&state, plan_new(&id, &values), options)?;
-        let added = admin.take_steps(steps, state.customers().version(&id), options).await?;
+        let added = admin.take_steps(steps, state.customers().version(&id), options).await;
+        let added = added.map_err(|error| error.blaming(|_| faults(&state, Some(&id), &values)))?;
         with_contact_warning(admin, &id, added)
     };
     Set(CustomerArgs { id, values, .. }) => Changed = {
         let state = admin.current().await?;
         let steps = checked(&state, plan_change(&state, &id, &values), options)?;
-        let changed = admin.take_steps(steps, state.customers().version(&id), options).await?;
+        let changed = admin.take_steps(steps, state.customers().version(&id), options).await;
+        let changed = changed.map_err(|error| error.blaming(|_| faults(&state, None, &values)))?;
         let changed = changed.warn(values.names.as_ref().and_then(|_| names_wait(admin, &id)));
         if values.contacts.is_some() { with_contact_warning(admin, &id, changed) } else { changed }
     };
@@ -189,6 +193,29 @@ fn names_wait(admin: &Admin, id: &str) -> Option<String> {
     let state = admin.view();
     let what = mta_sts::waits_for(&state, state.mta_sts().wait_of_customer(id, wall_ms())?);
     Some(format!("before {id} changes its MX records, it must wait for {what}"))
+}
+
+/// A valid customer that does not exist, to try out values.
+pub(super) fn stand_in() -> Customer {
+    let (id, status) = (format!("{:x}", random_id()), CustomerStatus::Active);
+    Customer { id, name: String::new(), contacts: Vec::new(), status }
+}
+
+/// The fields of a customer that the fleet would refuse, with its reasons.
+pub(crate) fn faults(
+    state: &State,
+    new_id: Option<&str>,
+    values: &CustomerValues,
+) -> BTreeMap<String, String> {
+    let rows = [
+        new_id.map(|id| ("id", Customer { id: id.to_owned(), ..stand_in() })),
+        values.name.clone().map(|name| ("name", Customer { name, ..stand_in() })),
+        values.contacts.clone().map(|contacts| ("contacts", Customer { contacts, ..stand_in() })),
+    ];
+    refused(
+        state,
+        rows.into_iter().flatten().map(|(field, row)| (field, CustomerCommand::Add(row))),
+    )
 }
 
 /// The steps that add a customer.

@@ -39,7 +39,7 @@ pub mod settings;
 pub mod stats;
 mod steps;
 pub mod survey;
-mod time;
+pub(crate) mod time;
 pub mod top;
 pub mod trace;
 

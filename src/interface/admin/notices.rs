@@ -1,14 +1,17 @@
 //! Calls about notices on the status page.
 
+use std::collections::BTreeMap;
+
 use clap::Subcommand;
 use mxfleet_cluster::{Notice, NoticeCommand, NoticeStatus, NoticeUpdate, State};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::Admin;
 use super::answer::answers;
 use super::protocol::{ApiError, CallOptions, Changed};
+use super::steps::refused;
 use super::time::{parse, render};
+use super::{Admin, Answer};
 use crate::base::system::clock::wall_ms;
 
 /// Calls about notices.
@@ -99,15 +102,48 @@ answers! {
     List => Vec<NoticeRow> = admin.view().notices().iter().map(notice_row).collect();
     Open { title, text, component, starts_ms, ends_ms } => Changed = {
         if let Some(component) = &component {
-            check_component(&admin.view(), component)?;
+            check_component(&admin.view(), component).map_err(|error| error.about("component"))?;
         }
         let open = NoticeCommand::Open { title, text, component, starts_ms, ends_ms };
-        admin.change(open, options).await?
+        change(admin, open, options).await?
     };
     Update { id, text, starts_ms, ends_ms } => Changed =
-        admin.change(NoticeCommand::Update { id, text, starts_ms, ends_ms }, options).await?;
+        change(admin, NoticeCommand::Update { id, text, starts_ms, ends_ms }, options).await?;
     Resolve { id, text } => Changed =
-        admin.change(NoticeCommand::Resolve { id, text }, options).await?;
+        change(admin, NoticeCommand::Resolve { id, text }, options).await?;
+}
+
+async fn change(admin: &Admin, command: NoticeCommand, options: &CallOptions) -> Answer<Changed> {
+    let changed = admin.change(command.clone(), options).await;
+    changed.map_err(|error| error.blaming(|_| faults(&admin.view(), command)))
+}
+
+/// The fields of a command that the fleet refuses, with its reasons.
+fn faults(state: &State, command: NoticeCommand) -> BTreeMap<String, String> {
+    let open = |title: &str, text: &str, component, (starts_ms, ends_ms)| {
+        let (title, text) = (title.to_owned(), text.to_owned());
+        NoticeCommand::Open { title, text, component, starts_ms, ends_ms }
+    };
+    let (title, text, component, times) = match command {
+        NoticeCommand::Open { title, text, component, starts_ms, ends_ms } => {
+            (title, text, component, (starts_ms, ends_ms))
+        }
+        NoticeCommand::Update { id, text, starts_ms, ends_ms } => {
+            let old = state.notices().iter().find(|notice| notice.id == id);
+            let starts_ms = starts_ms.or(old.map(|old| old.starts_ms));
+            ("-".to_owned(), text, None, (starts_ms, ends_ms.or(old.and_then(|old| old.ends_ms))))
+        }
+        NoticeCommand::Resolve { text, .. } => {
+            ("-".to_owned(), text.unwrap_or_default(), None, (None, None))
+        }
+    };
+    let commands = [
+        ("title", open(&title, "", None, (None, None))),
+        ("text", open("-", &text, None, (None, None))),
+        ("component", open("-", "", component, (None, None))),
+        ("ends_ms", open("-", "", None, times)),
+    ];
+    refused(state, commands)
 }
 
 /// Customers read the component, so it must be something that they know.

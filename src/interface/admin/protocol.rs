@@ -1,5 +1,6 @@
 //! The protocol of the admin API: its path and headers, the options of a call, and errors.
 
+use std::collections::BTreeMap;
 use std::fmt::{self, Write as _};
 use std::time::Duration;
 
@@ -105,6 +106,9 @@ pub struct ApiError {
     /// Seconds after which the call may succeed, for the header `Retry-After`.
     #[serde(skip)]
     pub retry_after: Option<u64>,
+    /// The fields whose values were refused, each with its reason, as far as they are known.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub fields: BTreeMap<String, String>,
 }
 
 /// Why a call failed, for programs.
@@ -146,7 +150,7 @@ impl ApiError {
     /// An error of this kind.
     pub fn new(error: impl Into<String>, kind: ErrorKind) -> Self {
         let retry_after = (kind == ErrorKind::Unavailable).then_some(ELECTION_SECONDS);
-        Self { error: error.into(), kind, request_id: None, retry_after }
+        Self { error: error.into(), kind, request_id: None, retry_after, fields: BTreeMap::new() }
     }
 
     /// The quota of `what` is used up for this time.
@@ -162,6 +166,27 @@ impl ApiError {
             response.headers_mut().insert(RETRY_AFTER, seconds.into());
         }
         response
+    }
+
+    /// Name the fields that are at fault, unless they are known or the values are not the cause.
+    #[must_use]
+    pub(crate) fn blaming(self, find: impl FnOnce(&Self) -> BTreeMap<String, String>) -> Self {
+        let is_refusal =
+            matches!(self.kind, ErrorKind::NotFound | ErrorKind::Conflict | ErrorKind::Invalid);
+        if is_refusal && self.fields.is_empty() {
+            Self { fields: find(&self), ..self }
+        } else {
+            self
+        }
+    }
+
+    /// The same for one field. An empty name stands for none.
+    #[must_use]
+    pub(crate) fn about(self, field: &str) -> Self {
+        self.blaming(|this| {
+            let named = (!field.is_empty()).then(|| (field.to_owned(), this.error.clone()));
+            named.into_iter().collect()
+        })
     }
 
     /// The object does not exist.

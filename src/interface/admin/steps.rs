@@ -3,6 +3,7 @@
 //! `add`, `set` and `apply` all plan steps from the same values. A value that is in effect needs
 //! no step, so a change that changes nothing never reaches the log.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use mxfleet_cluster::{Clock, Command, Edit, Request, ReturnPathCommand, State, random_id};
@@ -22,6 +23,8 @@ pub(super) type Plan = Result<Vec<Step>, Vec<Fault>>;
 #[derive(Debug)]
 pub(super) struct Step {
     field: &'static str,
+    /// The field that is at fault if the fleet refuses it.
+    suspect: &'static str,
     action: Action,
 }
 
@@ -46,7 +49,7 @@ pub(super) struct Fault {
 
 impl Fault {
     pub(super) fn new(field: &'static str, error: impl Into<ApiError>) -> Self {
-        Self { field, error: error.into() }
+        Self { field, error: error.into().about(field) }
     }
 
     /// One error with a line for each fault. It has the kind of the first.
@@ -55,14 +58,23 @@ impl Fault {
             ROW => error,
             field => ApiError { error: format!("{field}: {error}"), ..error },
         });
-        let all = errors.reduce(|all, next| ApiError { error: format!("{all}\n{next}"), ..all });
+        let all = errors.reduce(|mut all, next| {
+            all.error = format!("{all}\n{next}");
+            all.fields.extend(next.fields);
+            all
+        });
         all.unwrap_or_else(|| ApiError::invalid("nothing was changed"))
     }
 }
 
 impl Step {
     pub(super) fn new(field: &'static str, edit: impl Into<Edit>) -> Self {
-        Self { field, action: Action::Edit(edit.into()) }
+        Self { field, suspect: field, action: Action::Edit(edit.into()) }
+    }
+
+    /// For the step of a row: the one field whose value only the fleet can judge.
+    pub(super) fn suspecting(self, suspect: &'static str) -> Self {
+        Self { suspect, ..self }
     }
 
     /// The step, unless the state already is what it would make of it.
@@ -78,6 +90,7 @@ impl Step {
     pub(super) fn list(domain: &str, entries: Vec<String>, warning: Option<String>) -> Self {
         Self {
             field: "recipients",
+            suspect: "recipients",
             action: Action::List { domain: domain.to_owned(), entries, warning },
         }
     }
@@ -115,13 +128,25 @@ pub(super) fn try_out(copy: &mut State, steps: &[Step]) -> Vec<Fault> {
             .then(|| ReturnPathCommand::AddKey { number: 1, sealed: Vec::new() }.into());
         let mut commands = key.into_iter().chain(step.edits()).map(Command::from);
         if let Err(refusal) = commands.try_for_each(|command| copy.try_out(&command)) {
-            faults.push(Fault::new(step.field, refusal));
+            faults.push(Fault::new(step.field, ApiError::from(refusal).about(step.suspect)));
             if step.field == ROW {
                 break; // the other steps may need it
             }
         }
     }
     faults
+}
+
+/// The fields that the fleet would refuse, with its reasons. It refuses a command as a whole and
+/// for the first reason, so each field has a command in which only its own value can be wrong.
+pub(super) fn refused<C: Into<Command>>(
+    state: &State,
+    commands: impl IntoIterator<Item = (&'static str, C)>,
+) -> BTreeMap<String, String> {
+    let refusal = |(field, command): (&str, C)| {
+        Some((field.to_owned(), state.clone().try_out(&command.into()).err()?.to_string()))
+    };
+    commands.into_iter().filter_map(refusal).collect()
 }
 
 /// The steps of a plan that the fleet would take. A repeated request has taken some already.
@@ -162,9 +187,9 @@ impl Admin {
                 request_id: Some(id_of(&step)),
                 expected_version: options.expected_version.filter(|_| at == 0 && has_row),
             };
-            let field = step.field;
+            let (field, suspect) = (step.field, step.suspect);
             self.take_step(step, &options).await.map_err(|error| match at {
-                0 => error,
+                0 => error.about(suspect),
                 _ => {
                     let text = format!("only the values before {field} were changed: {error}");
                     ApiError { error: text, ..error }

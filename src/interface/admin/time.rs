@@ -19,7 +19,7 @@ pub(super) fn render(at_ms: u64) -> String {
 /// Parse `2010-05-31T12:00:00Z` (or with another offset), `2010-05-31` (the start of that day in
 /// UTC) or `48h` (from now), at most two years ahead. The result is in milliseconds since 1970,
 /// UTC.
-pub(super) fn parse(text: &str) -> Result<u64, String> {
+pub(crate) fn parse(text: &str) -> Result<u64, String> {
     let now_ms = wall_ms();
     let at_ms = match parse_duration_ms(text) {
         Some(ms) => now_ms.saturating_add(ms),

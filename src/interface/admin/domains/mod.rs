@@ -14,7 +14,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use clap::{Args, Subcommand};
-use mxfleet_cluster::{Domain, DomainCommand, State};
+use mxfleet_cluster::{CustomerCommand, Domain, DomainCommand, State};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -24,13 +24,14 @@ pub use self::ownership::OwnershipRow;
 pub(super) use self::plan::plan;
 pub use self::recipients::RecipientListRow;
 use self::rows::domain_row;
-pub use self::rows::{DomainRow, Observed, WorkaroundRow, rows_of_customer};
+pub use self::rows::{DomainRow, Observed, WorkaroundRow};
 pub use self::values::{DEFAULTS, DomainValues};
 use super::answer::answers;
-use super::own::own;
+use super::customers::stand_in;
+use super::own::{Own, own};
 use super::page::Page;
 use super::protocol::{ApiError, CallOptions, Changed};
-use super::steps::{Step, checked};
+use super::steps::{Fault, Step, checked, try_out};
 use super::time::parse;
 use super::{Admin, Answer, domain_name, run_blocking, with_contact_warning};
 use crate::base::smtp::Destination;
@@ -292,6 +293,17 @@ async fn add(admin: &Admin, args: DomainArgs, options: &CallOptions) -> Answer<C
     let added =
         with_contact_warning(admin, own(&args.values.customer).map_or("", String::as_str), added);
     Ok(with_warnings(admin, &domain_name(&args.name)?, args, added).await)
+}
+
+/// Check the first domain of a customer that is not added yet, so that both are added or neither.
+pub(crate) fn check_first(admin: &Admin, mut args: DomainArgs) -> Answer<()> {
+    let (mut copy, customer) = (State::clone(&admin.view()), stand_in());
+    args.values.customer = Own::given(customer.id.clone());
+    copy.try_out(&CustomerCommand::Add(customer).into())?;
+    let us = FleetIdentity { own: &admin.own, fleet: &copy };
+    let steps = plan(us, None, &args, admin.now().ms()).map_err(Fault::joined)?;
+    let faults = try_out(&mut copy, &steps);
+    if faults.is_empty() { Ok(()) } else { Err(Fault::joined(faults)) }
 }
 
 async fn set(admin: &Admin, args: DomainArgs, options: &CallOptions) -> Answer<Changed> {

@@ -28,7 +28,8 @@ pub(in super::super) fn plan(
     let (state, values) = (us.fleet, &args.values);
     let mut draft = match old {
         Some(old) => Draft { domain: old.clone(), faults: Vec::new() },
-        None => Draft::new(us, &args.name, values).map_err(|error| vec![Fault::new(ROW, error)])?,
+        None => Draft::new(us, &args.name, values)
+            .map_err(|error| vec![Fault::new(ROW, error.about("name"))])?,
     };
     draft.set("customer", &values.customer, |domain, id| {
         let id = id.ok_or_else(|| ApiError::invalid("a domain needs a customer"))?;
@@ -44,6 +45,14 @@ pub(in super::super) fn plan(
     if !faults.is_empty() {
         return Err(faults);
     }
+    // The other values of the row are valid by now.
+    let suspect = match old {
+        None if domain.alias_of().is_none() || state.domains().get(&domain.name).is_some() => {
+            "name"
+        }
+        _ if domain.alias_of() != old.and_then(Domain::alias_of) => "alias_of",
+        _ => ROW,
+    };
     let row = match old {
         None => Some(Step::new(ROW, DomainCommand::Add(domain))),
         Some(old) => {
@@ -51,7 +60,7 @@ pub(in super::super) fn plan(
             Step::if_needed(state, ROW, DomainCommand::Set { name: domain.name, change })
         }
     };
-    Ok(row.into_iter().chain(others).collect())
+    Ok(row.map(|step| step.suspecting(suspect)).into_iter().chain(others).collect())
 }
 
 impl Draft {

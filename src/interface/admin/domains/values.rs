@@ -151,7 +151,7 @@ impl DomainValues {
     }
 
     /// All values but the recipients. A new field of a domain does not compile until it is here.
-    pub(super) fn of(state: &State, domain: &Domain) -> Self {
+    pub(crate) fn of(state: &State, domain: &Domain) -> Self {
         let Domain {
             name,
             customer,

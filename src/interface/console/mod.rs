@@ -8,9 +8,13 @@ mod attention;
 mod audit;
 mod blacklist;
 mod customers;
+mod domains;
+mod done;
+mod forms;
 mod hosts;
 mod login;
 mod mail;
+mod notices;
 mod openapi;
 mod origin;
 mod overview;
@@ -18,13 +22,14 @@ mod queue;
 mod queues;
 mod recipients;
 mod session;
+mod standing;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
 use axum::http::{HeaderValue, header};
-use axum::middleware::{from_fn_with_state, map_response};
+use axum::middleware::{from_fn, from_fn_with_state, map_response};
 use axum::response::{IntoResponse as _, Response};
 
 use maud::{Markup, html};
@@ -43,8 +48,10 @@ const NAVIGATION: &[(&str, &str)] = &[
     ("/mail", "Mail"),
     ("/queue", "Queue"),
     ("/customers", "Customers"),
+    ("/domains", "Domains"),
     ("/blacklist", "Blacklist"),
     ("/hosts", "Hosts"),
+    ("/notices", "Notices"),
     (audit::PATH, "Audit log"),
 ];
 
@@ -75,10 +82,13 @@ impl Console {
             .merge(mail::router())
             .merge(queue::router())
             .merge(customers::router())
+            .merge(domains::router())
+            .merge(notices::router())
             .merge(blacklist::router())
             .merge(recipients::router())
             .merge(hosts::router())
             .merge(audit::router())
+            .layer(from_fn(done::once))
             .layer(map_response(private))
             .layer(from_fn_with_state(self.clone(), origin::own_forms_only))
             .merge(api::router())

@@ -122,7 +122,7 @@ fn name(row: &Row<'_>) -> Markup {
     }
 }
 
-fn retry_call(domain: String) -> Call {
+pub(super) fn retry_call(domain: String) -> Call {
     let selection = Selection { domain: Some(domain), ..Selection::default() };
     Call::Queues(QueuesCall { host: None, call: QueueCall::Retry(selection) })
 }

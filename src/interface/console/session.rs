@@ -17,7 +17,7 @@ use crate::interface::admin::permission::Permission;
 use crate::interface::admin::protocol::{ApiError, CallOptions};
 use crate::interface::admin::{Admin, Answer, access};
 use crate::interface::http::{Peer, Visitor};
-use crate::interface::web::fields;
+use crate::interface::web::long_fields;
 
 /// An operator who is logged in.
 #[derive(Clone)]
@@ -92,8 +92,18 @@ impl Session {
         &self,
         call: Call,
     ) -> Result<T, ApiError> {
+        self.try_call_at(call, None).await
+    }
+
+    /// The same for a change that is made only if its row has this version.
+    pub(super) async fn try_call_at<T: DeserializeOwned + 'static>(
+        &self,
+        call: Call,
+        expected_version: Option<u64>,
+    ) -> Result<T, ApiError> {
         check_answer_type::<T>(&call);
-        let options = CallOptions { actor: self.actor.clone(), ..CallOptions::default() };
+        let options =
+            CallOptions { actor: self.actor.clone(), expected_version, ..CallOptions::default() };
         let answer = self.admin.answer_to(&self.credential, call, &options).await;
         answer.and_then(|answer| {
             serde_json::from_value(answer).map_err(|error| ApiError::unavailable(error.to_string()))
@@ -102,7 +112,7 @@ impl Session {
 
     /// Read the fields of a form.
     pub(super) async fn fields<T: DeserializeOwned>(&self, request: Request) -> Result<T, Failure> {
-        let read = fields(request).await;
+        let read = long_fields(request).await;
         read.map_err(|(_, why)| Failure::new(self, &ApiError::invalid(why)))
     }
 }

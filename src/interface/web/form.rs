@@ -9,8 +9,10 @@ use maud::{Markup, html};
 use serde::de::DeserializeOwned;
 use tokio::time::timeout;
 
-/// The size of a form.
+/// The size of a form that anybody can send.
 const FORM_BYTES_MAX: usize = 4096;
+/// That of an operator's form: the longest notice or list of contacts fits, also when encoded.
+const LONG_FORM_BYTES_MAX: usize = 64 * 1024;
 /// How long it may take to arrive.
 const FORM_TIMEOUT: Duration = Duration::from_secs(10);
 /// The header in which browsers report the origin of a form.
@@ -20,10 +22,19 @@ pub(crate) type Refused = (StatusCode, &'static str);
 
 /// Read the fields of a form. An `Err` has the error message.
 pub(crate) async fn fields<T: DeserializeOwned>(request: Request) -> Result<T, Refused> {
+    read(request, FORM_BYTES_MAX).await
+}
+
+/// The same for an operator who is logged in.
+pub(crate) async fn long_fields<T: DeserializeOwned>(request: Request) -> Result<T, Refused> {
+    read(request, LONG_FORM_BYTES_MAX).await
+}
+
+async fn read<T: DeserializeOwned>(request: Request, bytes_max: usize) -> Result<T, Refused> {
     if is_from_elsewhere(request.headers()) {
         return Err((StatusCode::FORBIDDEN, "This form was submitted from another site."));
     }
-    let request = request.map(|body| axum::body::Body::new(Limited::new(body, FORM_BYTES_MAX)));
+    let request = request.map(|body| axum::body::Body::new(Limited::new(body, bytes_max)));
     match timeout(FORM_TIMEOUT, Form::<T>::from_request(request, &())).await {
         Ok(Ok(Form(fields))) => Ok(fields),
         Ok(Err(rejection)) => Err(match rejection.status() {

@@ -18,7 +18,7 @@ pub(crate) mod when;
 
 pub(crate) use assets::assets;
 pub(crate) use chart::{Bar, Chart, Series};
-pub(crate) use form::{Field, Refused, fields};
+pub(crate) use form::{Field, Refused, fields, long_fields};
 pub(crate) use layout::{
     Level, Shell, Width, class, exact_time, mark, paragraphs, query_value, time, time_of,
 };

@@ -4,7 +4,7 @@ use mxfleet_cluster::{AgreedTime, Domain, State};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::super::{Admin, Answer};
+use super::super::Answer;
 use super::recipients::{self, RecipientListRow};
 use super::{DomainFilter, DomainValues, IncidentRow, MaintenanceRow, OwnershipRow};
 use crate::service::mx::mta_sts::MtaStsRow;
@@ -51,13 +51,6 @@ pub struct WorkaroundRow {
     pub workaround: String,
     /// How long it will be used.
     pub expires_in_seconds: u64,
-}
-
-/// The first `max` domains of a customer.
-pub fn rows_of_customer(admin: &Admin, customer: &str, max: usize) -> Vec<DomainRow> {
-    let (state, now) = (&admin.view(), admin.now());
-    let domains = state.domains().of_customer(customer).take(max);
-    domains.map(|domain| domain_row(state, domain, now)).collect()
 }
 
 pub(super) fn list(

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use mxfleet_cluster::{Operator, OperatorCommand, OperatorRole, State};
 
+use super::audit::Event;
 use super::permission::{Permission, User, no_quorum};
 use super::protocol::{ApiError, ErrorKind};
 use super::{Admin, Answer};
@@ -96,7 +97,7 @@ impl Admin {
         if let Some(operator) = credential.operator(&self.view()) {
             return Ok(operator);
         }
-        //AUDIT-FAILED
+        self.record(&self.node, Event::FailedLogin { client, reason: credential.fault() });
         Err(if is_current { credential.refusal() } else { no_quorum() })
     }
 

@@ -18,6 +18,7 @@ use mxfleet_cluster::{Operator, OperatorCommand, settings};
 use super::Console;
 use crate::base::system::clock::wall_ms;
 use crate::interface::admin::Answer;
+use crate::interface::admin::audit::Event;
 use crate::interface::admin::credential::{Credential, hash_of};
 use crate::interface::admin::operators::new_secret;
 use crate::interface::admin::protocol::{ApiError, ErrorKind};
@@ -48,7 +49,7 @@ impl Console {
         match (self.admin.identify(&credential, client).await, &credential) {
             (Ok(operator), Credential::Identity(name)) => {
                 if self.signed_on.take(name.clone(), Instant::now()).is_ok() {
-                    //AUDIT-SSO
+                    self.admin.record(&self.actor(&operator), Event::Login);
                 }
                 Ok((credential, operator))
             }
@@ -201,7 +202,7 @@ async fn login(
     };
     match session {
         Ok(secret) => {
-            //AUDIT-LOGIN
+            console.admin.record(&console.actor(&operator), Event::Login);
             let seconds = view.settings().get(settings::console::SESSION_LIFETIME).as_secs();
             (console.set_cookie(&secret, seconds), Redirect::to("/")).into_response()
         }
@@ -243,6 +244,6 @@ async fn end_session(console: &Console, secret: Option<&str>, client: IpAddr) ->
     if admin.cluster.view().has_sessions() {
         admin.cluster.change(&actor, wall_ms(), OperatorCommand::LogOut { session }).await??;
     }
-    //AUDIT-LOGOUT
+    admin.record(&actor, Event::Logout);
     Ok(())
 }

@@ -86,6 +86,7 @@ mod mx {
 }
 
 mod operations {
+    mod access;
     mod admin_api;
     mod apply;
     mod command_line;

@@ -45,6 +45,15 @@ fn a_valid_file_is_read_completely() {
 }
 
 #[test]
+fn an_identity_header_needs_proxies_that_are_not_everybody() {
+    let with = |proxies: &str| {
+        let options = format!("identity_header = \"X-Email\"\nproxies = [{proxies}]");
+        check(&format!("{GOOD}\n[console]\nlisten = \"127.0.0.1:8126\"\n{options}\n")).is_ok()
+    };
+    assert_eq!(["\"10.0.0.1\"", "", "\"::/0\""].map(with), [true, false, false]);
+}
+
+#[test]
 fn two_listeners_on_one_address_are_a_problem() {
     let with = |smtp: &str, http: &str, metrics: &str| {
         format!(

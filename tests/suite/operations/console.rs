@@ -33,14 +33,14 @@ fn a_support_person_without_a_shell_answers_callers() {
         assert_eq!(deliver(two, to), 250);
         eventually("the recipient is blocked", SOON, || deliver(two, to) != 250);
     }
-    let token = one.json(&["operator", "add", "sue", "--role", "support"]);
-    let link = token["link"].as_str().unwrap();
+    one.admin(&["operator", "add", "sue", "--role", "support"]);
+    let link = || one.admin(&["operator", "link", "sue"]).trim().to_owned();
 
     // The other host's console has the same mail and operators.
     for screen in SCREENS {
         let browser = Browser::open(*screen);
         let url = |path: &str| format!("http://{}{path}", one.console());
-        browser.go(&url(link));
+        browser.go(&url(&link()));
         assert_eq!(browser.address(), url("/"));
         browser.click("header a[href='/mail']");
         browser.fill("#from", "carol@");
@@ -81,7 +81,7 @@ fn a_support_person_without_a_shell_answers_callers() {
         assert!(browser.text("main").contains("bogus is not a queue ID"));
     }
     let browser = Browser::open(SCREENS[1]);
-    browser.go(&format!("http://{}{link}", one.console()));
+    browser.go(&format!("http://{}{}", one.console(), link()));
     browser.go(&format!("http://{}/recipients?address=newhire@acme.test", one.console()));
     browser.click("button[value=unblock]");
     assert!(browser.text("main").contains("Mail to this recipient is accepted"));
@@ -89,9 +89,6 @@ fn a_support_person_without_a_shell_answers_callers() {
     assert!(audit.contains("sue at mx1 (console)"), "{audit}");
 
     one.admin(&["operator", "remove", "sue"]);
-    eventually("the token is revoked on the other host", SOON, || {
-        http_get(two.console(), link).unwrap().0 == 401
-    });
     browser.go(&format!("http://{}/queue", one.console()));
     assert!(browser.text("main").contains("Please log in"));
 }

@@ -313,7 +313,7 @@ limits! {
     /// Searches for mail of one operator or customer. Each makes all hosts read their disks.
     searches_per_minute_max: u32 = 120, 1..;
     /// Invalid tokens of one client network, and as many invalid links and cookies, with multiples
-    /// as in `sessions_per_network_max`. Each is recorded. Valid ones are never refused.
+    /// as in `sessions_per_network_max`. Each asks the leader. Valid ones are never refused.
     failed_logins_per_minute_max: usize = 30, 1..;
 
     // Blacklist.

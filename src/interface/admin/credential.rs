@@ -92,13 +92,19 @@ impl Admin {
     }
 
     async fn look_again(&self, credential: &Credential, client: IpAddr) -> Answer<Operator> {
-        self.quotas.failure(client, credential.user() == User::Program)?;
-        let is_current = self.cluster.catch_up(LOOKUP_TIMEOUT).await || self.cluster.is_current();
-        if let Some(operator) = credential.operator(&self.view()) {
-            return Ok(operator);
-        }
+        let refusal = match self.quotas.failure(client, credential.user() == User::Program) {
+            Err(too_many) => too_many,
+            Ok(()) => {
+                let cluster = &self.cluster;
+                let is_current = cluster.catch_up(LOOKUP_TIMEOUT).await || cluster.is_current();
+                if let Some(operator) = credential.operator(&self.view()) {
+                    return Ok(operator);
+                }
+                if is_current { credential.refusal() } else { no_quorum() }
+            }
+        };
         self.record(&self.node, Event::FailedLogin { client, reason: credential.fault() });
-        Err(if is_current { credential.refusal() } else { no_quorum() })
+        Err(refusal)
     }
 
     /// The operator, according to a state that is recent enough for `needed`. Fails unless its role

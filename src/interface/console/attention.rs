@@ -12,6 +12,8 @@ use crate::interface::web::{Level, counted, mark, query_value, time};
 
 /// Domains with problems that are listed, those with the most mail. The queue has all.
 const DOMAINS_MAX: usize = 8;
+/// How long before its end a token is listed, and for how long a use counts as recent.
+const TOKEN_NOTICE_MS: u64 = 14 * 86_400_000;
 
 /// What this host knows about the fleet.
 pub(super) struct Facts<'a> {
@@ -19,6 +21,8 @@ pub(super) struct Facts<'a> {
     pub(super) now: AgreedTime,
     /// Whether a quorum has confirmed the state lately.
     pub(super) is_current: bool,
+    /// Whether the reader may see the operators.
+    pub(super) shows_tokens: bool,
     pub(super) hosts: &'a [HostRow],
     pub(super) names: &'a [NameRow],
     pub(super) queues: &'a Queues,
@@ -57,6 +61,9 @@ impl Facts<'_> {
         all.extend(self.domains());
         all.extend(self.names.iter().flat_map(name));
         all.extend(self.mail());
+        if self.shows_tokens {
+            all.extend(self.tokens());
+        }
         all.sort_by_key(|problem| problem.level != Level::Issue);
         all
     }
@@ -98,6 +105,25 @@ impl Facts<'_> {
             Problem::new(health.level(), title, "/domains?sort=status", "")
         });
         rows.into_iter().map(problem).chain(rest).collect()
+    }
+
+    /// Tokens that a program still uses, and that expire soon or have expired.
+    fn tokens(&self) -> impl Iterator<Item = Problem> {
+        let (operators, now_ms) = (self.state.operators(), self.now.ms());
+        operators.iter().filter_map(move |operator| {
+            let (name, ends_ms) = (&operator.name, operator.expires_ms?);
+            let is_used = now_ms.saturating_sub(operators.token_used_ms(name)?) < TOKEN_NOTICE_MS;
+            let verb = if ends_ms > now_ms { "expires" } else { "expired" };
+            (is_used && ends_ms.saturating_sub(now_ms) < TOKEN_NOTICE_MS).then(|| Problem {
+                level: Level::Reduced,
+                title: format!("The token of {name} is in use, and needs to be replaced"),
+                href: format!("/audit?find={}", query_value(name)),
+                detail: html! {
+                    "It " (verb) " on " (time(ends_ms)) ". Run "
+                    code { "mxfleet operator token " (name) } "."
+                },
+            })
+        })
     }
 
     fn mail(&self) -> impl Iterator<Item = Problem> {

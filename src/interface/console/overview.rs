@@ -14,6 +14,7 @@ use super::session::Session;
 use super::{Console, Failure, Shown, hosts, page};
 use crate::interface::admin::call::Call;
 use crate::interface::admin::hosts::{HostCall, HostRow};
+use crate::interface::admin::operators::OperatorCall;
 use crate::interface::admin::run_blocking;
 use crate::interface::admin::stats::{FleetStats, Period, StatsCall};
 use crate::interface::web::mail::MailForm;
@@ -47,9 +48,17 @@ async fn show(session: Session, Query(search): Query<MailForm>, Query(tab): Quer
     )?;
     let (state, now) = (session.admin.cluster.view(), session.admin.now());
     let is_current = session.admin.cluster.is_current();
+    let shows_tokens = session.may(&Call::Operator(OperatorCall::List));
     let content = run_blocking(move || {
-        let facts =
-            Facts { state: &state, now, is_current, hosts: &hosts, names: &names, queues: &queues };
+        let facts = Facts {
+            state: &state,
+            now,
+            is_current,
+            shows_tokens,
+            hosts: &hosts,
+            names: &names,
+            queues: &queues,
+        };
         render(&facts, &stats)
     });
     let content = content.await.map_err(|error| Failure::new(&session, &error))?;

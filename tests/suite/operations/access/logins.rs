@@ -123,4 +123,12 @@ fn a_token_shows_its_last_use_and_can_be_replaced() {
     assert!(row()["expires"].is_null() && row()["last_used"].is_null(), "{}", row());
     assert_eq!((status(&new), status(&old)), (200, 401));
     assert_eq!((page(two, &cookie, "/").status, &row()["sessions"]), (200, &json!(1)));
+
+    let brief = text(&one.json(&["operator", "token", "billing", "--expires", "2d"]), "token");
+    let admin = log_in(two, &operator(one, "boss", "admin").1);
+    let is_warned = |cookie| page(two, cookie, "/").body.contains("The token of billing");
+    assert!(!is_warned(&admin), "nobody uses it");
+    assert_eq!(status(&brief), 200);
+    eventually("a warning", SOON, || is_warned(&admin));
+    assert!(!is_warned(&cookie), "only admins see operators");
 }

@@ -51,15 +51,7 @@ pub fn needed(call: &Call) -> Permission {
         Call::Domain(call) => domain(call),
         Call::Top | Call::Stats(_) => Read,
         Call::Trace(_) | Call::Explain(_) => Inspect,
-        Call::Queues(QueuesCall { call, .. }) | Call::Queue(call) => match call {
-            QueueCall::Summary => Read,
-            QueueCall::List { .. } | QueueCall::Show { .. } => Inspect,
-            QueueCall::Retry(_) => Support,
-            // All mail to a domain could wait unnoticed.
-            QueueCall::Hold(selection) if selection.ids.is_empty() => Admin,
-            QueueCall::Hold(_) | QueueCall::Release(_) => Support,
-            QueueCall::Delete { .. } | QueueCall::Bounce { .. } => Admin,
-        },
+        Call::Queues(QueuesCall { call, .. }) | Call::Queue(call) => queue(call),
         Call::Blacklist(call) => blacklist(call),
         Call::Sender(SenderCall::List { .. }) => Inspect,
         Call::Sender(_) => Admin,
@@ -138,6 +130,19 @@ fn setting(name: &str) -> Permission {
         | SettingKind::Delimiters
         | SettingKind::MailAddresses { .. }
         | SettingKind::Line { .. } => Permission::Admin,
+    }
+}
+
+fn queue(call: &QueueCall) -> Permission {
+    use Permission::{Admin, Inspect, Read, Support};
+    match call {
+        QueueCall::Summary => Read,
+        QueueCall::List { .. } | QueueCall::Show { .. } => Inspect,
+        QueueCall::Retry(_) => Support,
+        // All mail to a domain could wait unnoticed.
+        QueueCall::Hold(selection) if selection.ids.is_empty() => Admin,
+        QueueCall::Hold(_) | QueueCall::Release(_) => Support,
+        QueueCall::Delete { .. } | QueueCall::Bounce { .. } => Admin,
     }
 }
 

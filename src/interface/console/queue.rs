@@ -76,8 +76,9 @@ async fn show(session: Session, Query(listing): Query<Listing>, done: Query<Done
 }
 
 fn table<'a>(session: &Session, if_empty: &'a str) -> Table<'a, Row<'a>> {
+    let shows_mail = session.may_open("/mail");
     let table = Table::<Row<'_>>::new("Queue", if_empty)
-        .column("Domain", name)
+        .column("Domain", move |row| name(row, shows_mail))
         .sorted(|a, b| a.queued.name.cmp(&b.queued.name))
         .column(
             "Customer",
@@ -105,18 +106,20 @@ fn table<'a>(session: &Session, if_empty: &'a str) -> Table<'a, Row<'a>> {
     })
 }
 
-fn name(row: &Row<'_>) -> Markup {
+fn name(row: &Row<'_>, shows_mail: bool) -> Markup {
     let Queued { name, held, .. } = row.queued;
     // The search takes a part of an address, which a wildcard is not.
     let to = name.strip_prefix('*').map_or_else(|| format!("@{name}"), str::to_owned);
     html! {
         @if row.domain.is_some() {
             (domain_link(name))
-            small {
-                a href={ "/mail?result=waiting&to=" (query_value(&to)) } {
-                    "messages" span .unseen { " to " (name) }
+            @if shows_mail {
+                small {
+                    a href={ "/mail?result=waiting&to=" (query_value(&to)) } {
+                        "messages" span .unseen { " to " (name) }
+                    }
+                    @if *held > 0 { ", " (number(*held)) " held" }
                 }
-                @if *held > 0 { ", " (number(*held)) " held" }
             }
         } @else { (name) }
     }

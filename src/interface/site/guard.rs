@@ -59,7 +59,7 @@ pub(super) async fn check(
     let account = operator.map_or_else(own, Account::from);
     // A link can be revoked while somebody else floods the site with it.
     let is_counted = !(action == "end" && request.method() == Method::POST);
-    if is_counted && let Err(error) = admit(&shared, &account, needed).await {
+    if is_counted && let Err(error) = admit(&shared, &account, needed, action).await {
         let why = match (error.kind, needed.is_change()) {
             (ErrorKind::TooManyRequests, _) => "Too many requests. Please try again in a minute.",
             (_, true) => CUT_OFF,
@@ -70,11 +70,11 @@ pub(super) async fn check(
     next.run(request).await
 }
 
-async fn admit(shared: &Shared, account: &Account, needed: Permission) -> Answer<()> {
+async fn admit(shared: &Shared, account: &Account, needed: Permission, action: &str) -> Answer<()> {
     shared.quotas.request(account)?;
     if needed.is_change() {
         shared.quotas.change(account)?;
-    } else if needed == Permission::Inspect {
+    } else if action == "mail" {
         shared.quotas.search(account)?;
     }
     needed.await_state(User::Person, &shared.cluster).await

@@ -1,5 +1,7 @@
 //! `mxfleet operator`.
 
+use std::net::SocketAddr;
+
 use super::Output;
 use super::output::{or_dash, write_json, write_out};
 use crate::interface::admin::call::Call;
@@ -47,8 +49,9 @@ fn added(new: &NewOperatorRow, output: Output) -> anyhow::Result<()> {
     }
     token(&new.token, output)?;
     if let Some(link) = &new.link {
+        let (link, advice) = whole_link(link, new.console.as_deref());
         eprintln!("Login link to the web console: {link}");
-        explain_link(link, &or_dash(new.link_ends.as_ref()));
+        explain_link(&or_dash(new.link_ends.as_ref()), advice);
     }
     if let Some(warning) = &new.warning {
         eprintln!("warning: {warning}");
@@ -70,14 +73,53 @@ fn link(row: &LoginLinkRow, output: Output) -> anyhow::Result<()> {
     if output == Output::Json {
         return write_json(row);
     }
-    write_out(&row.link)?;
-    explain_link(&row.link, &row.ends);
+    let (link, advice) = whole_link(&row.link, row.console.as_deref());
+    write_out(&link)?;
+    explain_link(&row.ends, advice);
     Ok(())
 }
 
-fn explain_link(link: &str, ends: &str) {
+fn explain_link(ends: &str, advice: Option<String>) {
     eprintln!("The link works once, until {ends}. `mxfleet operator link` prints a new one.");
-    if link.starts_with('/') {
-        eprintln!("Set console.url to get the whole URL, or prepend the console's address.");
+    if let Some(advice) = advice {
+        eprintln!("{advice}");
+    }
+}
+
+/// The link to print, and what else it takes to open it. Without `console.url`, `link` is only a
+/// path, which belongs to the `console` of this host.
+fn whole_link(link: &str, console: Option<&str>) -> (String, Option<String>) {
+    let Some(console) = console else {
+        let advice = "warning: this host has no console. Open the link on one that has, or add \
+                      this to the configuration file and restart the node:\n  \
+                      [console]\n  listen = \"127.0.0.1:8081\"";
+        return (link.to_owned(), Some(advice.to_owned()));
+    };
+    if !link.starts_with('/') {
+        return (link.to_owned(), None);
+    }
+    let address = console.strip_prefix("http://").and_then(|rest| rest.parse::<SocketAddr>().ok());
+    let tunnel = address.filter(|address| address.ip().is_loopback()).map(|address| {
+        format!("From another computer, first run: ssh -N -L {address}:{address} THIS_HOST\n")
+    });
+    let proxy = "If people reach the console at another address, set console.url.";
+    (format!("{console}{link}"), Some(tunnel.unwrap_or_default() + proxy))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_link_leads_to_a_console_or_comes_with_the_reason() {
+        let (link, advice) = whole_link("/login/x", Some("http://127.0.0.1:81"));
+        assert_eq!(link, "http://127.0.0.1:81/login/x");
+        assert!(advice.unwrap().contains("ssh -N -L 127.0.0.1:81:127.0.0.1:81 "));
+        let (link, advice) = whole_link("/login/x", Some("https://mx1.test:81"));
+        assert_eq!(link, "https://mx1.test:81/login/x");
+        assert!(!advice.unwrap().contains("ssh"));
+        let public = "https://support.test/login/x";
+        assert_eq!(whole_link(public, Some("http://127.0.0.1:81")), (public.to_owned(), None));
+        assert!(whole_link("/login/x", None).1.unwrap().contains("this host has no console"));
     }
 }

@@ -260,6 +260,7 @@ impl Node {
         let audit = Recorder::new(cluster.clone(), name);
         let admin = Admin {
             node: name.clone(),
+            console: config.console.as_ref().map(|console| console.url(&config.node.hostname)),
             loads: QueryAll::new(cluster.clone(), name, LoadHandler { queue: queue.clone() }),
             queues,
             trace: traces.clone(),

@@ -87,6 +87,19 @@ pub struct Console {
     pub access: ConsoleAccess,
 }
 
+impl Console {
+    /// The URL of the listener, without a path, on the host with this name.
+    pub fn url(&self, hostname: &str) -> String {
+        let port = self.listen.port();
+        match (self.access.https, self.listen.ip().is_unspecified()) {
+            // A certificate is for a name.
+            (true, _) => format!("https://{hostname}:{port}"),
+            (false, true) => format!("http://127.0.0.1:{port}"),
+            (false, false) => format!("http://{}", self.listen),
+        }
+    }
+}
+
 /// How the web console is reached. The default is for a socket that a supervisor passes.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ConsoleAccess {

@@ -82,6 +82,8 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(4800);
 pub struct Admin {
     /// This node's name.
     pub node: String,
+    /// The URL of this node's console, if its configuration has one.
+    pub console: Option<String>,
     /// The replicated state.
     pub cluster: Cluster,
     /// This node's addresses, which no route may lead to.

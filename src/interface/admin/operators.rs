@@ -115,6 +115,8 @@ pub struct LoginLinkRow {
     pub link: String,
     /// When it expires.
     pub ends: String,
+    /// The URL of the console's listener on this host, if it has one.
+    pub console: Option<String>,
 }
 
 /// A new operator.
@@ -127,6 +129,8 @@ pub struct NewOperatorRow {
     pub link: Option<String>,
     /// When that expires.
     pub link_ends: Option<String>,
+    /// The URL of the console's listener on this host, if it has one.
+    pub console: Option<String>,
     /// Why no link could be created.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub warning: Option<String>,
@@ -193,7 +197,7 @@ async fn add(
     };
     let (link, link_ends) = link.map(|row| (row.link, row.ends)).unzip();
     let token = TokenRow { name, token: secret.reveal(), expires: expires_ms.map(render) };
-    Ok(NewOperatorRow { token, link, link_ends, warning })
+    Ok(NewOperatorRow { token, link, link_ends, console: admin.console.clone(), warning })
 }
 
 async fn link(admin: &Admin, name: String, options: &CallOptions) -> Answer<LoginLinkRow> {
@@ -203,7 +207,12 @@ async fn link(admin: &Admin, name: String, options: &CallOptions) -> Answer<Logi
     let state = admin.view();
     let url = state.settings().get(settings::console::URL).unwrap_or_default();
     let ends = render(now_ms.saturating_add(state.settings().ms(settings::console::LINK_LIFETIME)));
-    Ok(LoginLinkRow { name, link: format!("{url}/login/{}", secret.reveal()), ends })
+    Ok(LoginLinkRow {
+        name,
+        link: format!("{url}/login/{}", secret.reveal()),
+        ends,
+        console: admin.console.clone(),
+    })
 }
 
 fn parse_expiry(text: &str) -> Result<u64, String> {

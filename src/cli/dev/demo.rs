@@ -14,11 +14,13 @@ use crate::interface::admin::customers::{CustomerArgs, CustomerCall, CustomerVal
 use crate::interface::admin::domains::{DomainArgs, DomainCall, DomainValues};
 use crate::interface::admin::hosts::{HostCall, HostRow};
 use crate::interface::admin::names::{NameCall, NameRow};
+use crate::interface::admin::operators::{LoginLinkRow, NewOperatorRow, OperatorCall};
 use crate::interface::admin::own::Own;
 use crate::interface::admin::protocol::{ApiError, CallOptions, Changed, ErrorKind};
 use crate::interface::admin::settings::SettingsCall;
 use crate::service::mx::records::preferences;
 
+pub(super) const OPERATOR: &str = "dev";
 const DEMO_CUSTOMER: &str = "demo";
 pub(super) const DEMO_DOMAIN: &str = "example.test";
 
@@ -160,7 +162,16 @@ async fn add_demo(admin: &AdminClient, smtp: SocketAddr, nodes: usize) -> anyhow
     Ok(())
 }
 
-fn unless_there(added: Result<Changed, ClientError>) -> Result<(), ClientError> {
+/// A new login link to the console, for an admin that is added at the first start.
+pub(super) async fn login_link(admin: &AdminClient) -> Result<String, ClientError> {
+    let (name, role) = (OPERATOR.to_owned(), "admin".to_owned());
+    let add = Call::Operator(OperatorCall::Add { name: name.clone(), role, expires_ms: None });
+    unless_there(retry(|| admin.call_async::<NewOperatorRow>(&add)).await)?;
+    let link = Call::Operator(OperatorCall::Link { name });
+    Ok(retry(|| admin.call_async::<LoginLinkRow>(&link)).await?.link)
+}
+
+fn unless_there<T>(added: Result<T, ClientError>) -> Result<(), ClientError> {
     match added {
         Err(ClientError::Api(ApiError { kind: ErrorKind::Conflict, .. })) | Ok(_) => Ok(()),
         Err(error) => Err(error),

@@ -92,11 +92,12 @@ async fn serve(
         traffic::add_customers(&admin, smtp, entries.len()).await?;
         tokio::spawn(traffic::run(entries.iter().map(|entry| entry.smtp.clone()).collect()));
     }
+    let link = demo::login_link(&admin).await?;
     let customer_server = CustomerServer { smtp: smtp.to_string(), mailbox };
     let mut file = FleetFile::new(dir, entries, customer_server, dns);
     file.refresh();
     file.write()?;
-    print(&tour::cheat_sheet(&file));
+    print(&tour::cheat_sheet(&file, &link, has_traffic));
     let mut ticks = clock::ticks(LOOK_PAUSE);
     loop {
         ticks.tick().await;

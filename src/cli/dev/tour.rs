@@ -1,6 +1,6 @@
 //! The commands that `mxfleet dev` suggests.
 
-use super::demo::{DEMO_DOMAIN, NAMES};
+use super::demo::{DEMO_DOMAIN, NAMES, OPERATOR};
 use super::fleet_file::{FleetFile, NodeEntry};
 
 /// The command that makes `mxfleet` run this program in another terminal; empty if it does already.
@@ -16,8 +16,8 @@ fn path_line() -> Option<String> {
 /// A title and its commands.
 type Step = (&'static str, Vec<String>);
 
-/// What `mxfleet dev` prints when the fleet is ready.
-pub(super) fn cheat_sheet(file: &FleetFile) -> String {
+/// What `mxfleet dev` prints when the fleet is ready. `link` leads to the console.
+pub(super) fn cheat_sheet(file: &FleetFile, link: &str, has_traffic: bool) -> String {
     let Some(node) = file.nodes.first() else { return String::new() };
     let admin = format!("export MXFLEET_ADMIN={}", node.admin.display());
     let setup = path_line().into_iter().chain([admin]).collect();
@@ -34,9 +34,10 @@ pub(super) fn cheat_sheet(file: &FleetFile) -> String {
         lines.extend(commands.iter().map(|command| format!("  {command}")));
     }
     lines.push("\nNodes:".to_owned());
-    for NodeEntry { name, smtp, http, metrics, .. } in &file.nodes {
+    for NodeEntry { name, smtp, http, console, metrics, .. } in &file.nodes {
         lines.push(format!(
-            "{name}: SMTP {smtp}, status page http://{http}/, http://{metrics}/metrics"
+            "{name}: SMTP {smtp}, console http://{console}/, status page http://{http}/, \
+             http://{metrics}/metrics"
         ));
     }
     if let Some(NodeEntry { name, pid: Some(pid), config, .. }) = file.nodes.last() {
@@ -44,6 +45,11 @@ pub(super) fn cheat_sheet(file: &FleetFile) -> String {
         lines.push(format!("\nTo stop {name}: kill {pid}"));
         lines.push(format!("To start it again: mxfleet run --config {config}"));
     }
+    lines.push(format!("\nOpen the web console with this link, which works once:\n{link}"));
+    lines.push(match has_traffic {
+        true => "Sample customers are getting mail. The server of one of them is down.".to_owned(),
+        false => "To see it with sample customers and mail, start with --traffic.".to_owned(),
+    });
     lines.push(
         "\nPress Ctrl-C to stop the fleet. The next start continues with its data.\n".to_owned(),
     );
@@ -86,7 +92,7 @@ fn customers(file: &FleetFile) -> [Step; 2] {
             "Get login links to the page of a customer, and to the web console",
             vec![
                 "mxfleet customer link demo".to_owned(),
-                "mxfleet operator add me --role admin".to_owned(),
+                format!("mxfleet operator link {OPERATOR}"),
             ],
         ),
     ]

@@ -72,6 +72,21 @@ impl Dev {
         env
     }
 
+    /// What it prints when the fleet is ready.
+    fn cheat_sheet(&self) -> String {
+        eventually("the cheat sheet", UP, || self.process.output().contains("Press Ctrl-C"));
+        self.process.output()
+    }
+
+    /// Open the login link that it has printed last.
+    fn open_the_console(&self) {
+        eventually("a link to the overview", UP, || {
+            let sheet = self.cheat_sheet();
+            let link = sheet.lines().rfind(|line| line.contains("/login/")).unwrap();
+            output("curl", &["-sSL", "--cookie", "", link]).contains("<h1>Overview</h1>")
+        });
+    }
+
     /// Stop with SIGTERM. All processes must end.
     fn stop(mut self) -> tempfile::TempDir {
         let pids = self.pids();
@@ -167,8 +182,10 @@ fn a_second_start_in_the_same_folder_continues_the_fleet() {
     let add = ["customer", "add", "acme", "--contact", "ops@acme.test"];
     output(PROGRAM, &[&["--admin", &admin][..], &add].concat());
     let ports = dev.node(0)["smtp"].clone();
+    dev.open_the_console();
     let dir = dev.stop();
     let dev = Dev::start(dir, "3");
+    dev.open_the_console();
     let admin = dev.node(0)["admin"].as_str().unwrap().to_owned();
     output(PROGRAM, &["--admin", &admin, "customer", "show", "acme"]);
     assert_eq!(dev.node(0)["smtp"], ports);
@@ -179,11 +196,7 @@ fn a_second_start_in_the_same_folder_continues_the_fleet() {
 #[test]
 fn every_command_of_the_cheat_sheet_works() {
     let dev = Dev::start(scratch(), "3");
-    let mut sheet = String::new();
-    eventually("the cheat sheet", UP, || {
-        sheet = dev.process.output();
-        sheet.contains("Press Ctrl-C")
-    });
+    let sheet = dev.cheat_sheet();
     let lines: Vec<&str> = sheet.lines().filter_map(|line| line.strip_prefix("  ")).collect();
     assert!(lines.len() > 10, "{sheet}");
     // In a shell without the program in its path.

@@ -7,6 +7,7 @@
 //! through the state, such as `state.domains().get(name)`.
 
 mod audit;
+mod audit_event;
 mod authserv;
 mod availability;
 
@@ -46,7 +47,8 @@ mod tests;
 mod text;
 
 use crate::clocks::StateTime;
-pub use audit::{AUDIT_EVENTS_SINCE, AuditEntry, AuditEvent, AuditKind, AuditRecord};
+pub use audit::{AUDIT_EVENTS_SINCE, AuditEntry, AuditRecord};
+pub use audit_event::{AuditEvent, AuditKind};
 pub use availability::{Availability, Downtime};
 
 use blacklist::{Blacklist, DefaultPolicy, Policies};

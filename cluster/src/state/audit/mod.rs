@@ -10,10 +10,10 @@ mod tests;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use self::shares::Section;
+use super::audit_event::{ACTOR_BYTES_MAX, AuditKind, WHAT_BYTES_MAX};
 use super::collections::{Ring, in_pieces};
 use super::text::clip;
 use super::{Command, LinkCommand, LinkRequest, Outcome, Request, State, domain_of};
@@ -26,50 +26,6 @@ const FORMER_RECORDS_MAX: usize = 10_000;
 const AGE_MAX_MS: u64 = 365 * 24 * 3_600_000;
 /// An event that claims to have waited longer for a quorum comes from a wrong clock.
 const DELAY_MAX_MS: u64 = 30 * 24 * 3_600_000;
-const ACTOR_BYTES_MAX: usize = 128;
-const WHAT_BYTES_MAX: usize = 512;
-
-/// What a record is about.
-#[derive(
-    Debug,
-    Clone,
-    Copy,
-    Default,
-    PartialEq,
-    Eq,
-    PartialOrd,
-    Ord,
-    Hash,
-    Serialize,
-    Deserialize,
-    JsonSchema,
-)]
-#[serde(rename_all = "kebab-case")]
-pub enum AuditKind {
-    /// A change, or an attempt that was refused.
-    #[default]
-    Change,
-    /// A login or logout.
-    Login,
-    /// Attempts with a link or token that is not valid.
-    FailedLogin,
-    /// A visitor had a login link mailed to a customer.
-    LinkRequest,
-    /// Somebody searched for mail, or looked at a message.
-    Search,
-}
-
-/// Something that happened on one host and changes no table.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct AuditEvent {
-    pub kind: AuditKind,
-    /// When it happened: milliseconds since 1970, UTC.
-    pub at_ms: u64,
-    /// Who did it.
-    pub actor: String,
-    /// What was done, as a command line if there is one.
-    pub what: String,
-}
 
 /// Who did what.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -106,41 +62,6 @@ pub(super) struct AuditLog {
     entries: Arc<Ring<Arc<AuditEntry>, { usize::MAX }>>,
     /// The size of `entries`; derived.
     bytes: BTreeMap<Section, usize>,
-}
-
-impl AuditKind {
-    /// All of them.
-    pub const ALL: [Self; 5] =
-        [Self::Change, Self::Login, Self::FailedLogin, Self::LinkRequest, Self::Search];
-
-    /// Its name, as in JSON.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Change => "change",
-            Self::Login => "login",
-            Self::FailedLogin => "failed-login",
-            Self::LinkRequest => "link-request",
-            Self::Search => "search",
-        }
-    }
-
-    fn of(command: &Command) -> Self {
-        match command {
-            Command::Link(LinkCommand::Issue {
-                request: LinkRequest::Domain | LinkRequest::Contact(_),
-                ..
-            }) => Self::LinkRequest,
-            _ => Self::Change,
-        }
-    }
-}
-
-impl AuditEvent {
-    /// Texts are cut to the length that the log keeps.
-    pub fn new(kind: AuditKind, at_ms: u64, actor: &str, what: &str) -> Self {
-        let (actor, what) = (clip(actor, ACTOR_BYTES_MAX), clip(what, WHAT_BYTES_MAX));
-        Self { kind, at_ms, actor: actor.to_owned(), what: what.to_owned() }
-    }
 }
 
 impl State {
@@ -185,7 +106,7 @@ impl AuditLog {
                 let id = self.last_former_id() + 1;
                 self.former.push(Arc::new(AuditEntry { id, kind: AuditKind::Change, record }));
             } else {
-                self.add(AuditKind::of(&request.command), record);
+                self.add(kind_of(&request.command), record);
             }
         }
     }
@@ -276,5 +197,15 @@ impl AuditLog {
         for entry in piece {
             self.push(Arc::new(entry));
         }
+    }
+}
+
+fn kind_of(command: &Command) -> AuditKind {
+    match command {
+        Command::Link(LinkCommand::Issue {
+            request: LinkRequest::Domain | LinkRequest::Contact(_),
+            ..
+        }) => AuditKind::LinkRequest,
+        _ => AuditKind::Change,
     }
 }

@@ -1,4 +1,4 @@
-//! Which records a full audit log gives up: the oldest of whoever has the most.
+//! Which records a full audit log gives up: the oldest of the actor that has the most.
 //!
 //! Each kind of record has a section of its own, and customers have their own sections, because
 //! they are many. A full section is shared equally among the hosts, and each host's part among its

@@ -1,7 +1,7 @@
 //! Floods of the audit log, its upgrade, and erasing.
 
 use super::*;
-use crate::state::{ClusterCommand, NewHost, OperatorCommand, Part};
+use crate::state::{AuditEvent, ClusterCommand, NewHost, OperatorCommand, Part};
 
 const NOW_MS: u64 = 1_800_000_000_000;
 /// Long records, twice as many as a section holds.

@@ -50,7 +50,7 @@ impl Pending {
         }
     }
 
-    /// The oldest events. After the last, a record tells how many were left out.
+    /// The oldest events. After the last, a record shows how many were left out.
     pub(super) fn take(&mut self, count: usize, now_ms: u64) -> Vec<AuditEvent> {
         let count = count.min(self.waiting.len());
         let mut events: Vec<AuditEvent> = self.waiting.drain(..count).collect();

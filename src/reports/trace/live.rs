@@ -16,7 +16,7 @@ use crate::base::smtp::{Envelope, Recipient};
 use crate::base::system::clock::wall_us;
 use crate::base::telemetry::delivery_log::{Acceptance, Attempt, Rejection};
 
-/// Events that are kept. If there are more, the answer has the number of missing ones.
+/// Events that are kept. If there are more, the answer shows that some are missing.
 const EVENTS_MAX: usize = 5000;
 /// Size of an answer. Other hosts refuse more than 2 MiB.
 const BYTES_MAX: usize = 1 << 20;
@@ -28,9 +28,9 @@ const FOLLOWED_FOR: Duration = Duration::from_secs(15);
 pub struct Events {
     /// The events, oldest first. Their time is that of the event.
     pub rows: Vec<TraceRow>,
-    /// Where to continue.
+    /// Where to continue: a time, because a count would show customers the mail of others.
     pub next: u64,
-    /// Events that were not kept long enough.
+    /// Not 0 if events were not kept long enough.
     pub missed: u64,
 }
 
@@ -43,9 +43,12 @@ pub(super) struct Live {
 
 #[derive(Default)]
 struct Kept {
-    events: VecDeque<Event>,
-    /// The number of the next event.
-    next: u64,
+    /// With their stamps: microseconds since 1970, but each later than the one before.
+    events: VecDeque<(u64, Event)>,
+    /// The last stamp that an event or an answer had.
+    stamp: u64,
+    /// The stamp of the last event that was dropped.
+    dropped: u64,
     asked: Option<Instant>,
 }
 
@@ -95,14 +98,16 @@ impl Live {
         if kept.asked.is_none_or(|asked| asked.elapsed() > FOLLOWED_FOR) {
             self.is_followed.store(false, Ordering::Relaxed);
             kept.events.clear();
+            kept.dropped = 0;
             return;
         }
         for event in events.take(EVENTS_MAX) {
             if kept.events.len() == EVENTS_MAX {
-                kept.events.pop_front();
+                kept.dropped = kept.events.pop_front().map_or(0, |(stamp, _)| stamp);
             }
-            kept.events.push_back(event);
-            kept.next += 1;
+            let stamp = event.row.at_us.max(kept.stamp + 1);
+            kept.stamp = stamp;
+            kept.events.push_back((stamp, event));
         }
     }
 
@@ -113,22 +118,26 @@ impl Live {
         let mut kept = self.kept.lock();
         kept.asked = Some(Instant::now());
         self.is_followed.store(true, Ordering::Relaxed);
-        // After a restart the numbers begin anew.
-        let after = after.filter(|after| *after <= kept.next).unwrap_or(kept.next);
-        let first = kept.next - kept.events.len() as u64;
-        let mut events = Events { next: after.max(first), ..Events::default() };
-        events.missed = events.next - after;
-        let skipped = usize::try_from(events.next - first).unwrap_or(usize::MAX);
+        kept.stamp = kept.stamp.max(wall_us());
+        let mut events = Events { next: kept.stamp, ..Events::default() };
+        let Some(after) = after else {
+            if filter.domains.is_some() {
+                // A customer begins after its own last event, so the answer is the same each time.
+                let last = kept.events.iter().rev().find(|(_, event)| wanted.matches(event));
+                events.next = last.map_or(0, |(stamp, _)| *stamp);
+            }
+            return events;
+        };
+        events.missed = u64::from((1..kept.dropped).contains(&after));
+        let skipped = kept.events.partition_point(|(stamp, _)| *stamp <= after);
         let mut bytes = 0;
-        for event in kept.events.iter().skip(skipped) {
+        for (stamp, event) in kept.events.range(skipped..).filter(|(_, new)| wanted.matches(new)) {
             if events.rows.len() >= filter.limit || bytes >= BYTES_MAX {
+                events.next = stamp - 1;
                 break;
             }
-            events.next += 1;
-            if wanted.matches(event) {
-                bytes += event.row.bytes();
-                events.rows.push(event.row.clone());
-            }
+            bytes += event.row.bytes();
+            events.rows.push(event.row.clone());
         }
         events
     }
@@ -242,12 +251,25 @@ mod tests {
     }
 
     #[test]
+    fn a_customer_learns_nothing_from_where_it_begins() {
+        let live = Live::default();
+        let acme = OwnDomain { name: "acme.test".to_owned(), since_us: 0, until_us: u64::MAX };
+        let own = Filter { limit: 10, domains: Some(vec![acme]), ..Filter::default() };
+        let first = live.since(&own, None);
+        reject(&live, "john@bravo.test");
+        assert_eq!(live.since(&own, None), first);
+        reject(&live, "jane@acme.test");
+        assert_eq!(live.since(&own, Some(first.next)).rows.len(), 1);
+        assert_eq!(live.since(&own, Some(live.since(&own, None).next)).rows, []);
+    }
+
+    #[test]
     fn events_are_kept_while_somebody_follows() {
         let live = Live::default();
         let all = Filter { limit: 10_000, ..Filter::default() };
         reject(&live, "before@acme.test");
         let first = live.since(&all, None);
-        assert_eq!(first, Events::default());
+        assert_eq!((first.rows.len(), first.missed), (0, 0));
         reject(&live, "Jane@acme.test");
         reject(&live, "john@bravo.test");
         let to = |events: &Events| -> Vec<String> {
@@ -271,7 +293,7 @@ mod tests {
             reject(&live, "jane@acme.test");
         }
         let late = live.since(&all, Some(found.next));
-        assert_eq!(late.missed, 3);
+        assert_eq!(late.missed, 1);
         // The answer has a maximum size, and the next one continues there.
         let mut rest = late.clone();
         let mut count = late.rows.len();

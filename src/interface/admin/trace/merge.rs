@@ -36,7 +36,7 @@ pub(super) fn merge(
             Ok(TraceAnswer::History(None)) => {}
             Ok(TraceAnswer::Events(Events { rows, next, missed })) => {
                 if missed > 0 {
-                    fleet.problems.push(format!("{host} left out {missed} events: too many"));
+                    fleet.problems.push(format!("{host} may have left out events: too many"));
                 }
                 events.extend(rows.into_iter().map(|row| OnHost { host: host.clone(), row }));
                 fleet.next.insert(host, next);

@@ -3,6 +3,7 @@
 use rusqlite::types::Value;
 use rusqlite::{Connection, params};
 
+use super::super::record::OwnDomain;
 use super::super::{address_list, value};
 use super::word;
 
@@ -30,31 +31,62 @@ enum Meaning {
     Part(String),
 }
 
+/// How a text that is not a whole address is understood.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Reading {
+    /// As a domain if the day has mail of that domain, and otherwise as a part of an address.
+    Likely,
+    Domain,
+    Part,
+}
+
+impl Reading {
+    /// The readings to try until one finds something. What a customer with these `own` domains
+    /// finds must not depend on the mail of others, so its texts are read by their form.
+    pub(super) fn all_of(text: Option<&str>, own: Option<&[OwnDomain]>) -> &'static [Self] {
+        let (Some(text), Some(own)) = (text, own) else { return &[Self::Likely] };
+        let name = value::stored_domain(text.strip_prefix('@').unwrap_or(text));
+        if !name.contains('.') || name.contains('@') {
+            &[Self::Part]
+        } else if own.iter().any(|domain| domain.name == name) {
+            &[Self::Domain]
+        } else {
+            &[Self::Domain, Self::Part]
+        }
+    }
+}
+
 impl Addresses {
-    pub(super) fn find(db: &Connection, text: &str) -> rusqlite::Result<Self> {
-        let found = Self::find_stored(db, value::stored_address(text).into_owned())?;
+    pub(super) fn find(db: &Connection, text: &str, reading: Reading) -> rusqlite::Result<Self> {
+        let found = Self::find_stored(db, value::stored_address(text).into_owned(), reading)?;
         // Without `@`, an international text may be a part of a domain.
         match value::stored_domain(text) {
             domain if found.ids.is_empty() && !text.is_ascii() && !text.contains('@') => {
-                Self::find_stored(db, domain.into_owned())
+                Self::find_stored(db, domain.into_owned(), reading)
             }
             _ => Ok(found),
         }
     }
 
-    fn find_stored(db: &Connection, text: String) -> rusqlite::Result<Self> {
+    fn find_stored(db: &Connection, text: String, reading: Reading) -> rusqlite::Result<Self> {
         if value::is_whole(&text) {
             let mut find = db.prepare_cached("SELECT id FROM address WHERE value = ?")?;
             let ids = find.query_map([&text], |row| row.get(0))?;
             let ids = ids.collect::<rusqlite::Result<_>>()?;
             return Ok(Self { meaning: Meaning::Whole(text), ids, is_cut: false });
         }
-        if let Some(domain) = word(db, text.strip_prefix('@').unwrap_or(&text))? {
+        if reading != Reading::Part
+            && let Some(domain) = word(db, text.strip_prefix('@').unwrap_or(&text))?
+        {
             let (ids, is_cut) = in_domains(db, &[domain])?;
             // The word may be something else, such as the name of a client.
             if !ids.is_empty() {
                 return Ok(Self { meaning: Meaning::Domain(domain), ids, is_cut });
             }
+        }
+        if reading == Reading::Domain {
+            // No address is equal to it.
+            return Ok(Self { meaning: Meaning::Whole(text), ids: Vec::new(), is_cut: false });
         }
         let (ids, is_cut) = containing(db, &text)?;
         Ok(Self { meaning: Meaning::Part(text), ids, is_cut })

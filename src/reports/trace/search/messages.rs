@@ -8,7 +8,7 @@ use rusqlite::{Connection, Row, params_from_iter};
 
 use super::super::record::{Filter, Outcome, TraceRow};
 use super::super::{days, indirect, notifications, value};
-use super::addresses::{Addresses, COUNT_MAX, in_domains};
+use super::addresses::{Addresses, COUNT_MAX, Reading, in_domains};
 use super::list;
 use super::owned::Owned;
 
@@ -53,13 +53,14 @@ impl<'a> Search<'a> {
         db: &'a Connection,
         start_us: u64,
         filter: &'a Filter,
+        (from, to): (Reading, Reading),
     ) -> rusqlite::Result<Self> {
-        let find = |text: &Option<String>| {
-            text.as_deref().map(|text| Addresses::find(db, text)).transpose()
+        let find = |text: &Option<String>, reading| {
+            text.as_deref().map(|text| Addresses::find(db, text, reading)).transpose()
         };
         let domains = filter.domains.as_deref();
         let domains = domains.map(|own| Owned::find(db, start_us, own)).transpose()?;
-        let (senders, recipients) = (find(&filter.from)?, find(&filter.to)?);
+        let (senders, recipients) = (find(&filter.from, from)?, find(&filter.to, to)?);
         Ok(Self { db, start_us, filter, senders, recipients, domains })
     }
 

@@ -17,6 +17,7 @@ use rusqlite::{Connection, ErrorCode, OpenFlags, OptionalExtension as _};
 
 use super::record::{Filter, Found, Outcome, TraceRow};
 use super::{day, days, indirect};
+use addresses::Reading;
 use messages::Search;
 
 /// A search ends after this time, with what it has found.
@@ -129,7 +130,21 @@ fn search_day(
 ) -> rusqlite::Result<(Vec<TraceRow>, bool)> {
     let mut db = open(path)?;
     db.progress_handler(STEPS, Some(move || Instant::now() >= deadline))?;
-    let search = Search::new(&db, start_us, filter)?;
+    let [from, to] = [&filter.from, &filter.to]
+        .map(|text| Reading::all_of(text.as_deref(), filter.domains.as_deref()));
+    let mut may_be_counted_only = false;
+    for readings in to.iter().flat_map(|to| from.iter().map(move |from| (*from, *to))) {
+        let (rows, may_be) = rows_of(&Search::new(&db, start_us, filter, readings)?, filter)?;
+        may_be_counted_only |= may_be;
+        if !rows.is_empty() {
+            return Ok((rows, may_be_counted_only));
+        }
+    }
+    Ok((Vec::new(), may_be_counted_only))
+}
+
+/// The same for one reading of the addresses.
+fn rows_of(search: &Search<'_>, filter: &Filter) -> rusqlite::Result<(Vec<TraceRow>, bool)> {
     let mut rows = match filter.status[..] {
         [Outcome::Rejected] => Vec::new(),
         _ => search.messages()?,

@@ -329,7 +329,10 @@ limits! {
     /// Time between a recipient's last rejection and its check, so that a short outage of the
     /// server's directory is over.
     blacklist_check_delay: Duration = 10 * SECOND, Duration::ZERO..;
-    /// Time between two checks of the same recipient. A new mailbox can stay blocked this long.
+    /// In a domain that has accepted no mail yet, time until one blacklisted recipient is checked
+    /// without a message for it. It doubles after each check, up to `blacklist_check_interval`.
+    blacklist_doubt_delay: Duration = 10 * SECOND, MILLISECOND..;
+    /// Time between two checks of the same recipient. A new mailbox can stay blacklisted this long.
     blacklist_check_interval: Duration = HOUR, Duration::ZERO..;
     /// Other observations about recipients waiting to be reported to the fleet; more are dropped
     /// and counted.

@@ -12,6 +12,7 @@
 //! it. They cannot overload a server either: each domain has a few connections and a bounded queue,
 //! and a callout costs less than the message it may save.
 
+mod doubts;
 mod outage;
 mod queue;
 mod recheck;
@@ -32,8 +33,9 @@ use crate::base::system::random::random_u64;
 use crate::base::telemetry::metrics::METRICS;
 use crate::delivery::client::Client;
 use crate::delivery::route::Router;
-use crate::reports::blacklist::Observations;
+use crate::reports::blacklist::{Observations, Occasion};
 
+use doubts::Doubts;
 use outage::Outages;
 use queue::{Queue, Queued};
 use recheck::RecheckQueue;
@@ -67,6 +69,7 @@ struct Inner {
     parts: Parts,
     queue: Mutex<Queue>,
     rechecks: Mutex<RecheckQueue>,
+    doubts: Mutex<Doubts>,
     outages: Mutex<Outages>,
 }
 
@@ -130,12 +133,21 @@ impl Callout {
         let queue = Queue::new(limits.callout_connections_max, limits.callouts_waiting_max);
         let rechecks = RecheckQueue::new(limits);
         let outages = Mutex::new(Outages::new(limits.callout_pause, Instant::now()));
-        let inner =
-            Inner { parts, outages, queue: Mutex::new(queue), rechecks: Mutex::new(rechecks) };
+        let inner = Inner {
+            parts,
+            outages,
+            doubts: Mutex::default(),
+            queue: Mutex::new(queue),
+            rechecks: Mutex::new(rechecks),
+        };
         let inner = Arc::new(inner);
         let weak = Arc::downgrade(&inner);
-        inner.parts.observations.verify_with(move |recipient| {
-            weak.upgrade().into_iter().for_each(|inner| Self { inner }.recheck(recipient));
+        inner.parts.observations.verify_with(move |recipient, occasion| {
+            let Some(callout) = weak.upgrade().map(|inner| Self { inner }) else { return };
+            match occasion {
+                Occasion::Extension => callout.recheck(recipient),
+                Occasion::Rejection => callout.doubt(recipient),
+            }
         });
         Self { inner }
     }

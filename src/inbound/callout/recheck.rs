@@ -160,7 +160,10 @@ impl Callout {
             let next = self.inner.rechecks.lock().next(server, Instant::now());
             let Some(waiting) = next else { return };
             tokio::time::sleep(self.delay(&waiting.address)).await;
-            let pause = if self.is_answered(&waiting.address).await {
+            let finding = self.verify_again(&waiting.address).await;
+            let is_reply =
+                |finding| matches!(finding, Finding::Valid | Finding::Unknown | Finding::Unclear);
+            let pause = if finding.is_none_or(is_reply) {
                 limits.blacklist_check_pause
             } else {
                 self.inner.rechecks.lock().put_back(server, waiting);
@@ -179,14 +182,14 @@ impl Callout {
         Duration::from_millis(due_ms.saturating_sub(clock::wall_ms()).min(delay_ms))
     }
 
-    /// Verify one recipient; whether the server replied. The result is reported like that of any
+    /// Verify one recipient, unless it has left its domain. The result is reported like that of any
     /// callout.
-    async fn is_answered(&self, key: &str) -> bool {
+    pub(super) async fn verify_again(&self, key: &str) -> Option<Finding> {
         // The canonical form, however the client has spelled it.
         let (address, view) = (&*address_of_key(key), self.inner.parts.cluster.view());
         let found = Address::parse(address, true).ok().map(|address| resolve(&view, address));
         // It may belong to another row by now.
-        let Some(mut recipient) = found.filter(|to| to.key() == key) else { return true };
+        let mut recipient = found.filter(|to| to.key() == key)?;
         if recipient.has_own_mx {
             self.share_queue(&mut recipient).await;
         }
@@ -195,7 +198,7 @@ impl Callout {
         if finding == Finding::Valid && view.blacklist().is_listed(key, clock::wall_ms()) {
             tracing::info!(address, "removed from the blacklist because its server accepts it now");
         }
-        matches!(finding, Finding::Valid | Finding::Unknown | Finding::Unclear)
+        Some(finding)
     }
 }
 

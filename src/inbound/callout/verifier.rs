@@ -70,7 +70,9 @@ impl Verifier {
                 reply: excerpt(&reply),
             })
         };
-        if let Some(observation) = observation {
+        let is_quiet =
+            finding != Finding::Valid && self.inner.doubts.lock().is_asked(recipient.row(), key);
+        if let Some(observation) = observation.filter(|_| !is_quiet) {
             self.inner.parts.observations.report(observation);
         }
         match finding {

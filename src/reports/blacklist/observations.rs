@@ -32,8 +32,17 @@ pub struct Observations {
     shared: Arc<Shared>,
 }
 
+/// Why the server should be asked about a recipient.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Occasion {
+    /// It has rejected an extension of this mailbox.
+    Extension,
+    /// It has rejected the recipient, perhaps because its directory is broken.
+    Rejection,
+}
+
 /// Starts a callout in the background.
-type Verify = Box<dyn Fn(&Recipient) + Send + Sync>;
+type Verify = Box<dyn Fn(&Recipient, Occasion) + Send + Sync>;
 
 struct Shared {
     verify: OnceLock<Verify>,
@@ -58,13 +67,13 @@ impl Observations {
     }
 
     /// Set what starts a callout in the background. Only the first call counts.
-    pub fn verify_with(&self, verify: impl Fn(&Recipient) + Send + Sync + 'static) {
+    pub fn verify_with(&self, verify: impl Fn(&Recipient, Occasion) + Send + Sync + 'static) {
         self.shared.verify.get_or_init(|| Box::new(verify));
     }
 
     /// Ask the server about a recipient soon. Its answer is an observation.
-    pub fn verify(&self, recipient: &Recipient) {
-        self.shared.verify.get().into_iter().for_each(|verify| verify(recipient));
+    pub fn verify(&self, recipient: &Recipient, occasion: Occasion) {
+        self.shared.verify.get().into_iter().for_each(|verify| verify(recipient, occasion));
     }
 
     /// Send an observation soon, or drop it if too many are pending.

@@ -127,7 +127,7 @@ impl EventRecorder {
         if answer.is_some_and(|it| it.is_known == Some(false) && it.is_recent(now_ms, lasts_ms)) {
             return key;
         }
-        self.observations.verify(&mailbox);
+        self.observations.verify(&mailbox, super::Occasion::Extension);
         recipient.key()
     }
 

@@ -15,7 +15,7 @@ use crate::base::telemetry::metrics::METRICS;
 use crate::delivery::attempt::{Attempt, LoadedMessage, RecipientResult};
 use crate::delivery::verdict::{Reason, Verdict};
 use crate::delivery::worker::{DelayReport, Delayed, Reported, Reporter, excerpt};
-use crate::reports::blacklist::{Event, EventRecorder};
+use crate::reports::blacklist::{Event, EventRecorder, Occasion};
 use crate::spool::StatusUpdate;
 
 /// Implements [`Reporter`].
@@ -66,6 +66,7 @@ impl ResultReporter {
         }
         let (to, now_ms) = (envelope.recipients.get(recipient as usize)?, wall_ms());
         let key = self.blacklist.rejected_key(&self.cluster.view(), to, now_ms);
+        self.blacklist.observations().verify(to, Occasion::Rejection);
         Some(Event::rejected(attempt.id, recipient, key, now_ms, &failure.text))
     }
 }

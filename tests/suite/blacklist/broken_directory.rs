@@ -120,7 +120,8 @@ fn a_broken_directory_lists_no_active_recipient_and_raises_an_alert() {
 #[test]
 fn a_callout_clears_recipients_that_were_listed_during_an_outage() {
     let (sink, broken) = server();
-    let limits = vec![("blacklist_check_delay", "\"1ms\"".to_owned())];
+    let limits = [("blacklist_check_delay", "\"1ms\""), ("blacklist_doubt_delay", "\"1h\"")];
+    let limits = limits.map(|(name, value)| (name, value.to_owned())).to_vec();
     let setup = |name| Setup { limits: limits.clone(), ..on_loopback(name) };
     let fleet = Fleet::with(&["mx1", "mx2", "mx3"].map(setup));
     let users = [0, 1, 2].map(user);
@@ -156,6 +157,24 @@ fn a_callout_clears_recipients_that_were_listed_during_an_outage() {
         check["accepted"] == false && check["reply"].as_str().unwrap().contains("User unknown")
     };
     eventually("the reply at every node", SOON, || fleet.nodes.iter().all(shows));
+}
+
+#[test]
+fn listings_in_a_new_domain_end_after_the_repair_before_a_message_is_rejected() {
+    let (sink, broken) = server();
+    let limits = vec![("blacklist_doubt_delay", "\"500ms\"".to_owned())];
+    let node = Node::with(&Setup { limits, ..Setup::default() });
+    node.serve("acme.test", &sink.route());
+    node.admin(&["settings", "set", "blacklist.threshold", "1"]);
+    broken.store(true, Ordering::SeqCst);
+    let listed = || node.json(&["blacklist", "list"]).as_array().unwrap().clone();
+    let all = [user(0), "guess@acme.test".to_owned(), user(1), user(2)];
+    node.client().deliver("a@sender.test", &all.each_ref().map(String::as_str), TEXT);
+    eventually("the listings", SOON, || listed().len() == 4);
+    broken.store(false, Ordering::SeqCst);
+    eventually("the corrections", 6 * SOON, || listed().len() == 1);
+    assert_eq!(listed()[0]["address"], "guess@acme.test");
+    assert_eq!(node.metric("mxfleet_blacklist_hits_total"), 0.0);
 }
 
 #[test]

@@ -170,7 +170,8 @@ fn only_a_clear_rejection_rejects_a_recipient() {
 fn an_attack_on_listed_recipients_causes_one_callout_each() {
     let (sink, asked) = server(|_| false);
     let limits = ["blacklist_check_pause", "blacklist_check_delay"];
-    let limits = limits.map(|name| (name, "\"1ms\"".to_owned())).to_vec();
+    let mut limits = limits.map(|name| (name, "\"1ms\"".to_owned())).to_vec();
+    limits.push(("blacklist_doubt_delay", "\"1h\"".to_owned()));
     let node = Node::with(&Setup { limits, ..Setup::default() });
     node.serve("acme.test", &sink.route());
     node.admin(&["settings", "set", "blacklist.threshold", "1"]);

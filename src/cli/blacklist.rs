@@ -1,7 +1,7 @@
 //! `mxfleet blacklist`.
 
 use super::Output;
-use super::output::{clean, or_dash, write_json, write_out};
+use super::output::{clean, exactly_when, or_dash, when, write_json, write_out};
 use crate::interface::admin::blacklist::{
     AllowedRecipientRow, BlacklistCall, BlacklistEntryRow, BlacklistRow, BlacklistStats,
     CalloutRow, FrozenRow, RejectionRow,
@@ -18,7 +18,7 @@ pub(super) fn run(call: BlacklistCall, client: &AdminClient, output: Output) -> 
         BlacklistCall::List { allowed: false, .. } => {
             let rows: Vec<BlacklistRow> = client.call(&Call::Blacklist(call))?;
             return output.print(&rows, &["ADDRESS", "UNTIL"], |rows| {
-                rows.iter().map(|row| vec![row.address.clone(), row.until.clone()]).collect()
+                rows.iter().map(|row| vec![row.address.clone(), when(&row.until)]).collect()
             });
         }
         BlacklistCall::Show { .. } => return show(&client.call(&Call::Blacklist(call))?, output),
@@ -49,7 +49,8 @@ pub(super) fn run(call: BlacklistCall, client: &AdminClient, output: Output) -> 
 
 fn allowed(rows: &Vec<AllowedRecipientRow>, output: Output) -> anyhow::Result<()> {
     output.print(rows, &["ADDRESS", "UNTIL", "REASON"], |rows| {
-        let until = |row: &AllowedRecipientRow| or_dash(row.allowed.until.as_ref());
+        let until =
+            |row: &AllowedRecipientRow| or_dash(row.allowed.until.as_deref().map(when).as_ref());
         let row = |row: &AllowedRecipientRow| {
             vec![row.address.clone(), until(row), row.allowed.reason.clone()]
         };
@@ -75,10 +76,11 @@ fn stats(stats: &BlacklistStats, output: Output) -> anyhow::Result<()> {
     }
     write_out("")?;
     output.print(&stats.frozen_domains, &["FROZEN DOMAIN", "SINCE", "UNTIL", "REASON"], |rows| {
-        let until =
-            |row: &FrozenRow| row.until.clone().unwrap_or_else(|| "you unfreeze it".to_owned());
+        let until = |row: &FrozenRow| {
+            row.until.as_deref().map_or_else(|| "you unfreeze it".to_owned(), when)
+        };
         let row =
-            |r: &FrozenRow| vec![r.domain.clone(), r.since.clone(), until(r), r.reason.clone()];
+            |r: &FrozenRow| vec![r.domain.clone(), when(&r.since), until(r), r.reason.clone()];
         rows.iter().map(row).collect()
     })
 }
@@ -90,7 +92,7 @@ pub(super) fn callout_text(callout: &CalloutRow) -> String {
         Some(false) => "unknown recipient",
         None => "no decision",
     };
-    clean(&format!("last callout at {}: {result}: {}", callout.at, callout.reply))
+    clean(&format!("last callout at {}: {result}: {}", exactly_when(&callout.at), callout.reply))
 }
 
 fn show(entry: &BlacklistEntryRow, output: Output) -> anyhow::Result<()> {
@@ -98,13 +100,16 @@ fn show(entry: &BlacklistEntryRow, output: Output) -> anyhow::Result<()> {
         return write_json(entry);
     }
     let state = match (&entry.until, &entry.allowed, &entry.trusted_until) {
-        (Some(until), ..) => format!("is blacklisted until {until}"),
+        (Some(until), ..) => format!("is blacklisted until {}", when(until)),
         (None, Some(allowed), _) => match &allowed.until {
-            Some(until) => format!("is not blacklisted before {until}: {}", allowed.reason),
+            Some(until) => format!("is not blacklisted before {}: {}", when(until), allowed.reason),
             None => format!("is never blacklisted: {}", allowed.reason),
         },
         (None, None, Some(until)) => {
-            format!("is not blacklisted; it accepted mail recently and is protected until {until}")
+            format!(
+                "is not blacklisted; it accepted mail recently and is protected until {}",
+                when(until)
+            )
         }
         (None, None, None) => "is not blacklisted".to_owned(),
     };
@@ -113,7 +118,7 @@ fn show(entry: &BlacklistEntryRow, output: Output) -> anyhow::Result<()> {
         Some(callout) => write_out(&callout_text(callout))?,
         None if entry.listed => {
             write_out(
-                "the next message to it is rejected, and starts a callout that may unblock it",
+                "the next message to it is rejected, and starts a callout that may end the listing",
             )?;
         }
         None => {}
@@ -123,7 +128,7 @@ fn show(entry: &BlacklistEntryRow, output: Output) -> anyhow::Result<()> {
     }
     output.print(&entry.rejections, &["REJECTED AT", "HOST", "REPLY"], |rows| {
         let row = |r: &RejectionRow| {
-            vec![r.at.clone(), or_dash(r.node.as_ref()), or_dash(r.reply.as_ref())]
+            vec![exactly_when(&r.at), or_dash(r.node.as_ref()), or_dash(r.reply.as_ref())]
         };
         rows.iter().map(row).collect()
     })

@@ -1,7 +1,7 @@
 //! `mxfleet name cert`.
 
 use super::Output;
-use super::output::{clean, or_dash, write_out};
+use super::output::{clean, or_dash, when, write_out};
 use crate::inbound::connection::{CertificatePair, Pem};
 use crate::interface::admin::call::Call;
 use crate::interface::admin::client::AdminClient;
@@ -48,12 +48,7 @@ pub(super) fn run(
             output.print(&rows, &["EXPIRES", "RSA", "NAMES", "WAITS FOR"], |rows| {
                 let row = |row: &CertificateRow| {
                     let rsa = if row.rsa { "yes" } else { "no" }.to_owned();
-                    vec![
-                        row.ends.clone(),
-                        rsa,
-                        row.names.join(" "),
-                        or_dash(row.waits_for.as_ref()),
-                    ]
+                    vec![when(&row.ends), rsa, row.names.join(" "), or_dash(row.waits_for.as_ref())]
                 };
                 rows.iter().map(row).collect()
             })?;

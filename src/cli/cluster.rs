@@ -10,7 +10,7 @@ use mxfleet_cluster::{
     Cluster, Difference, DifferingHost, Member, Status, Token, render_duration, some_of,
 };
 
-use super::output::{brief, or_dash, write_json, write_out};
+use super::output::{brief, exactly_when, or_dash, write_json, write_out};
 use super::run::{in_runtime, load};
 use super::{Output, input};
 use crate::base::config::Config;
@@ -272,7 +272,14 @@ fn audit(mut call: AuditCall, client: &AdminClient, output: Output) -> anyhow::R
                 None => what,
             };
             let (id, kind) = (row.id.to_string(), row.kind.as_str().to_owned());
-            vec![id, row.at.clone(), kind, row.actor.clone(), or_dash(row.host.as_ref()), what]
+            vec![
+                id,
+                exactly_when(&row.at),
+                kind,
+                row.actor.clone(),
+                or_dash(row.host.as_ref()),
+                what,
+            ]
         };
         rows.iter().map(row).collect()
     })

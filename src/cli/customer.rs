@@ -1,6 +1,6 @@
 //! `mxfleet customer`.
 
-use super::output::{print_one, write_json, write_out};
+use super::output::{print_one, when, write_json, write_out};
 use super::{Output, pages};
 use crate::interface::admin::call::Call;
 use crate::interface::admin::client::AdminClient;
@@ -42,7 +42,7 @@ fn link(row: &LinkRow, output: Output) -> anyhow::Result<()> {
         return write_json(row);
     }
     write_out(&row.link)?;
-    eprintln!("valid until {}", row.ends);
+    eprintln!("valid until {}", when(&row.ends));
     if row.link.starts_with('/') {
         eprintln!("set site.url to get the whole URL, or prepend the address of a status page");
     }

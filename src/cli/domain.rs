@@ -4,7 +4,7 @@ use mxfleet_cluster::{Cause, ProblemKind};
 use serde_json::Value;
 
 use super::confirm::confirm;
-use super::output::{brief, counted, or_dash, print_one, write_out};
+use super::output::{brief, counted, or_dash, print_one, when, write_out};
 use super::{Output, input, onboarding, pages};
 use crate::delivery::queue::EntryView;
 use crate::interface::admin::call::Call;
@@ -162,11 +162,11 @@ fn server(domain: &DomainRow) -> String {
             Cause::Host => " (cause: our hosts)".to_owned(),
             Cause::Server => String::new(),
         };
-        let (since, reply) = (&incident.since, brief(&incident.reply, 80));
+        let (since, reply) = (when(&incident.since), brief(&incident.reply, 80));
         return format!("{problem}{cause} since {since}: {reply}");
     }
     match &domain.observed.maintenance {
-        Some(window) => format!("maintenance {} to {}", window.starts, window.ends),
+        Some(window) => format!("maintenance {} to {}", when(&window.starts), when(&window.ends)),
         None => "-".to_owned(),
     }
 }

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use anyhow::bail;
 
 use super::Output;
-use super::output::{StatusLine, clean, counted, write_out};
+use super::output::{StatusLine, clean, counted, when, write_out};
 use crate::interface::admin::call::Call;
 use crate::interface::admin::client::AdminClient;
 use crate::interface::admin::hosts::{DrainRow, DrainStep, HostCall, HostRow, ServiceState};
@@ -56,7 +56,7 @@ fn progress(name: &str, drain: &DrainRow) -> String {
         }
     };
     let bar = "#".repeat(usize::try_from(cells).unwrap_or(BAR_CELLS));
-    let deadline = match &drain.deadline {
+    let deadline = match drain.deadline.as_deref().map(when) {
         Some(deadline) if drain.late => format!(" (late: deadline {deadline})"),
         Some(deadline) => format!(" (deadline {deadline})"),
         None => String::new(),

@@ -7,12 +7,12 @@ use anyhow::bail;
 use mxfleet_cluster::MemberState;
 
 use super::name::warn_of_shared_hosts;
-use super::output::{clean, counted, or_dash, print_one, write_out};
+use super::output::{clean, counted, exactly_when, or_dash, print_one, when, write_out};
 use super::survey::warn_of_tied_domains;
 use super::{Output, drain};
 use crate::interface::admin::call::Call;
 use crate::interface::admin::client::AdminClient;
-use crate::interface::admin::hosts::{HostCall, HostRow, StopRow, TakeoverRow};
+use crate::interface::admin::hosts::{HostCall, HostRow, ServiceState, StopRow, TakeoverRow};
 use crate::interface::admin::names::{NameCall, NameRow};
 use crate::interface::admin::protocol::{Changed, word};
 
@@ -131,7 +131,7 @@ fn not_retired(name: &str, client: &AdminClient) -> anyhow::Result<HostRow> {
 
 /// The state of a retired host.
 fn retired(row: &HostRow) -> Option<String> {
-    let (name, since) = (&row.name, row.retired.as_ref()?);
+    let (name, since) = (&row.name, when(row.retired.as_ref()?));
     Some(match (row.retired_empty, &row.vote_waits_for) {
         (true, None) => format!("{name} was retired at {since}, is empty and can be switched off"),
         (true, Some(waits_for)) => format!(
@@ -184,14 +184,20 @@ fn losses(row: &HostRow) -> String {
 }
 
 fn list(hosts: &Vec<HostRow>, output: Output) -> anyhow::Result<()> {
-    let header = ["HOST", "STATE", "ZONE", "LOAD", "VERSION", "ADDRESSES", "MX NAMES"];
+    let header = ["HOST", "STATE", "ZONE", "MAIL/DAY", "VERSION", "ADDRESSES", "MX NAMES"];
     output.print(hosts, &header, |hosts| {
         let row = |host: &HostRow| {
             let addresses: Vec<String> = host.addresses.iter().map(ToString::to_string).collect();
             let is_down = host.answers == MemberState::Down;
             vec![
                 host.name.clone(),
-                if is_down { format!("{}, down", word(host.state)) } else { word(host.state) },
+                match (is_down, host.state) {
+                    (true, ServiceState::InService) => "down".to_owned(),
+                    (true, ServiceState::Draining | ServiceState::Retired) => {
+                        format!("down ({})", word(host.state))
+                    }
+                    (true, ServiceState::Lost) | (false, _) => word(host.state),
+                },
                 or_dash(host.zone.as_ref()),
                 host.load.to_string(),
                 host.version.clone(),
@@ -227,19 +233,19 @@ fn queue(host: &HostRow) -> Option<String> {
 
 fn takeover(row: &TakeoverRow) -> String {
     let TakeoverRow { from, by, at, possible_duplicates, .. } = row;
-    let messages = counted(row.messages, "message");
+    let (messages, at) = (counted(row.messages, "message"), exactly_when(at));
     format!("{by} took over {messages} from {from} at {at}; {possible_duplicates} may arrive twice")
 }
 
 /// What an operator must know about a host that leaves.
 fn note(host: &HostRow) -> Option<String> {
     if let Some(drain) = &host.drain {
-        let deadline = match &drain.deadline {
+        let deadline = match drain.deadline.as_deref().map(when) {
             Some(deadline) if drain.late => format!(", LATE (deadline {deadline})"),
             Some(deadline) => format!(", deadline {deadline}"),
             None => String::new(),
         };
-        let (name, since, waits_for) = (&host.name, &drain.since, &drain.waits_for);
+        let (name, since, waits_for) = (&host.name, when(&drain.since), &drain.waits_for);
         return Some(format!("{name} has been draining since {since}{deadline}: {waits_for}"));
     }
     let voter = || {

@@ -4,7 +4,7 @@ use mxfleet_cluster::some_of;
 
 use super::Output;
 use super::name::print_loads;
-use super::output::{clean, counted, write_json, write_out};
+use super::output::{clean, counted, when, write_json, write_out};
 use super::survey::with_progress;
 use crate::interface::admin::call::Call;
 use crate::interface::admin::client::AdminClient;
@@ -121,7 +121,7 @@ fn summary(row: &MigrationRow) -> String {
     let records = |state| count(&|customer| customer.records == state);
     let mut lines = vec![format!("migration {} is {}", row.id, word(row.state))];
     if !row.retire.is_empty() {
-        lines.push(format!("old names: {}, removed at {}", row.retire.join(", "), row.ends));
+        lines.push(format!("old names: {}, removed at {}", row.retire.join(", "), when(&row.ends)));
     }
     if !row.introduce.is_empty() {
         lines.push(format!("new names: {}", row.introduce.join(", ")));

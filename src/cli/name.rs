@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::output::{clean, counted, or_dash, print_one, write_json, write_out};
+use super::output::{clean, counted, or_dash, print_one, when, write_json, write_out};
 use super::survey::with_progress;
 use super::{Output, certificate};
 use crate::interface::admin::call::Call;
@@ -54,7 +54,7 @@ fn pointed(
 ) -> anyhow::Result<()> {
     let row: NameRow = client.call(&Call::Name(NameCall::Show { name: name.to_owned() }))?;
     let message = match (&row.moves_to, &row.moves_from) {
-        (Some(_), Some(date)) => format!("{name} will move to {host} at {date}"),
+        (Some(_), Some(date)) => format!("{name} will move to {host} at {}", when(date)),
         (Some(_), None) => format!("{name} will point to {host} once DNS is updated"),
         (None, _) if changed.changed == 0 => format!("{name} already points to {host}"),
         (None, _) => format!("{name} points to {host}"),
@@ -176,7 +176,7 @@ fn rebalance(row: &RebalanceRow, output: Output) -> anyhow::Result<()> {
 }
 
 pub(super) fn print_loads(loads: &Vec<LoadRow>, output: Output) -> anyhow::Result<()> {
-    output.print(loads, &["HOST", "LOAD", "LOAD AFTER"], |loads| {
+    output.print(loads, &["HOST", "MAIL/DAY", "AFTERWARDS"], |loads| {
         let row =
             |row: &LoadRow| vec![row.host.clone(), row.before.to_string(), row.after.to_string()];
         loads.iter().map(row).collect()

@@ -1,7 +1,7 @@
 //! `mxfleet notice`.
 
 use super::Output;
-use super::output::or_dash;
+use super::output::{or_dash, when};
 use crate::interface::admin::call::Call;
 use crate::interface::admin::client::AdminClient;
 use crate::interface::admin::notices::{NoticeCall, NoticeRow};
@@ -31,8 +31,8 @@ fn list(rows: &Vec<NoticeRow>, output: Output) -> anyhow::Result<()> {
                 row.id.to_string(),
                 word(row.state),
                 or_dash(row.component.as_ref()),
-                row.starts.clone(),
-                or_dash(row.resolved.as_ref().or(row.ends.as_ref())),
+                when(&row.starts),
+                or_dash(row.resolved.as_deref().or(row.ends.as_deref()).map(when).as_ref()),
                 row.title.clone(),
                 latest.lines().next().unwrap_or_default().to_owned(),
             ]

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use super::Output;
-use super::output::{or_dash, write_json, write_out};
+use super::output::{or_dash, when, write_json, write_out};
 use crate::interface::admin::call::Call;
 use crate::interface::admin::client::AdminClient;
 use crate::interface::admin::operators::{
@@ -34,10 +34,11 @@ fn list(operators: &[OperatorRow], output: Output) -> anyhow::Result<()> {
             let expires = match (&o.expires, o.is_expired) {
                 (None, _) => "never".to_owned(),
                 (Some(_), true) => "expired".to_owned(),
-                (Some(time), false) => time.clone(),
+                (Some(time), false) => when(time),
             };
-            let (used, sessions) = (or_dash(o.last_used.as_ref()), o.sessions.to_string());
-            vec![o.name.clone(), o.role.clone(), o.added.clone(), expires, used, sessions]
+            let (used, sessions) =
+                (or_dash(o.last_used.as_deref().map(when).as_ref()), o.sessions.to_string());
+            vec![o.name.clone(), o.role.clone(), when(&o.added), expires, used, sessions]
         };
         operators.iter().map(row).collect()
     })
@@ -64,7 +65,10 @@ fn token(row: &TokenRow, output: Output) -> anyhow::Result<()> {
         return write_json(row);
     }
     write_out(&row.token)?;
-    let end = row.expires.as_ref().map_or_else(|| "forever".into(), |time| format!("until {time}"));
+    let end = row
+        .expires
+        .as_ref()
+        .map_or_else(|| "forever".into(), |time| format!("until {}", when(time)));
     eprintln!("This token is shown only once. It is valid for the HTTP API {end}.");
     Ok(())
 }
@@ -80,6 +84,7 @@ fn link(row: &LoginLinkRow, output: Output) -> anyhow::Result<()> {
 }
 
 fn explain_link(ends: &str, advice: Option<String>) {
+    let ends = when(ends);
     eprintln!("The link works once, until {ends}. `mxfleet operator link` prints a new one.");
     if let Some(advice) = advice {
         eprintln!("{advice}");

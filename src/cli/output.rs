@@ -7,6 +7,7 @@ use clap::ValueEnum;
 use serde::Serialize;
 
 use crate::base::smtp::is_unprintable;
+use crate::base::system::clock::{exact_moment, moment, reformat};
 use crate::interface::admin::protocol::Changed;
 
 /// The output format.
@@ -115,6 +116,16 @@ pub(super) fn error_text(error: &anyhow::Error) -> String {
         }
     }
     text
+}
+
+/// A time from an answer, for people.
+pub(super) fn when(time: &str) -> String {
+    reformat(time, moment)
+}
+
+/// The same where seconds matter.
+pub(super) fn exactly_when(time: &str) -> String {
+    reformat(time, exact_moment)
 }
 
 /// `-` for an absent or empty value.

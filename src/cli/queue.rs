@@ -154,7 +154,7 @@ fn summary(found: &FromHosts<QueuesSummary>, output: Output) -> anyhow::Result<(
             vec![
                 d.domain.clone(),
                 host.clone(),
-                word(d.state),
+                d.state.as_str().to_owned(),
                 d.messages.to_string(),
                 d.due.to_string(),
                 d.oldest_seconds.map_or("-".to_owned(), abbreviate_seconds),

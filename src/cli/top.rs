@@ -12,7 +12,7 @@ use super::output::{brief, clean, or_dash, screen, write_json, write_out};
 use crate::delivery::queue::DestinationState;
 use crate::interface::admin::call::Call;
 use crate::interface::admin::client::AdminClient;
-use crate::interface::admin::protocol::{OnHost, word};
+use crate::interface::admin::protocol::OnHost;
 use crate::interface::admin::top::{FleetLoad, HostLoad};
 
 /// Time between two answers. Rates are counted between them.
@@ -128,7 +128,7 @@ fn lists(text: &mut String, now: &FleetLoad, rejected: &BTreeMap<&str, u64>, ela
             "{:>9}  {} on {host}, {}: {}",
             found.messages,
             clean(&found.domain),
-            word(found.state),
+            found.state.as_str(),
             clean(&error)
         );
     }

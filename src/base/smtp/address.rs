@@ -19,7 +19,7 @@ pub const DOMAIN_BYTES_MAX: usize = 255;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum AddressError {
     /// No `@`, or nothing on one side of it.
-    #[error("an address needs a local part, an @ and a domain")]
+    #[error("write a whole address, such as jane@example.com")]
     Incomplete,
     /// The local part has a character RFC 5321 does not allow there, or a broken quoted string.
     #[error("the local part has a character that is not allowed")]

@@ -62,3 +62,10 @@ pub const MOMENT: &str = "%Y-%m-%d %H:%M UTC";
 pub fn exact_moment(at_ms: u64) -> String {
     timestamp(at_ms).strftime("%Y-%m-%d %H:%M:%S UTC").to_string()
 }
+
+/// A time from an answer of the admin API, which has RFC 3339, in one of these formats. Other texts
+/// stay as they are.
+pub fn reformat(text: &str, format: fn(u64) -> String) -> String {
+    let at_ms = text.parse::<Timestamp>().ok().map(Timestamp::as_millisecond);
+    at_ms.and_then(|at_ms| u64::try_from(at_ms).ok()).map_or_else(|| text.to_owned(), format)
+}

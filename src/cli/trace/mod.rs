@@ -35,7 +35,7 @@ pub(super) fn run(call: TraceCall, client: &AdminClient, output: Output) -> anyh
         }
         Output::Table if found.rows.is_empty() => {}
         Output::Table => {
-            let header = ["ACCEPTED", "HOST", "ID", "FROM", "TO", "STATUS", "LAST REPLY"];
+            let header = ["RECEIVED", "HOST", "ID", "FROM", "TO", "STATUS", "LAST REPLY"];
             output.print(&found.rows, &header, |rows| rows.iter().map(cells).collect())?;
         }
     }

@@ -103,6 +103,19 @@ pub enum DestinationState {
     Dead,
 }
 
+impl DestinationState {
+    /// Its name for people. A server that is `dead` for programs is down, as in incidents.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Ok => "ok",
+            Self::Stalled => "stalled",
+            Self::Rejected => "rejected",
+            Self::Failing => "failing",
+            Self::Dead => "down",
+        }
+    }
+}
+
 /// The connections of this host to a server, for all its destinations.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct ServerView {

@@ -8,7 +8,7 @@ use mxfleet_cluster::Cluster;
 use super::Engine;
 use super::state::Job;
 use crate::base::smtp::{Destination, Enhanced, Failure};
-use crate::base::system::clock::{self, timestamp, wall_ms};
+use crate::base::system::clock::{self, moment, wall_ms};
 use crate::delivery::attempt::AttemptResults;
 use crate::delivery::schedule::{DeferredBy, Permit, Recipients, Rest};
 use crate::delivery::verdict::{Scope, Verdict};
@@ -40,7 +40,7 @@ impl Engine {
             Err(error) => return drop(self.skip(permit, job, &error, None)),
         };
         let attempt = self.attempt_of(&job, message, None, clock::now());
-        let text = format!("the customer announced maintenance until {}", timestamp(ends_ms));
+        let text = format!("the customer announced maintenance until {}", moment(ends_ms));
         let why =
             Verdict::Retry { scope: Scope::Message, failure: Failure::local(NOT_ACCEPTING, text) };
         let recipients = job.ticket.recipients.as_slice();

@@ -92,5 +92,5 @@ pub(super) fn no_leader() -> ApiError {
 
 /// The name of a host, also if it was removed.
 pub(super) fn host_name(state: &State, id: HostId) -> String {
-    state.hosts().get(id).map_or_else(|| format!("removed host {id}"), |host| host.name.clone())
+    state.hosts().get(id).map_or("a removed host", |host| &host.name).to_owned()
 }

@@ -11,7 +11,7 @@ use crate::base::system::clock::{timestamp, wall_ms};
 const AHEAD_MAX_MS: u64 = 2 * 365 * DAY_MS;
 const DAY_MS: u64 = 24 * 3600 * 1000;
 
-/// A time in ISO 8601, UTC, to the second.
+/// A time for programs: RFC 3339, to the second. Sentences have `clock::moment`.
 pub(super) fn render(at_ms: u64) -> String {
     timestamp(at_ms - at_ms % 1000).to_string()
 }
@@ -57,7 +57,9 @@ pub(super) fn parse_past(text: &str) -> Result<u64, String> {
 }
 
 fn parse_date(text: &str) -> Result<u64, String> {
-    let timestamp = match text.parse::<Timestamp>() {
+    // Commands print `2010-05-31 12:00 UTC`.
+    let printed = text.strip_suffix(" UTC").map(|time| format!("{time}Z"));
+    let timestamp = match printed.as_deref().unwrap_or(text).parse::<Timestamp>() {
         Ok(timestamp) => timestamp,
         Err(_) => parse_day(text)?,
     };
@@ -90,6 +92,7 @@ mod tests {
     #[test]
     fn dates_times_and_durations_are_parsed() {
         assert_eq!(parse("1970-01-02"), Ok(86_400_000));
+        assert_eq!(parse("1970-01-01 00:01 UTC"), Ok(60_000));
         assert_eq!(parse("1970-01-01T00:00:01Z"), Ok(1000));
         assert_eq!(parse("1970-01-01T01:00:01+01:00"), Ok(1000));
         assert!(parse("48h").unwrap() > wall_ms() + 47 * 3_600_000);

@@ -10,11 +10,10 @@ use serde::Deserialize;
 use super::layout::{Page, domain_form};
 
 use super::{OUTDATED, Shared, page, refusal};
-use crate::base::system::clock::wall_ms;
+use crate::base::system::clock::{moment, wall_ms};
 use crate::interface::admin::domain_name;
 use crate::interface::http::Visitor;
 use crate::interface::web::{Level, alert, mark};
-use crate::service::customers::mail::moment;
 use crate::service::mx::advice::{Advice, Adviser, MxRecord, Obstacle, from_scratch, look_up};
 use crate::service::probe::LimitExceeded;
 
@@ -275,7 +274,7 @@ mod tests {
         };
         assert!(has_row("5 mx-a.relay.example", "mark good"), "{page}");
         assert!(has_row("10 mail.acme.test", "not one of your MX names"), "{page}");
-        assert!(has_row("20 mx-o.relay.example", "works until Monday, 2010-05-31"), "{page}");
+        assert!(has_row("20 mx-o.relay.example", "works until 2010-05-31"), "{page}");
         assert!(has_row("mx-b.relay.example", "is missing"), "{page}");
     }
 }

@@ -6,7 +6,7 @@ use std::fmt::Write as _;
 use mxfleet_cluster::{Customer, CustomerStatus, Domain, MigrationStep, Notified, Survey};
 
 use crate::base::smtp::{Address, Authentication, field};
-use crate::base::system::clock::timestamp;
+use crate::base::system::clock::moment;
 
 /// Maximum number of customers for an author who is a contact of several.
 pub const CUSTOMERS_MAX: usize = 3;
@@ -127,7 +127,7 @@ fn customer(out: &mut Lines, facts: &CustomerFacts<'_>) {
         out.add(&format!("  {name}: route {route}, TLS {tls}"));
         out.add(&format!("    queue here: {}", domain.queue));
         let frozen = match domain.frozen_since_ms {
-            Some(at_ms) => format!("; FROZEN since {}", timestamp(at_ms)),
+            Some(at_ms) => format!("; FROZEN since {}", moment(at_ms)),
             None => String::new(),
         };
         let listed = domain.blacklisted.map_or("unavailable".to_owned(), |n| n.to_string());
@@ -148,7 +148,7 @@ fn migration(out: &mut Lines, number: u64, step: &MigrationStep) {
     let notified = match step.notified {
         Notified::No => "not notified yet".to_owned(),
         Notified::NoContact => "not notified: it has no contact".to_owned(),
-        Notified::Yes { at_ms } => format!("notified on {}", timestamp(at_ms)),
+        Notified::Yes { at_ms } => format!("notified on {}", moment(at_ms)),
     };
     let seen = match step.survey {
         Survey::Unknown => "its MX records were not seen",
@@ -262,12 +262,12 @@ mod tests {
             "Author: jane@acme.test, a contact of acme; authenticated. \
              (SPF softfail, DKIM acme.test pass)\n",
             "MX names: mx1.relay.test\n",
-            "Migration 7: notified on 1970-01-01T00:00:00Z; its MX records still contain retiring \
+            "Migration 7: notified on 1970-01-01 00:00 UTC; its MX records still contain retiring \
              names\n",
             "  from mx1.relay.test to mx-e.relay.test\n",
             "  acme.test: route mail.acme.test:25, TLS require\n",
             "    queue here: 12 messages, the oldest 4h old; failing: connection refused\n",
-            "    blacklisted recipients: 7; FROZEN since 1970-01-01T00:00:00Z\n",
+            "    blacklisted recipients: 7; FROZEN since 1970-01-01 00:00 UTC\n",
             "  550 5.1.1 no  such user\n",
         ] {
             assert!(text.contains(part), "{part:?} is not in\n{text}");

@@ -11,7 +11,7 @@ use super::diagnostics::{
     self, Arrival, CUSTOMERS_MAX, CustomerFacts, DOMAINS_MAX, DomainFacts, FAILURES_MAX,
 };
 use crate::base::smtp::{Address, Authentication, Destination, Envelope, date};
-use crate::base::system::clock::{timestamp, wall_ms};
+use crate::base::system::clock::{exact_moment, wall_ms};
 use crate::delivery::worker::QueueManager;
 use crate::inbound::policy::contacts;
 use crate::reports::trace::{Failure, FailureQuery, Trace};
@@ -213,5 +213,5 @@ pub(super) async fn customers_of(
 
 fn line(failure: &Failure) -> String {
     let Failure { at_us, id, from, to, reply } = failure;
-    format!("{} {id} <{from}> to <{to}>: {reply}", timestamp(at_us / 1000))
+    format!("{} {id} <{from}> to <{to}>: {reply}", exact_moment(at_us / 1000))
 }

@@ -374,7 +374,7 @@ fn an_unreachable_host_gets_no_names() {
     let node = &fleet.nodes[leader];
     let host = |index: usize| node.json(&["host", "show", &name(index)]);
     eventually("the leader misses it", SOON, || host(dead)["answers"] == "down");
-    assert!(node.admin(&["host", "list"]).contains("in service, down"));
+    assert!(node.admin(&["host", "list"]).contains(" down "));
     let why = format!("host {} does not answer", name(dead));
     let refuse = |words: &[&str]| assert_fails(&node.try_admin(words), &why);
     refuse(&["name", "point", names[0], &name(dead)]);

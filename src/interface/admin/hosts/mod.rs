@@ -33,7 +33,7 @@ use crate::fleet::copies::Takeover;
 pub enum HostCall {
     /// List all hosts with their state, MX names and load
     ///
-    /// LOAD estimates how many messages the host receives per day. The estimate assumes that a
+    /// MAIL/DAY estimates how many messages the host receives per day. That assumes that a
     /// customer's first MX name receives three times as much mail as each of the others.
     List,
     /// Show one host

@@ -7,7 +7,7 @@ use super::super::names::waits_for;
 use super::super::time::render;
 use super::votes::vote_waits_for;
 use super::{DrainRow, DrainStep, HostRow, ServiceState};
-use crate::base::system::clock::wall_ms;
+use crate::base::system::clock::{exact_moment, wall_ms};
 
 pub(super) fn rows(state: &State, members: &[Member]) -> Vec<HostRow> {
     let fleet = Fleet::observed(state, wall_ms());
@@ -79,7 +79,7 @@ fn drain_row(
     let (step, waits_for) = match (name, drain.mail_left) {
         (Some((name, Some(until_ms))), _) => {
             let late = if drain.is_late(until_ms) { ", after the deadline" } else { "" };
-            let (name, host, until) = (&name.name, &host.name, render(until_ms));
+            let (name, host, until) = (&name.name, &host.name, exact_moment(until_ms));
             (
                 DrainStep::Names,
                 format!("{name} waits for DNS caches of {host} to expire at {until}{late}"),

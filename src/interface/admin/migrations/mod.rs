@@ -15,8 +15,8 @@ use super::names::{LoadRow, MoveRow, canonical};
 use super::protocol::{ApiError, CallOptions, Changed};
 use super::time::parse;
 use super::{Admin, Answer, run_blocking};
-use crate::base::system::clock::wall_ms;
-use crate::service::customers::mail::{are_letters_on, are_replies_read, moment};
+use crate::base::system::clock::{moment, wall_ms};
+use crate::service::customers::mail::{are_letters_on, are_replies_read};
 
 /// Calls about migrations.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema, Subcommand)]
@@ -49,8 +49,8 @@ pub enum MigrationCall {
     Announce,
     /// Show which customers were notified, have changed their MX records, or would lose mail
     ///
-    /// LOAD is the load of each host now (see `mxfleet host list`). LOAD AFTER is its load when all
-    /// customers have changed their MX records.
+    /// MAIL/DAY is the load of each host now (see `mxfleet host list`). AFTERWARDS is its load when
+    /// all customers have changed their MX records.
     Status {
         /// Show every customer, not only those that need attention
         #[arg(long)]
@@ -304,14 +304,14 @@ fn notice(migration: &Migration) -> (String, String) {
     let ends = moment(migration.ends_ms);
     let title = match migration.retire.is_empty() {
         true => "New MX names".to_owned(),
-        false => format!("Old MX names are retired on {ends}"),
+        false => format!("Old MX names will be removed on {ends}"),
     };
     let mut lines = Vec::from_iter((!migration.text.is_empty()).then(|| migration.text.clone()));
     if !introduce.is_empty() {
         lines.push(format!("New names: {introduce}."));
     }
     if !retire.is_empty() {
-        lines.push(format!("Retired on {ends}: {retire}."));
+        lines.push(format!("To be removed on {ends}: {retire}."));
     }
     lines.push("Affected customers receive their new MX records by mail.".to_owned());
     (title, lines.join("\n"))

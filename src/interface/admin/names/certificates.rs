@@ -13,7 +13,7 @@ use super::super::time::render;
 use super::super::{Admin, Answer};
 use super::canonical;
 use super::waits::with_dns_fault;
-use crate::base::system::clock::wall_ms;
+use crate::base::system::clock::{exact_moment, wall_ms};
 use crate::service::mx::certificates::{CertificateError, seal};
 
 /// Calls about certificates.
@@ -181,7 +181,10 @@ pub(super) fn waits_for(state: &State, next: &NextCertificate, now_ms: u64) -> S
     };
     match next.from_ms {
         Some(from_ms) if from_ms > now_ms => {
-            return format!("DNS caches of the old TLSA records to expire at {}", render(from_ms));
+            return format!(
+                "DNS caches of the old TLSA records to expire at {}",
+                exact_moment(from_ms)
+            );
         }
         Some(_) => return refusal.to_string(),
         None => {}
@@ -200,7 +203,7 @@ pub(super) fn waits_for(state: &State, next: &NextCertificate, now_ms: u64) -> S
         return with_dns_fault(state, row, "its TLSA records to be published".to_owned(), by_hand);
     };
     if row.tlsa_until_ms < u64::MAX {
-        let until = render(row.tlsa_until_ms);
+        let until = exact_moment(row.tlsa_until_ms);
         return format!("cached TLSA records of {} to expire at {until}", row.name);
     }
     let what = format!("the TLSA records of {} to be deleted from DNS", row.name);

@@ -6,9 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use super::super::availability::{Availability, current_availability};
 use super::super::protocol::{ApiError, CallOptions};
-use super::super::time::render;
 use super::super::{Admin, Answer};
-use crate::base::system::clock::wall_ms;
+use crate::base::system::clock::{exact_moment, wall_ms};
 
 /// A rebalancing.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -97,7 +96,7 @@ fn why_left_out(state: &State, host: &Host, availability: &Availability) -> Opti
         format!(
             "customers have until {} to allow its addresses (delivery.address_notice); run this \
              command again then",
-            render(state.allowed_from_ms(host))
+            exact_moment(state.allowed_from_ms(host))
         )
     };
     (host.state == HostState::InService).then(|| format!("{name} gets no MX name now: {why}"))

@@ -10,7 +10,7 @@ use super::NameRow;
 use super::certificates;
 use super::holders::Holders;
 use super::waits::waits_for;
-use crate::base::system::clock::wall_ms;
+use crate::base::system::clock::{exact_moment, wall_ms};
 
 pub(super) fn row(
     state: &State,
@@ -30,7 +30,7 @@ pub(super) fn row(
     let moves_to =
         pending.and_then(|pointing| pointing.to).filter(|to| Some(*to) != row.observed_host);
     let points_at = row.observed_host.map(|host| host_name(state, host));
-    let fault = |fault: &Fault| format!("{} (since {})", fault.text, render(fault.since_ms));
+    let fault = |fault: &Fault| format!("{} (since {})", fault.text, exact_moment(fault.since_ms));
     let certificates =
         state.certificates().iter().filter(|certificate| certificate.covers(&row.name));
     let certificate_ends_ms = certificates.map(|certificate| certificate.ends_ms).max();

@@ -5,7 +5,7 @@ use mxfleet_cluster::{
 };
 
 use super::super::availability::host_name;
-use super::super::time::render;
+use crate::base::system::clock::exact_moment;
 
 /// A failover that is overdue by this time cannot be done: even a new leader is faster.
 const FAILOVER_STEP_MS: u64 = 10_000;
@@ -22,7 +22,7 @@ pub(super) fn with_dns_fault(
     let is_manual = settings.get(settings::mx::DNS_SERVERS).is_empty()
         && settings.get(settings::mx::DNS_PRIMARY).is_none();
     match row.and_then(|row| row.dns_fault.as_ref()).or(state.names().dns_fault()) {
-        Some(fault) => format!("{what}: {} (since {})", fault.text, render(fault.since_ms)),
+        Some(fault) => format!("{what}: {} (since {})", fault.text, exact_moment(fault.since_ms)),
         None if is_manual => format!(
             "{what}: mx.dns_servers is not set; publish the records of `mxfleet name zone` \
              yourself, then {by_hand}"
@@ -58,7 +58,7 @@ pub(in crate::interface::admin) fn waits_for(
     if let Some(until_ms) = row.cached_hosts(now_ms).map(|former| former.until_ms).max() {
         let hosts = row.cached_hosts(now_ms).map(|former| host_name(state, former.host));
         let hosts = hosts.collect::<Vec<_>>().join(", ");
-        return Some(format!("DNS caches of {hosts} to expire at {}", render(until_ms)));
+        return Some(format!("DNS caches of {hosts} to expire at {}", exact_moment(until_ms)));
     }
     match row.stage {
         NameStage::Planned => Some("its migration to be announced".to_owned()),
@@ -76,7 +76,7 @@ fn failover_waits_for(state: &State, wait: FailoverWait, now_ms: u64) -> String 
     let name = |host| host_name(state, host);
     match wait {
         FailoverWait::Leaves { host, at_ms } if now_ms < at_ms + FAILOVER_STEP_MS => {
-            format!("its failover from lost host {} at {}", name(host), render(at_ms))
+            format!("its failover from lost host {} at {}", name(host), exact_moment(at_ms))
         }
         FailoverWait::Leaves { host, .. } => format!(
             "a quorum, and a healthy host that can take it from lost host {} without getting all \
@@ -85,7 +85,7 @@ fn failover_waits_for(state: &State, wait: FailoverWait, now_ms: u64) -> String 
         ),
         FailoverWait::Recovery { host } => format!("{} to recover", name(host)),
         FailoverWait::Returns { host, at_ms } => {
-            format!("its return to {} at {}", name(host), render(at_ms))
+            format!("its return to {} at {}", name(host), exact_moment(at_ms))
         }
     }
 }
@@ -94,7 +94,7 @@ fn failover_waits_for(state: &State, wait: FailoverWait, now_ms: u64) -> String 
 fn pending_waits_for(state: &State, row: &MxName, pending: &PendingMove, now_ms: u64) -> String {
     let is_scheduled = pending.from_ms > now_ms;
     if is_scheduled && pending.meanwhile.is_none() {
-        let date = render(pending.from_ms);
+        let date = exact_moment(pending.from_ms);
         return match state.hosts().readdressed(row) {
             Some(host) => {
                 let by_hand = format!("wait until {date}");
@@ -106,7 +106,9 @@ fn pending_waits_for(state: &State, row: &MxName, pending: &PendingMove, now_ms:
     if state.certificates().awaits_first(row, now_ms) {
         let what = "its certificate, from the ACME server or `mxfleet name cert add`";
         return match state.certificates().fault(&row.name) {
-            Some(fault) => format!("{what}: {} (since {})", fault.text, render(fault.since_ms)),
+            Some(fault) => {
+                format!("{what}: {} (since {})", fault.text, exact_moment(fault.since_ms))
+            }
             None => what.to_owned(),
         };
     }

@@ -4,7 +4,7 @@ use mxfleet_cluster::Tenure;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::base::system::clock::timestamp;
+use crate::base::system::clock::exact_moment;
 use crate::reports::trace::Coverage;
 
 /// A drained host confirms its records every few seconds, so the last time may be this much before
@@ -80,7 +80,7 @@ impl Gap {
 
 /// A time to the second, such as `2010-05-31 14:00:00 UTC`.
 pub fn time(at_us: u64) -> String {
-    timestamp(at_us / 1_000_000 * 1000).to_string().replace('T', " ").replace('Z', " UTC")
+    exact_moment(at_us / 1000)
 }
 
 #[cfg(test)]

@@ -3,12 +3,9 @@
 use data_encoding::BASE64_MIME;
 
 use crate::base::smtp::{Address, field, is_unprintable};
-use crate::base::system::clock::timestamp;
 
 /// Paragraphs are wrapped at this many characters.
 const COLUMNS: usize = 72;
-/// The format of a time for people to read.
-pub(super) const MOMENT: &str = "%A, %Y-%m-%d at %H:%M UTC";
 
 /// A letter in plain text.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -98,11 +95,6 @@ pub fn paragraph(text: &str) -> String {
         column += width;
     }
     paragraph
-}
-
-/// A time for people to read.
-pub fn moment(ms: u64) -> String {
-    timestamp(ms).strftime(MOMENT).to_string()
 }
 
 #[cfg(test)]

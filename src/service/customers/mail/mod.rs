@@ -13,7 +13,7 @@ use mxfleet_cluster::{Customer, State, domain_of, settings};
 pub use self::examples::example;
 use self::facts::{Facts, Variables};
 pub use self::kind::LetterKind;
-pub use self::letter::{Letter, moment, paragraph};
+pub use self::letter::{Letter, paragraph};
 pub use self::template::{TemplateError, check as check_template};
 use crate::base::smtp::{Address, Envelope};
 use crate::base::system::clock::{wall_ms, wall_us};

@@ -11,8 +11,8 @@ use minijinja::{AutoEscape, Environment, Error, ErrorKind, UndefinedBehavior, Va
 use mxfleet_cluster::TEMPLATE_BYTES_MAX;
 
 use super::facts::{Facts, Variables};
-use super::letter::MOMENT;
 use super::{LetterKind, examples, paragraph};
+use crate::base::system::clock::MOMENT;
 
 /// Bounds time and memory: an instruction or 64 bytes cost one. The longest built-in letter needs
 /// less than a tenth.

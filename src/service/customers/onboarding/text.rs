@@ -3,6 +3,7 @@
 use std::fmt::Write as _;
 
 use super::{DeliveryHosts, Guide, Instruction};
+use crate::base::system::clock::{moment, reformat};
 use crate::service::customers::mail::paragraph;
 use crate::service::probe::Obstacle;
 
@@ -20,7 +21,7 @@ pub fn render(domain: &str, hosts: &DeliveryHosts, guides: &[Guide]) -> String {
     let width = rows.iter().map(|(address, _)| address.len()).max().unwrap_or_default();
     for (address, host) in rows {
         let _ = write!(text, "    {address:width$}  {}", host.name);
-        if let Some(from) = &host.planned_for {
+        if let Some(from) = host.planned_for.as_deref().map(|from| reformat(from, moment)) {
             let _ = write!(text, " (new: in use from {from} at the earliest)");
         }
         text.push('\n');
@@ -109,7 +110,7 @@ mod tests {
         let text = render("acme.test", &hosts, &guides);
         for part in [
             "    192.0.2.1    mx1.relay.test\n",
-            "    2001:db8::2  mx2.relay.test (new: in use from 2010-05-31T00:00:00Z at the \
+            "    2001:db8::2  mx2.relay.test (new: in use from 2010-05-31 00:00 UTC at the \
              earliest)\n",
             "\nPOSTFIX\n\n1. List our addresses\n",
             "\n       192.0.2.1/32 permit\n       2001:db8::2/128 permit\n",

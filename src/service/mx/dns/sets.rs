@@ -174,7 +174,7 @@ pub(super) fn listed(set: &Set) -> String {
         return "nothing".to_owned();
     }
     let data: Vec<String> = set.data.iter().map(ToString::to_string).collect();
-    format!("{} for {} s", data.join(" "), set.ttl_s)
+    format!("{} with TTL {}", data.join(" "), set.ttl_s)
 }
 
 #[cfg(test)]
@@ -212,6 +212,6 @@ mod tests {
         assert_eq!(differ(set(0, &[]), set(60, &[])), 0);
         let nothing = sets(Set::default());
         let words = differences(&sets(set(60, &["192.0.2.1"])), &nothing).remove(0).1;
-        assert_eq!(words, "mx-a.relay.test A is nothing, expected 192.0.2.1 for 60 s");
+        assert_eq!(words, "mx-a.relay.test A is nothing, expected 192.0.2.1 with TTL 60");
     }
 }

@@ -51,6 +51,7 @@ mod delivery {
 }
 
 mod fleet {
+    mod audit;
     mod chaos;
     mod commands;
     mod connection_limit;

@@ -59,7 +59,7 @@ pub struct AuditCall {
     #[arg(long, value_name = "NAME")]
     pub host: Option<String>,
     /// Only records that contain this text anywhere
-    #[arg(long, value_name = "TEXT")]
+    #[arg(long, value_name = "TEXT", allow_hyphen_values = true)]
     pub contains: Option<String>,
     /// Only records at or after this time: `today`, `yesterday`, `2h` (2 hours ago), a date, or a
     /// date and time

@@ -117,13 +117,13 @@ fn to_csv(entries: &[&AuditEntry]) -> std::io::Result<Vec<u8>> {
         let AuditRow { id, at, kind, actor, host, what, refused, .. } = AuditRow::from(*entry);
         let (host, refused) = (host.unwrap_or_default(), refused.unwrap_or_default());
         let cells = [id.to_string(), at, kind.as_str().to_owned(), actor, host, what, refused];
-        file.write_record(cells.map(inert))?;
+        file.write_record(cells.map(|cell| inert(&cell)))?;
     }
     file.into_inner().map_err(csv::IntoInnerError::into_error)
 }
 
 /// Spreadsheets run a cell that looks like a formula, and many split cells at a semicolon, too.
-fn inert(cell: String) -> String {
+fn inert(cell: &str) -> String {
     let mut text = String::with_capacity(cell.len());
     let mut is_start = true;
     for character in cell.chars() {
@@ -142,7 +142,7 @@ mod tests {
 
     #[test]
     fn no_cell_is_a_formula() {
-        assert_eq!(inert("=1+1".to_owned()), "'=1+1");
-        assert_eq!(inert("trace --to a@b;=1+1".to_owned()), "trace --to a@b;'=1+1");
+        assert_eq!(inert("=1+1"), "'=1+1");
+        assert_eq!(inert("trace --to a@b;=1+1"), "trace --to a@b;'=1+1");
     }
 }

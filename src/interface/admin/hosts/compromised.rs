@@ -80,11 +80,8 @@ fn has_quorum_without(members: &[Member], name: &str) -> bool {
     2 * others.count() > voters().count()
 }
 
-fn with_way_out(error: ApiError) -> ApiError {
-    let text = format!(
-        "{}. If too few other hosts can be started, block the stolen host in the firewall, and \
-         continue with `mxfleet cluster recover`",
-        error.error
-    );
-    ApiError::new(text, error.kind)
+fn with_way_out(mut error: ApiError) -> ApiError {
+    error.error += ". If too few other hosts can be started, block the stolen host in the \
+        firewall, and continue with `mxfleet cluster recover`";
+    error
 }

@@ -65,7 +65,7 @@ fn objection(member: &Member, is_retired: bool) -> Option<ApiError> {
         ),
         (_, false) => format!(
             "host {name} answers, so it is not lost; run `mxfleet host drain {name}`, which \
-             retires it when it is empty"
+             retires it when it is empty; if it was stolen, use --compromised"
         ),
     };
     Some(ApiError::conflict(objection))

@@ -11,7 +11,7 @@ use crate::delivery::queue::{DestinationView, EntryView};
 use crate::interface::admin::call::Call;
 use crate::interface::admin::client::AdminClient;
 use crate::interface::admin::domain_name;
-use crate::interface::admin::protocol::{OnHost, word};
+use crate::interface::admin::protocol::OnHost;
 use crate::interface::admin::queue::{
     FromHosts, QueueCall, QueueChanged, QueuesCall, QueuesSummary, Selection,
 };
@@ -194,7 +194,7 @@ fn list(entries: &Vec<OnHost<EntryView>>, limit: usize, output: Output) -> anyho
                     first(entry.bytes.to_string()),
                     first(format!("<{}>", entry.mail_from)),
                     recipient.address.clone(),
-                    word(recipient.state),
+                    recipient.state_name().to_owned(),
                     recipient.due_seconds.map_or("-".to_owned(), abbreviate_seconds),
                     brief_reply(recipient.last_reply.as_ref()),
                 ]);
@@ -222,7 +222,7 @@ fn show(found: &OnHost<EntryView>, output: Output) -> anyhow::Result<()> {
         for recipient in &found.row.recipients {
             rows.push(vec![
                 recipient.address.clone(),
-                word(recipient.state),
+                recipient.state_name().to_owned(),
                 recipient.attempts.to_string(),
                 recipient.due_seconds.map_or("-".to_owned(), abbreviate_seconds),
                 recipient.last_reply.clone().unwrap_or_default(),

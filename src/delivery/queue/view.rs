@@ -192,6 +192,19 @@ pub enum RecipientStatus {
 }
 
 impl RecipientView {
+    /// Its state for people, with the names that the trace has.
+    pub fn state_name(&self) -> &'static str {
+        match self.state {
+            RecipientStatus::Due | RecipientStatus::Waiting if self.attempts == 0 => "queued",
+            RecipientStatus::Due | RecipientStatus::Waiting => "deferred",
+            RecipientStatus::Held => "held",
+            RecipientStatus::Running => "delivering",
+            RecipientStatus::Delivered => "delivered",
+            RecipientStatus::Failed => "bounced",
+            RecipientStatus::Suppressed => "failed",
+            RecipientStatus::Removed => "removed",
+        }
+    }
     /// Whether there is no result for it yet.
     pub fn is_waiting(&self) -> bool {
         use RecipientStatus::{Due, Held, Running, Waiting};

@@ -92,6 +92,7 @@ mod operations {
     mod apply;
     mod command_line;
     mod console;
+    mod console_forms;
     mod dev;
     mod explain;
     pub mod guide;

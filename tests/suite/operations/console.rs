@@ -70,7 +70,7 @@ fn a_support_person_without_a_shell_answers_callers() {
         browser.fill("#find", "acme.test");
         browser.click("main form button");
         let customer = browser.text("main");
-        assert!(customer.contains("Its server last accepted mail on"), "{customer}");
+        assert!(customer.contains(&server.route()) && customer.contains("Traffic"), "{customer}");
         inspect(&browser);
         picture(&browser, *screen, "console-customer");
         for path in ["/", "/queue", "/hosts", "/hosts/mx2"] {

@@ -174,7 +174,7 @@ impl Form {
     pub(super) fn saved(&self) -> Markup {
         html! {
             @for (name, entry) in &self.entries {
-                input type="hidden" id={ "was-" (name) } name={ "was-" (name) } value=(entry.saved);
+                input type="hidden" name={ "was-" (name) } value=(entry.saved);
             }
         }
     }

@@ -56,7 +56,7 @@ pub(super) async fn show(
             (problems(standing, healths, &rows, &path))
             @if customer.status == CustomerStatus::Suspended {
                 (alert(Level::Reduced, &html! {
-                    "New mail is rejected temporarily. Queued mail is still delivered."
+                    "Suspended: new mail is rejected temporarily. Queued mail is still delivered."
                 }))
             }
             (card("Domains", &html! {

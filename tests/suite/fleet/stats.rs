@@ -17,6 +17,16 @@ fn stats(node: &Node, words: &[&str]) -> Value {
     node.json(&[&["stats"], words].concat())
 }
 
+/// The first answer that all hosts have contributed to.
+fn complete(node: &Node) -> Value {
+    let mut found = Value::Null;
+    eventually("an answer of all hosts", PATIENCE, || {
+        found = stats(node, &[]);
+        found["problems"] == json!([])
+    });
+    found
+}
+
 /// The sum of a field in all rows, such as `/rejected/filter`.
 fn sum(stats: &Value, field: &str) -> u64 {
     let rows = stats["rows"].as_array().unwrap().iter();
@@ -49,8 +59,10 @@ fn change(node: &Node, words: &[&str]) {
 /// One client causes more rejections than the trace records one by one.
 fn be_rejected(node: &Node, from: &str, domain: &str, count: usize) {
     for number in 0..count {
-        let replies = node.client().envelope(from, &[&format!("nobody{number}@{domain}")]);
-        assert!(replies[1].code >= 500, "{replies:?}");
+        // A host whose state is not current defers the recipient, which has a reason of its own.
+        eventually("a rejection", PATIENCE, || {
+            node.client().envelope(from, &[&format!("nobody{number}@{domain}")])[1].code >= 500
+        });
     }
 }
 
@@ -89,7 +101,7 @@ fn each_customer_has_the_figures_of_its_own_mail() {
         be_rejected(node, "a@partner.test", "stranger.test", 3);
     }
     let node = &fleet.nodes[1];
-    assert_eq!(sum(&stats(node, &[]), "/accepted"), 12, "visible right after the mail");
+    assert_eq!(sum(&complete(node), "/accepted"), 12, "visible right after the mail");
     send(node, &["full@acme.test"]);
     // A letter is generated mail.
     node.admin(&["settings", "set", "service.domain", "relay.example"]);
@@ -97,11 +109,12 @@ fn each_customer_has_the_figures_of_its_own_mail() {
     eventually("the letter", PATIENCE, || {
         node.try_admin(&["trace", "--to", "ops@acme.test"]).status.success()
     });
-    let all = await_counts(node, &[], [13, 12, 1]);
+    await_counts(node, &[], [13, 12, 1]);
+    let all = complete(node);
     let mut received = 0;
     server
         .each(|message| received += message.to().iter().filter(|to| !to.contains("ops@")).count());
-    assert_eq!((received, &all["problems"], &all["gaps"]), (12, &json!([]), &json!([])));
+    assert_eq!((received, &all["gaps"]), (12, &json!([])));
     assert_eq!(all["counted_since_ms"], Value::Null);
     for (words, counts, rejected) in [
         (&["--period", "month"][..], [13, 12, 1], [60, 6, 9]),
@@ -117,7 +130,8 @@ fn each_customer_has_the_figures_of_its_own_mail() {
     }
     let table = node.admin(&["stats"]);
     let total: Vec<&str> = table.lines().last().unwrap().split_whitespace().take(5).collect();
-    assert_eq!(total, ["total", "13", "12", "1", "75"]);
+    let rejected = (75 + sum(&all, "/rejected/temporary")).to_string();
+    assert_eq!(total, ["total", "13", "12", "1", &rejected]);
     assert_fails(&node.try_admin(&["stats", "--domain", "stranger.test"]), "stranger.test");
 
     let ask = |body: Value| call_api(node, token.as_str().unwrap(), &body);
@@ -141,8 +155,8 @@ fn the_figures_outlive_a_restart_a_drain_and_a_loss() {
         (0..5).for_each(|_| send(node, &["jane@acme.test", "joe@acme.test"]));
         be_rejected(node, "a@partner.test", "stranger.test", 1);
     }
-    let waiting = await_counts(&fleet.nodes[0], &["--domain", "acme.test"], [30, 0, 0]);
-    assert_eq!(waiting["queued"], 30);
+    await_counts(&fleet.nodes[0], &["--domain", "acme.test"], [30, 0, 0]);
+    assert_eq!(complete(&fleet.nodes[0])["queued"], 30);
     fleet.nodes[1].terminate();
     fleet.nodes[1].restart();
 
@@ -154,7 +168,8 @@ fn the_figures_outlive_a_restart_a_drain_and_a_loss() {
     });
     fleet.nodes.remove(2).kill();
     change(&fleet.nodes[0], &["cluster", "remove", "mx3"]);
-    let drained = await_counts(&fleet.nodes[1], &[], [30, 0, 0]);
+    let drained = complete(&fleet.nodes[1]);
+    assert_eq!([sum(&drained, "/accepted"), sum(&drained, "/rejected/relay_denied")], [30, 3]);
     assert_eq!((&drained["gaps"], &drained["queued"]), (&json!([]), &json!(30)));
     fleet.join(&on_loopback("mx4"));
     fleet.await_voters(3);

@@ -100,7 +100,7 @@ pub(in super::super) fn table<'a>(if_empty: &'a str) -> Table<'a, Row<'a>> {
         .column("Status", |row| row.health.status())
         .sorted(|a, b| a.health.cmp(&b.health).then(b.queued.cmp(&a.queued)))
         .count("Queued", |row| row.queued)
-        .column("Route", |row| route(&row.domain.route))
+        .text("Route", |row| route(&row.domain.route))
 }
 
 pub(super) fn route(route: &Route) -> Markup {

@@ -34,7 +34,7 @@ fn a_support_person_without_a_shell_answers_callers() {
         eventually("the recipient is blocked", SOON, || deliver(two, to) != 250);
     }
     one.admin(&["operator", "add", "sue", "--role", "support"]);
-    let link = || one.admin(&["operator", "link", "sue"]).trim().to_owned();
+    let link = || one.json(&["operator", "link", "sue"])["link"].as_str().unwrap().to_owned();
 
     // The other host's console has the same mail and operators.
     for screen in SCREENS {

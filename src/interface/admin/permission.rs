@@ -79,14 +79,14 @@ impl Permission {
     /// after that.
     pub(crate) async fn await_state(self, user: User, cluster: &Cluster) -> Answer<()> {
         let age = Duration::from_millis(wall_ms().saturating_sub(cluster.view().last_request_ms()));
-        if cluster.is_current()
-            || self.survives(user, age)
-            || cluster.catch_up(QUORUM_TIMEOUT).await
-        {
-            return Ok(());
-        }
-        Err(no_quorum())
+        if self.survives(user, age) { Ok(()) } else { await_quorum(cluster).await }
     }
+}
+
+/// Wait until this host's state is current.
+pub(crate) async fn await_quorum(cluster: &Cluster) -> Answer<()> {
+    let is_current = cluster.is_current() || cluster.catch_up(QUORUM_TIMEOUT).await;
+    is_current.then_some(()).ok_or_else(no_quorum)
 }
 
 pub(crate) fn no_quorum() -> ApiError {

@@ -21,6 +21,7 @@ use crate::interface::admin::Answer;
 use crate::interface::admin::audit::Event;
 use crate::interface::admin::credential::{Credential, hash_of};
 use crate::interface::admin::operators::new_secret;
+use crate::interface::admin::permission::await_quorum;
 use crate::interface::admin::protocol::{ApiError, ErrorKind};
 use crate::interface::http::{Peer, Visitor};
 use crate::interface::web::{Shell, Width, heading};
@@ -87,6 +88,8 @@ impl Console {
 
     /// Exchange a link for a session. Returns the secret of the session.
     async fn begin_session(&self, operator: &Operator, link: [u8; 32]) -> Answer<String> {
+        // A command that is applied only when the quorum returns would use up the link.
+        await_quorum(&self.admin.cluster).await?;
         let secret = new_secret()?;
         let (actor, session) = (self.actor(operator), secret.hash());
         let login = OperatorCommand::LogIn { link, session };

@@ -30,6 +30,7 @@ fn a_host_without_a_quorum_lets_people_read_and_nobody_change() {
     assert_eq!(curl(three.http(), &format!("{theirs}/deliver"), &["-d", ""]).status, 503);
     let found = page(three, &cookie, "/mail?to=info@acme.test");
     assert!(found.status == 200 && found.body.contains("carol@partner.test"), "{found:?}");
+    assert_eq!(curl(three.console(), &unused, &[]).status, 503);
     let other = format!("/login/{}", "0".repeat(40));
     assert_eq!(curl(three.console(), &other, &[]).status, 503, "it may be a new link");
     assert_eq!(three.queued(), 1);

@@ -57,6 +57,8 @@ pub(super) async fn forget(
 ) -> Answer<ForgetRow> {
     let address = Address::parse(&call.address, true)
         .map_err(|error| ApiError::invalid(format!("{}: {error}", call.address.escape_debug())))?;
+    // A search for the address often comes just before, and must be erased as well.
+    admin.audit.settled().await;
     let command = BlacklistCommand::Erase { address: address.canonical() };
     let shared = admin.propose(command, options).await?;
     // Otherwise a host that is down now would later hand the address over to others.

@@ -120,12 +120,12 @@ fn personal_data_is_erased_on_every_reachable_host() {
         assert_eq!(row["node"], node, "{done}");
         assert!(row["erased"]["trace"].as_u64().unwrap() > 0, "{done}");
     }
+    let trail = fleet.nodes[1].json(&["cluster", "audit"]).to_string();
+    assert!(trail.contains("***@sender.test") && !trail.contains("ann@sender.test"), "{trail}");
     for node in &fleet.nodes {
         assert!(!finds(node, "ann@sender.test"));
         assert!(finds(node, "joann@sender.test"), "nobody else is forgotten");
     }
-    let trail = fleet.nodes[0].json(&["cluster", "audit"]);
-    assert!(!trail.to_string().contains("ann@sender.test"), "{trail}");
     fleet.nodes[0].kill();
     // Without a quorum the replicated state cannot change, and the command reports that.
     let done = fleet.nodes[1].try_admin(&["forget", "ann@sender.test", "--yes"]);

@@ -64,9 +64,11 @@ pub(super) fn halves(around: impl FnOnce(&Markup) -> Markup, content: &Markup) -
 /// The form that asks for a customer's domain. `error`: what is wrong with the one that was typed.
 pub(super) fn domain_form(action: &str, button: &str, domain: &str, error: Option<&str>) -> Markup {
     html! {
-        form .card action=(action) method="get" {
-            (Field::new("domain", "Your domain", domain).error(error).input())
-            button { (button) }
+        div .card {
+            form action=(action) method="get" {
+                (Field::new("domain", "Your domain", domain).error(error).input())
+                button { (button) }
+            }
         }
     }
 }

@@ -74,9 +74,14 @@ impl IncidentReporter {
             Some(Finding::Works { at_ms }) => *at_ms <= incident.since_ms,
             Some(Finding::Fails(_)) => false,
         };
-        let unknown: Vec<_> = down.filter(is_unknown).map(|i| i.domain.to_owned()).collect();
+        let unknown: Vec<_> = down.filter(is_unknown).collect();
+        // The server may be back. This host's old result must not prolong the incident.
+        for incident in unknown.iter().filter(|incident| !incident.working.is_empty()) {
+            checks.forget_failure(incident.domain, after);
+        }
+        let unknown = unknown.into_iter().map(|incident| incident.domain.to_owned());
         let silent = checks.silence.domains(&self.queue, after);
-        for domain in unknown.into_iter().chain(silent) {
+        for domain in unknown.chain(silent) {
             if let Some(found) = checks.result(&domain, &self.check) {
                 findings.insert(domain, found);
             }
@@ -101,6 +106,14 @@ impl Checks {
             let Ok((domain, finding)) = ended else { continue };
             self.waiting.retain(|waiting| *waiting != domain);
             self.results.insert(domain, (Instant::now(), finding));
+        }
+    }
+
+    /// Check a domain again if its failure is older than `age`.
+    fn forget_failure(&mut self, domain: &str, age: Duration) {
+        if matches!(self.results.get(domain), Some((at, Finding::Fails(_))) if at.elapsed() >= age)
+        {
+            self.results.remove(domain);
         }
     }
 

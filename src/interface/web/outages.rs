@@ -19,19 +19,19 @@ pub(crate) fn outages(state: &State, domain: &str, now_ms: u64) -> Markup {
     let none = format!("No outage was recorded in the last {OUTAGE_DAYS} days.");
     Table::<&Outage>::new("Outages", &none)
         .column("Began", |row| time(row.began_ms))
-        .column("Problem", |row| {
-            html! {
-                (Health::Failing(row.kind).words())
-                @if row.is_partial { small { "not from all of our hosts" } }
-            }
-        })
-        .column("Duration", |row| {
+        .column("Ended", |row| {
             let lasted = age(row.ended_ms.unwrap_or(now_ms).saturating_sub(row.began_ms) / 1000);
             html! {
                 @match row.ended_ms {
-                    Some(ended_ms) => { (lasted) small { "until " (time(ended_ms)) } }
+                    Some(ended_ms) => { (time(ended_ms)) small { "after " (lasted) } }
                     None => { (status(Level::Issue, "ongoing")) small { "for " (lasted) } }
                 }
+            }
+        })
+        .column("Problem", |row| {
+            html! {
+                (status(Level::Reduced, Health::Failing(row.kind).words()))
+                @if row.is_partial { small { "only for some of our hosts" } }
             }
         })
         .column("Mail that we held", |row| html! { (counted(row.messages(), "message")) })

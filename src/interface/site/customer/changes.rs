@@ -142,7 +142,7 @@ pub(super) async fn senders(visit: Visit, request: Request) -> Shown {
         "allow" => Some(SenderRule::Allow),
         "block" => Some(SenderRule::Block),
         "forget" => None,
-        _ => return form.invalid("rule", "Please choose what happens to its mail.").await,
+        _ => return form.invalid("rule", "Please choose a rule.").await,
     };
     let (turn, links) = (form.visit.change_turn().await?, &shared.portal.links);
     let changed = links.set_sender(&login.secret, &login.customer, domains, sender, rule).await;

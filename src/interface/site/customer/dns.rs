@@ -48,7 +48,7 @@ pub(super) fn all(login: &Login, domain: &Domain, records: &Records) -> Markup {
                 "We host its policy, in the mode "
                 code { (login.tables.mta_sts().mode(&domain.name)) } ". It needs these records:"
             }
-            ul .findings {
+            ul .records {
                 @for row in &records.mta_sts {
                     @let level = match row.published {
                         Some(true) => Level::Good,
@@ -96,7 +96,7 @@ fn group(level: Level, words: &str, lines: &[String], line: fn(&str) -> Markup) 
     html! {
         @if !lines.is_empty() {
             (note(level, words))
-            ul .findings { @for text in lines { li { (line(text)) } } }
+            ul .records { @for text in lines { li { (line(text)) } } }
         }
     }
 }

@@ -98,7 +98,7 @@ impl DomainPage {
         let content = html! {
             (typed.summary())
             (incidents::banner(login, &open, queues, name))
-            (card("Delivery", &self.delivery(login, !open.is_empty())))
+            @if open.is_empty() { (self.queue(login)) }
             (mail)
             (card("Outages of your server", &outages(&login.tables, name, now.ms())))
             div #dns { (card("DNS records", &dns::all(login, domain, records))) }
@@ -113,29 +113,28 @@ impl DomainPage {
                 (options::cards(login, Some(domain), typed, listing))
             }
         };
-        (heading(&[(&path, "Domains")], name, &beside), content)
+        let head = html! {
+            (heading(&[(&path, "Domains")], name, &beside))
+            p .aside { "Its mail is delivered to " (overview::route(domain)) "." }
+        };
+        (head, content)
     }
 
-    /// The box about an incident has the queue and the reply already.
-    fn delivery(&self, login: &Login, has_incident: bool) -> Markup {
+    /// The queued mail, if there is any. The box about an incident takes its place.
+    fn queue(&self, login: &Login) -> Markup {
         let target = self.domain.alias_of().unwrap_or(&self.domain.name);
-        let queued = self.queues.of(target).filter(|_| !has_incident);
-        let queue = queued.map(|queued| {
-            html! {
-                (counted(queued.messages, "message"))
-                @if let Some(oldest) = queued.oldest_seconds { ", the oldest for " (age(oldest)) }
-            }
-        });
-        let error = queued.and_then(|queued| queued.error.as_deref());
-        html! {
-            (properties(&[
-                ("Delivered to", overview::route(&self.domain)),
-                ("Queued", queue.unwrap_or_default()),
-                ("Last error", html! { (error.unwrap_or_default()) }),
-            ]))
-            @if login.may_change(Permission::Support) && queued.is_some() {
+        let Some(queued) = self.queues.of(target) else { return html! {} };
+        let amount = html! {
+            (counted(queued.messages, "message"))
+            @if let Some(oldest) = queued.oldest_seconds { ", the oldest for " (age(oldest)) }
+        };
+        let error = html! { (queued.error.as_deref().unwrap_or_default()) };
+        let content = html! {
+            (properties(&[("Queued", amount), ("Last error", error)]))
+            @if login.may_change(Permission::Support) {
                 (incidents::deliver(login, &self.domain.name))
             }
-        }
+        };
+        card("Queue", &content)
     }
 }

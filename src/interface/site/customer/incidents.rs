@@ -22,7 +22,7 @@ pub(super) fn banner(login: &Login, open: &[&Incident<'_>], queues: &Queues, pag
     let is_ours = open.iter().all(|incident| incident.cause == Cause::Host);
     let more = open.len().saturating_sub(SHOWN_MAX) as u64;
     html! {
-        section .banner .(class(Level::Issue)) aria-labelledby="incident" {
+        section .banner .incident .(class(Level::Issue)) aria-labelledby="incident" {
             h2 #incident { (mark(Level::Issue)) " We are having problems delivering your mail" }
             ul .findings {
                 @for incident in open.iter().take(SHOWN_MAX) { (row(login, incident, queues)) }

@@ -211,10 +211,10 @@ impl Forms<'_> {
             "" => format!("{}/options", login.path()),
             name => login.domain_path(name),
         };
-        let choices = [("allow", "is never treated as spam"), ("block", "is always rejected")];
+        let choices = [("allow", "allow"), ("block", "block")];
         let fields = html! {
             (typed.field("sender", "Sender", &typed.sender).input())
-            (typed.field("rule", "Its mail", &typed.rule).select(&choices))
+            (typed.field("rule", "Rule", &typed.rule).select(&choices))
         };
         html! {
             p .aside {

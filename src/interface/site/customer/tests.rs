@@ -215,7 +215,7 @@ async fn an_incident_comes_first_and_is_among_the_outages() {
         "mx3 did not answer",
     ];
     assert_has(&page, &parts);
-    assert!(page.starts_with("<section class=\"banner issue\""), "{page}");
+    assert!(page.starts_with("<section class=\"banner incident issue\""), "{page}");
     assert_has(&domain_page(&login, Typed::default(), 0), &["server rejects us", "ongoing"]);
     let setup = setup::render(&login, NOW_MS).into_string();
     assert_has(&setup, &["<code>192.0.2.2</code><span>mx2</span>", "<code>mx-a.relay.test</code>"]);

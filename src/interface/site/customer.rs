@@ -32,7 +32,6 @@ use std::time::Duration;
 use axum::Router;
 use axum::extract::{Extension, Path};
 use axum::http::{HeaderName, HeaderValue, StatusCode, header};
-use axum::middleware::map_response;
 use axum::response::{Redirect, Response};
 use axum::routing::{get, post};
 use maud::{Markup, html};
@@ -173,11 +172,10 @@ pub(super) fn router() -> Router<Shared> {
         .route("/customer/{secret}/test-message", post(test_message::send).get(back))
         .route("/customer/{secret}/tools/{tool}", get(tools))
         .method_not_allowed_fallback(not_so)
-        .layer(map_response(private))
 }
 
 /// Keep pages out of caches and search engines.
-async fn private(mut answer: Response) -> Response {
+pub(super) async fn private(mut answer: Response) -> Response {
     let headers = answer.headers_mut();
     headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
     let robots = HeaderName::from_static("x-robots-tag");

@@ -27,7 +27,7 @@ use std::sync::Arc;
 use axum::Router;
 use axum::extract::{Path, Query, State};
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
-use axum::middleware::from_fn_with_state;
+use axum::middleware::{from_fn_with_state, map_response};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use maud::{Markup, html};
@@ -138,7 +138,8 @@ impl Site {
             .merge(test_page::router())
             .merge(
                 customer::router()
-                    .route_layer(from_fn_with_state(self.shared.clone(), guard::check)),
+                    .route_layer(from_fn_with_state(self.shared.clone(), guard::check))
+                    .layer(map_response(customer::private)),
             )
             .merge(mta_sts::router())
             .merge(assets())

@@ -161,8 +161,9 @@ fn a_mailed_link_opens_the_customer_page_on_every_node() {
         assert!(letter.contains(part), "{part:?} is not in\n{letter}");
     }
     let acme = link_in(&letter);
-    reads(&fleet, &acme, gone);
     let other = link(&fleet.nodes[2], "bolt");
+    fleet.await_same_state();
+    reads(&fleet, &acme, gone);
     stay_apart(&fleet, &acme, &other);
     assert_eq!(rcpt(&fleet.nodes[0], gone), 550);
     unblocks(&fleet, &acme);

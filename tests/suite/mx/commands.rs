@@ -71,7 +71,7 @@ fn names_move_temporarily_or_permanently() {
     assert_eq!(point_name(&["mx1"]), "mx-a.relay.example already points to mx1\n");
     let day = format!("{}-07-01", next_year());
     let later = point_name(&["mx2", "--at", &day]);
-    assert!(later.contains(&format!("will move to mx2 at {day}T00:00:00Z")), "{later}");
+    assert!(later.contains(&format!("will move to mx2 at {day} 00:00 UTC")), "{later}");
     assert!(later.contains("warning: 3 customers will have two MX names on mx2"), "{later}");
     let back = point_name(&["mx1"]);
     assert!(!back.contains("warning"), "{back}");
@@ -102,7 +102,7 @@ fn names_move_temporarily_or_permanently() {
     assert_eq!(plan["moves"].as_array().unwrap().len(), 1, "{plan}");
     assert_eq!(plan["done"], false);
     let table = one.admin(&["name", "rebalance"]);
-    assert!(table.contains("LOAD AFTER") && table.contains("moves that have begun"), "{table}");
+    assert!(table.contains("AFTERWARDS") && table.contains("moves that have begun"), "{table}");
 }
 
 #[test]

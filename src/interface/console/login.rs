@@ -32,7 +32,16 @@ const ROBOTS: [&str; 8] =
     ["bot", "crawl", "spider", "preview", "externalhit", "whatsapp", "slack", "microsoft office"];
 
 pub(super) fn router() -> Router<Console> {
-    Router::new().route("/login/{secret}", get(login).post(login)).route("/logout", post(logout))
+    Router::new()
+        .route("/login/{secret}", get(login).post(login))
+        .route("/logout", post(logout))
+        .fallback(nothing)
+}
+
+/// Any other path, with or without a session.
+async fn nothing(State(console): State<Console>) -> Response {
+    let text = html! { p { a href="/" { "Go to the overview" } } };
+    console.outside(StatusCode::NOT_FOUND, "There is no such page", &text)
 }
 
 impl Console {

@@ -169,8 +169,8 @@ pub(super) async fn link(session: Session, Path(id): Path<String>) -> Shown {
     let link = html! {
         p { (copyable(&row.link)) }
         p .aside {
-            "It is valid until " (time_of(&row.ends)) ". It acts in your name and with your rights, \
-             so do not pass it on: customers request their own links on the status page."
+            "It is valid until " (time_of(&row.ends)) ". It acts in your name and with your \
+             rights, so do not pass it on: customers request their own on the status page."
             @if is_path { " Put the address of the status page before it: site.url is not set." }
         }
         @if !is_path { div .actions { a .button .quiet href=(row.link) { "Open" } } }

@@ -104,7 +104,7 @@ fn each_customer_has_the_figures_of_its_own_mail() {
     assert_eq!(sum(&complete(node), "/accepted"), 12, "visible right after the mail");
     send(node, &["full@acme.test"]);
     // A letter is generated mail.
-    node.admin(&["settings", "set", "service.domain", "relay.example"]);
+    node.admin(&["settings", "set", "site.url", "https://status.relay.example"]);
     http_post(node.http(), "/customer", "of=acme.test").unwrap();
     eventually("the letter", PATIENCE, || {
         node.try_admin(&["trace", "--to", "ops@acme.test"]).status.success()

@@ -43,8 +43,8 @@ pub enum ClusterCall {
     Remove {
         /// Name of the host
         name: String,
-        /// Remove a host that is lost. Other hosts deliver the mail in its queue that they have
-        /// copies of
+        /// Remove a host that is lost. Other hosts take over its MX names, and deliver the mail in
+        /// its queue that they have copies of
         #[arg(long)]
         #[serde(default)]
         force: bool,
@@ -109,6 +109,9 @@ answers! {
         hosts::remove_compromised(admin, name, options).await?;
     Remove { name, force, compromised: false } => Changed = {
         hosts::check_removal(admin, &name, force).await?;
+        if force {
+            hosts::move_names_of_lost(admin, &name, options).await?;
+        }
         admin.cluster.remove(&name, force, &options.actor).await.map(|_| changed(1))?
     };
     Prefer { name } => Changed =

@@ -15,7 +15,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub(super) use self::compromised::remove_compromised;
-pub(super) use self::removal::check_removal;
+pub(super) use self::removal::{check_removal, move_names_of_lost};
 pub use self::stop::StopRow;
 use self::votes::{quorum_objection, vote_waits_for};
 use super::answer::answers;

@@ -1,11 +1,12 @@
 //! Whether a host can be removed for good.
 
-use mxfleet_cluster::{HostState, Member, MemberRole, MemberState};
+use mxfleet_cluster::{HostCommand, HostState, Member, MemberRole, MemberState};
 use tokio::time::{Instant, sleep};
 
 use super::super::Admin;
 use super::super::availability::{DETECTION, POLL_INTERVAL, members, no_leader};
-use super::super::protocol::ApiError;
+use super::super::protocol::{ApiError, CallOptions};
+use crate::base::system::clock::wall_ms;
 
 /// Refuse to remove a host that could still transfer its mail or its trace, or whose vote may be
 /// needed. A host that was lost a moment ago is given the time to be detected as down.
@@ -37,6 +38,25 @@ pub(in crate::interface::admin) async fn check_removal(
             Some(_) => sleep(POLL_INTERVAL).await,
         }
     }
+}
+
+/// Before a lost host is removed by force, move away the MX names that still lead to it.
+pub(in crate::interface::admin) async fn move_names_of_lost(
+    admin: &Admin,
+    name: &str,
+    options: &CallOptions,
+) -> Result<(), ApiError> {
+    let state = admin.view();
+    let has_names = state.hosts().named(name).is_some_and(|host| {
+        !matches!(host.state, HostState::Retired { .. })
+            && state.names().leading_to(host.id, wall_ms()).next().is_some()
+    });
+    if has_names {
+        let moves = super::moves_from(admin, name).await?;
+        let retire = HostCommand::Retire { name: name.to_owned(), force: true, moves };
+        admin.propose(retire, options).await?;
+    }
+    Ok(())
 }
 
 /// A host that was retired by force, or with an older program, has not handed over its trace.

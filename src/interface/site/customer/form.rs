@@ -17,7 +17,7 @@ use super::around;
 use crate::base::smtp::Address;
 use crate::interface::admin::domain_name;
 use crate::interface::http::Visitor;
-use crate::interface::web::{Level, Refused, fields, mark};
+use crate::interface::web::{Field, Level, Refused, fields, mark};
 use crate::service::customers::mail::are_letters_on;
 use crate::service::customers::portal::Recipient;
 
@@ -29,7 +29,7 @@ pub(super) struct LinkForm {
 /// `GET /customer`
 pub(super) async fn show(State(shared): State<Shared>) -> Response {
     let content = match obstacle(&shared) {
-        None => introduction(&form()),
+        None => introduction(&form("", None)),
         Some((_, why)) => introduction(&html! { p { (mark(Level::Reduced)) " " (why) } }),
     };
     page(StatusCode::OK, around(&shared, "Customer page", &content))
@@ -55,7 +55,8 @@ pub(super) async fn ask(
     let of = of.trim();
     let Some(recipient) = recipient(of) else {
         let why = "This is not a valid domain or email address.";
-        return refusal(&shared, StatusCode::UNPROCESSABLE_ENTITY, why);
+        let content = introduction(&form(of, Some(why)));
+        return page(StatusCode::UNPROCESSABLE_ENTITY, around(&shared, "Customer page", &content));
     };
     let Ok(turn) = Arc::clone(&shared.work.letters).try_acquire_owned() else {
         let why = "Too many requests for links. Please try again in a minute.";
@@ -122,15 +123,11 @@ fn introduction(below: &Markup) -> Markup {
     }
 }
 
-fn form() -> Markup {
+fn form(typed: &str, error: Option<&str>) -> Markup {
     html! {
         form action="/customer" method="post" {
-            label for="of" { "Your domain or email address" }
-            div .field {
-                input #of name="of" required maxlength="320" placeholder="example.org"
-                    autocapitalize="off" spellcheck="false" autocomplete="email" inputmode="email";
-                button { "Send me a link" }
-            }
+            (Field::new("of", "Your domain or email address", typed).error(error).input())
+            button { "Send me a link" }
         }
     }
 }

@@ -7,7 +7,8 @@ use mxfleet_cluster::{
 
 use super::Login;
 use crate::interface::web::when::ago;
-use crate::interface::web::{Level, mark, time};
+use crate::interface::web::{Level, alert, mark, time};
+use crate::service::mx::mta_sts::ask_to_wait;
 
 /// The announced migration, if it concerns a customer or did so.
 fn open_step<'a>(tables: &'a Tables, id: &str) -> Option<(&'a Migration, &'a MigrationStep)> {
@@ -18,13 +19,13 @@ fn open_step<'a>(tables: &'a Tables, id: &str) -> Option<(&'a Migration, &'a Mig
     (is_announced && is_concerned).then_some((migration, step))
 }
 
-/// The changes that the current migration requires.
+/// The changes that the current migration requires, or why the customer must not make any yet.
 pub(super) fn to_do(login: &Login, now_ms: u64) -> Markup {
     let tables = &login.tables;
-    let Some((migration, step)) = open_step(tables, &login.customer.id) else { return html! {} };
-    if tables.mta_sts().wait_of_customer(&login.customer.id, now_ms).is_some() {
-        return html! {}; // no action is required yet
+    if let Some((wait, _)) = tables.mta_sts().wait_of_customer(&login.customer.id, now_ms) {
+        return alert(Level::Planned, &html! { (ask_to_wait(wait)) });
     }
+    let Some((migration, step)) = open_step(tables, &login.customer.id) else { return html! {} };
     let need = tables.migrations().need(&login.customer.id);
     let ending: Vec<&String> =
         step.before.iter().filter(|name| migration.retire.contains(name)).collect();

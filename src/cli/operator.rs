@@ -7,7 +7,7 @@ use super::output::{or_dash, when, write_json, write_out};
 use crate::interface::admin::call::Call;
 use crate::interface::admin::client::AdminClient;
 use crate::interface::admin::operators::{
-    LoginLinkRow, NewOperatorRow, OperatorCall, OperatorRow, TokenRow,
+    ApiTokenRow, LoginLinkRow, NewOperatorRow, OperatorCall, OperatorRow,
 };
 use crate::interface::admin::protocol::Changed;
 
@@ -60,7 +60,7 @@ fn added(new: &NewOperatorRow, output: Output) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn token(row: &TokenRow, output: Output) -> anyhow::Result<()> {
+fn token(row: &ApiTokenRow, output: Output) -> anyhow::Result<()> {
     if output == Output::Json {
         return write_json(row);
     }

@@ -97,7 +97,7 @@ pub struct OperatorRow {
 
 /// A new token. It is returned only once.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct TokenRow {
+pub struct ApiTokenRow {
     /// The name of its operator.
     pub name: String,
     /// The secret for the HTTP API.
@@ -124,7 +124,7 @@ pub struct LoginLinkRow {
 pub struct NewOperatorRow {
     /// Its name and token.
     #[serde(flatten)]
-    pub token: TokenRow,
+    pub token: ApiTokenRow,
     /// Its first login link, as from `operator link`. A customer has none.
     pub link: Option<String>,
     /// When that expires.
@@ -146,12 +146,12 @@ answers! {
     Logout { name } => Changed =
         admin.change(OperatorCommand::EndSessions { name }, options).await?;
     Link { name } => LoginLinkRow = link(admin, name, options).await?;
-    Token { name, expires_ms } => TokenRow = {
+    Token { name, expires_ms } => ApiTokenRow = {
         let (secret, expires_ms) = (new_secret()?, expiry(expires_ms)?);
         let token = secret.hash();
         let replace = OperatorCommand::ReplaceToken { name: name.clone(), token, expires_ms };
         issue(admin, replace, options).await?;
-        TokenRow { name, token: secret.reveal(), expires: expires_ms.map(render) }
+        ApiTokenRow { name, token: secret.reveal(), expires: expires_ms.map(render) }
     };
     Add { name, role, expires_ms } => NewOperatorRow =
         add(admin, name, parse_role(&role)?, expiry(expires_ms)?, options).await?;
@@ -196,7 +196,7 @@ async fn add(
         }
     };
     let (link, link_ends) = link.map(|row| (row.link, row.ends)).unzip();
-    let token = TokenRow { name, token: secret.reveal(), expires: expires_ms.map(render) };
+    let token = ApiTokenRow { name, token: secret.reveal(), expires: expires_ms.map(render) };
     Ok(NewOperatorRow { token, link, link_ends, console: admin.console.clone(), warning })
 }
 

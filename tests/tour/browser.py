@@ -20,7 +20,8 @@ SCREENS = [DESKTOP, Screen(1280, "dark"), PHONE, Screen(390, "light")]
 FIND = """(selector, text) => {
     const words = element => element.textContent.replace(/\\s+/g, " ").trim();
     const all = [...document.querySelectorAll(selector)].filter(one => one.checkVisibility());
-    const found = all.find(one => words(one) == text) ?? all.find(one => words(one).startsWith(text));
+    const found = all.find(one => words(one) == text)
+        ?? all.find(one => words(one).startsWith(text));
     if (!found) throw `no "${text}" among: ${all.map(words).slice(0, 60).join(" | ")}`;
     return found.control ?? found;
 }"""
@@ -103,7 +104,8 @@ class Browser:
         height = self.evaluate("scrollTo(0, 0), document.documentElement.scrollHeight")
         clip = {"x": 0, "y": 0, "width": self.screen.width, "scale": 1,
                 "height": min(height, height_max or height)}
-        taken = self.devtools("Page.captureScreenshot", clip=clip, captureBeyondViewport=True)
+        taken = self.devtools("Page.captureScreenshot", clip=clip, captureBeyondViewport=True,
+                              optimizeForSpeed=True)
         path.write_bytes(base64.b64decode(taken["data"]))
 
     # What a person does.

@@ -1,4 +1,4 @@
-"""The screenshots of README.md. Their graphs show real mail, sent in a month that passes quickly."""
+"""The screenshots of README.md. Their graphs show real mail, of a month that passes quickly."""
 import pathlib
 import random
 
@@ -33,7 +33,8 @@ def make(folder):
         lab.apply(customer(key, name) + domain(f"{key}.test", key, servers[key], **known))
     for hours in HOURS:
         lab.advance(hours)
-        for key in CUSTOMERS:
+        # The overview shows a day, and the page of Riverside a month.
+        for key in CUSTOMERS if hours < 24 else ["riverside"]:
             outage, name = OUTAGES.get(key, []), f"{key}.test"
             if hours in outage and hours + 1 not in outage:
                 servers[key].stop()
@@ -59,7 +60,8 @@ def send(post, chance, name, hours):
     for _ in range(wanted):
         post.send("alex@sender.test", *[f"{one}@{name}" for one in chance.sample(PEOPLE, 2)])
     for _ in range(junk):
-        post.send("deals@bulk.test", *[f"unknown{one}@{name}" for one in chance.sample(range(8), 6)])
+        strangers = chance.sample(range(8), 6)
+        post.send("deals@bulk.test", *[f"unknown{one}@{name}" for one in strangers])
 
 
 def save(browser, name):

@@ -136,7 +136,8 @@ class Tour:
         lab.kill(2)
         pages = {f"console-{name}": f"{lab.console}/{path}" for name, path in [
             ("home", ""), ("queue", "queue"), ("mail", f"mail?to=@{BOLT}"), ("domains", "domains"),
-            ("domain", f"domains/{BOLT}"), ("customers", "customers"), ("customer", "customers/bolt")]}
+            ("domain", f"domains/{BOLT}"), ("customers", "customers"),
+            ("customer", "customers/bolt")]}
         pages |= {"site-customer": link, "site-customer-domain": f"{link}/domains/{BOLT}",
                   "site-customer-mail": f"{link}/mail?to=@{BOLT}"}
         for name, url in pages.items():

@@ -88,7 +88,8 @@ class World:
         post.resume(self.servers["acme"], ACME)
         post.settle(ACME)
         self.outage = began, lab.hour, wanted
-        eventually("the end of the incident", lambda: not lab.ask("domain", "show", ACME)["incident"])
+        eventually("the end of the incident",
+                   lambda: not lab.ask("domain", "show", ACME)["incident"])
         lab.advance(0)
 
     def break_servers(self):

@@ -472,6 +472,7 @@ fn changes_a_domain(browser: &Browser, url: &str) {
     browser.fill("#sender", "not a sender");
     browser.click("form:has(#sender) button");
     assert_eq!(browser.count("#sender[aria-invalid][value='not a sender']"), 1);
+    assert!(browser.complaints().concat().contains("422"), "Chromium logs the status");
     inspect(browser);
     browser.go(&format!("{url}/options"));
     browser.fill("#sender", "friend.test");

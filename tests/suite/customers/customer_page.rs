@@ -253,7 +253,7 @@ fn looks_while_suspended(fleet: &Fleet, acme: &str) {
     first.admin(&["customer", "suspend", "acme"]);
     eventually("the suspension", SOON, || see(last, acme).contains("is suspended"));
     let page = see(last, &format!("{acme}/blacklist"));
-    assert!(page.contains("mailto:support@relay.test") && !page.contains("Unblock gone"), "{page}");
+    assert!(page.contains("mailto:support@relay.test") && !page.contains("Remove gone"), "{page}");
     let (status, page) = post(last, &format!("{acme}/unblock"), "address=gone%40acme.test");
     assert_eq!(status, 409, "{page}");
     assert!(page.contains("Nothing was changed: the customer is suspended"), "{page}");

@@ -37,7 +37,7 @@ pub(super) fn all(login: &Login, listing: &Listing, now_ms: u64) -> Markup {
     html! {
         p .aside {
             "If your server repeatedly rejects a recipient as unknown, we reject its mail for some \
-             days. Unblock a recipient to receive mail for it again."
+             days. Remove a recipient from the list to receive its mail again."
         }
         @if has_any { (listing.search(&path, "Recipient or domain", &html! {})) }
         (table(login, none, "/unblock".to_owned()).page(rows, &path, listing))
@@ -95,7 +95,7 @@ fn table<'a>(login: &'a Login, none: &'a str, action: String) -> Table<'a, Rejec
         html! {
             form action={ (login.path()) (action) } method="post" {
                 button .quiet .small name="address" value=(row.address)
-                    aria-label={ "Unblock " (address_of_key(row.address)) } { "Unblock" }
+                    aria-label={ "Remove " (address_of_key(row.address)) } { "Remove" }
             }
         }
     })

@@ -1,7 +1,7 @@
 //! What needs attention now, the worst first. Pure.
 
 use maud::{Markup, html};
-use mxfleet_cluster::{AgreedTime, State};
+use mxfleet_cluster::{AgreedTime, Notice, NoticeStatus, State};
 
 use super::hosts;
 use super::queues::{Queued, Queues};
@@ -61,6 +61,7 @@ impl Facts<'_> {
         all.extend(self.domains());
         all.extend(self.names.iter().flat_map(name));
         all.extend(self.mail());
+        all.extend(self.notices());
         if self.shows_tokens {
             all.extend(self.tokens());
         }
@@ -72,6 +73,15 @@ impl Facts<'_> {
         let detail = "Mail still flows, but changes are impossible, and this page may be outdated.";
         let title = "This host cannot reach a quorum".to_owned();
         (!self.is_current).then(|| Problem::new(Level::Issue, title, "/hosts", detail))
+    }
+
+    /// The status page warns customers for as long as somebody forgets to resolve one.
+    fn notices(&self) -> impl Iterator<Item = Problem> {
+        let is_open = |row: &&Notice| row.status(self.now.ms()) == NoticeStatus::Open;
+        self.state.notices().iter().filter(is_open).filter(|row| !row.is_planned()).map(|row| {
+            let (title, href) = (format!("Notice: {}", row.title), format!("/notices/{}", row.id));
+            Problem::new(Level::Reduced, title, &href, "It is open on the status page.")
+        })
     }
 
     fn domains(&self) -> Vec<Problem> {

@@ -93,7 +93,10 @@ fn render(facts: &Facts<'_>, stats: &FleetStats) -> Markup {
 fn totals_and_graphs(stats: &FleetStats) -> Markup {
     let total = stats.total();
     html! {
-        (period_tabs("/", stats.period))
+        div .actions {
+            (period_tabs("/", stats.period))
+            span .aside { "All figures count recipients, not messages." }
+        }
         (tiles(&[
             ("Accepted", total.accepted),
             ("Rejected", total.rejected_total()),

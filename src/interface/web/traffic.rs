@@ -54,7 +54,7 @@ fn charts(stats: &FleetStats) -> Markup {
     ];
     ended.extend((total.removed > 0).then(|| series("Removed", 8, &|row| row.counts.removed)));
     let (unit, peak) =
-        (format!("Recipients per {each}"), format!("Most recipients in each {each}"));
+        (format!("Recipients per {each}"), format!("Recipients, peak of each {each}"));
     let sums = |title, series| Chart { title, unit: &unit, bars: &bars, series, has_totals: true };
     let queued = sums("Queued", vec![series("Queued", 3, &|row| row.queued)]);
     html! {

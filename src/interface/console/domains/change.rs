@@ -70,7 +70,7 @@ fn add_page(session: &Session, form: &Form, note: &Markup) -> Response {
     let fields = html! {
         (note)
         (form.field("name", "Domain").hint("*.acme.example stands for all subdomains.").input())
-        (form.field("customer", "Customer").hint("Its ID.").input())
+        (form.field("customer", "Customer").hint("The ID of the customer.").input())
         (destination(form))
     };
     let (trail, title) = (&[("/domains", "Domains")], "Add a domain");

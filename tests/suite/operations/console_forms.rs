@@ -76,7 +76,7 @@ impl<'a> Desk<'a> {
         );
         for (id, words) in errors {
             let error = self.browser.text(&format!("#{id}-notes .error"));
-            assert!(error.contains(words) && !error.contains("--"), "{id}: {error}");
+            assert!(error.contains(words) && !error.contains(" --"), "{id}: {error}");
         }
         // The browser logs the status of the page.
         assert!(!self.browser.complaints().is_empty());

@@ -33,7 +33,7 @@ pub(crate) enum Credential {
 
 /// The hash of a secret. A malformed one gets a hash that nothing has, and fails like any other.
 pub(crate) fn hash_of(text: &str) -> [u8; 32] {
-    text.parse::<Secret>().map(|secret| secret.hash()).unwrap_or_default()
+    text.parse::<Secret>().map_or([u8::MAX; 32], |secret| secret.hash())
 }
 
 impl Credential {

@@ -25,6 +25,8 @@ use super::{CommandError, Outcome, State};
 /// More are refused.
 const OPERATORS_MAX: usize = 1000;
 const NAME_BYTES_MAX: usize = 64;
+/// Stands for the hash of a token that was revoked. It is never valid, whatever a clock shows.
+const REVOKED: Hash = [0; 32];
 
 /// What an operator may do.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -110,7 +112,7 @@ impl State {
 impl Operators {
     /// The operator with this token, unless it has expired. `hash` is SHA-256 of the token.
     pub fn find(&self, hash: &[u8; 32], now_ms: u64) -> Option<&Operator> {
-        let found = self.rows.values().find(|operator| operator.token == *hash);
+        let found = self.rows.values().find(|operator| operator.token == *hash && *hash != REVOKED);
         found.filter(|operator| operator.expires_ms.is_none_or(|expires_ms| now_ms < expires_ms))
     }
 
@@ -182,7 +184,7 @@ impl Operators {
     pub(super) fn revoke_all(&mut self, now_ms: u64) {
         (self.logins, self.uses) = Default::default();
         for operator in Arc::make_mut(&mut self.rows).values_mut() {
-            (operator.token, operator.expires_ms) = ([0; 32], Some(now_ms));
+            (operator.token, operator.expires_ms) = (REVOKED, Some(now_ms));
         }
     }
 

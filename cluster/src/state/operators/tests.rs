@@ -30,6 +30,17 @@ fn a_token_is_valid_until_it_expires_or_its_operator_is_removed() {
 }
 
 #[test]
+fn no_token_is_valid_after_a_revocation_even_if_the_clock_is_behind() {
+    let mut state = State::default();
+    apply(&mut state, add("jane", OperatorRole::Admin, 1, None)).unwrap();
+    state.operators.revoke_all(500);
+    let stored = state.operators().get("jane").unwrap().token;
+    for hash in [[1; 32], stored] {
+        assert_eq!(state.operators().find(&hash, 100), None);
+    }
+}
+
+#[test]
 fn the_tokens_of_a_customer_end_with_it() {
     let mut state = State::default();
     let role = || OperatorRole::Customer("acme".to_owned());

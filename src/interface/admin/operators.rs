@@ -62,7 +62,7 @@ pub enum OperatorCall {
         #[arg(long = "expires", value_name = "TIME", value_parser = parse_expiry)]
         expires_ms: Option<u64>,
     },
-    /// End all sessions and login links of an operator. The token stays valid
+    /// End all sessions and links of an operator, also to customer pages. The token stays valid
     Logout {
         /// Name of the operator
         name: String,

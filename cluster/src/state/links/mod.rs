@@ -156,9 +156,11 @@ impl Links {
     }
 
     /// Delete the links that an operator made.
-    pub(super) fn forget_operator(&mut self, name: &str) {
+    pub(super) fn forget_operator(&mut self, name: &str) -> u64 {
         let request = LinkRequest::Named(name.to_owned());
+        let before = self.rows.len();
         Arc::make_mut(&mut self.rows).retain(|_, link| link.request != request);
+        (before - self.rows.len()) as u64
     }
 
     pub(super) fn parts(&self, rows: usize) -> impl Iterator<Item = LinksPart> {

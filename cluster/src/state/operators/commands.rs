@@ -109,7 +109,8 @@ impl OperatorCommand {
             }
             Self::EndSessions { name } => {
                 state.operators.require(&name)?;
-                Ok(state.operators.logins.remove_all(|login| login.operator == name))
+                let links = state.links.forget_operator(&name);
+                Ok(links + state.operators.logins.remove_all(|login| login.operator == name))
             }
         }
     }

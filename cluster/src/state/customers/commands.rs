@@ -116,5 +116,8 @@ fn remove(state: &mut State, id: &str) -> Outcome {
     state.links.forget(id);
     state.operators.forget_customer(id);
     state.incidents.forget_customer(id);
+    if state.hosts.check_version(5).is_ok() {
+        state.domains.forget_customer(id);
+    }
     Ok(1)
 }

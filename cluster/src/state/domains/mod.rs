@@ -216,6 +216,16 @@ impl Domains {
         owned
     }
 
+    /// A customer was removed. Another one with its ID must not own the mail of its time.
+    pub(super) fn forget_customer(&mut self, id: &str) {
+        if self.left.values().flatten().any(|(_, customer)| customer == id) {
+            let owners = Arc::make_mut(&mut self.left).values_mut().flatten();
+            owners
+                .filter(|(_, customer)| customer == id)
+                .for_each(|(_, customer)| customer.clear());
+        }
+    }
+
     /// The domain no longer belongs to this customer.
     pub(super) fn leave(&mut self, name: &str, customer: String, now_ms: u64) {
         let left = Arc::make_mut(&mut self.left);

@@ -85,3 +85,17 @@ fn a_customer_owns_the_mail_of_the_time_in_which_it_had_the_domain() {
     assert_eq!(owned(&state), acme, "nobody else had it meanwhile");
     assert_eq!(owned(&rebuilt(&state)), acme);
 }
+
+#[test]
+fn a_new_customer_with_an_old_id_owns_no_earlier_mail() {
+    let (mut state, name) = (State::default(), || "bolt.test".to_owned());
+    let add = || DomainCommand::Add(Domain::new(&name(), "bolt", Route::Mx)).into();
+    let remove = CustomerCommand::Remove { id: "bolt".to_owned() }.into();
+    let leave = DomainCommand::Remove { name: name() }.into();
+    let commands = [customer("bolt"), add(), leave, remove, customer("bolt"), add()];
+    for (id, command) in (1_u64..).zip(commands) {
+        state.apply(id, &request(id.into(), command)).unwrap();
+    }
+    let owned = state.domains().owned_ms(state.domains().get(&name()).unwrap());
+    assert!(!owned.iter().any(|period| period.contains(&0)), "{owned:?}");
+}

@@ -40,10 +40,10 @@ pub(super) async fn with(visit: &Visit, domain: Domain, typed: Typed) -> Shown {
     let _turn = visit.page_turn().await?;
     let Visit { shared, login, .. } = visit;
     let period = visit.query::<Wanted>().period.unwrap_or(Period::Month);
-    // The mail of an alias is queued and counted for its target.
+    // The mail of an alias is queued for its target, but counted for itself.
     let target = domain.alias_of().unwrap_or(&domain.name);
     let ((stats, queues), records) = tokio::join!(
-        figures::load(shared, login, period, Some(target)),
+        figures::load(shared, login, period, Some(&domain.name)),
         shared.work.checks.look_up(shared, &login.tables, &domain),
     );
     let mail = html! {

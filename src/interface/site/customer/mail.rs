@@ -9,6 +9,7 @@ use maud::{Markup, html};
 use super::super::page;
 use super::visit::{Shown, Stop, Visit};
 use super::{failures, queued};
+use crate::interface::admin::audit::Event;
 use crate::interface::admin::protocol::ErrorKind;
 use crate::interface::admin::trace::{self, FleetTrace, TraceCall};
 use crate::interface::web::mail::MailForm;
@@ -33,7 +34,11 @@ pub(super) async fn search(visit: Visit) -> Shown {
 /// `GET /customer/SECRET/mail/failures`
 pub(super) async fn failed(visit: Visit) -> Shown {
     let _turn = visit.page_turn().await?;
-    let replies = queued::ask(&visit.shared, &visit.login, false).await;
+    let Visit { shared, login, .. } = &visit;
+    let replies = queued::ask(shared, login, false).await;
+    let actor = holder(&shared.cluster.view(), &login.secret, &login.customer);
+    let what = format!("trace --status failed (mail of customer {})", login.customer.id);
+    shared.audit.record(&actor, Event::Search { what });
     Ok(view(&visit, FAILURES, &failures::render(&replies)))
 }
 

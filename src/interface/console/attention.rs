@@ -70,7 +70,8 @@ impl Facts<'_> {
     }
 
     fn quorum(&self) -> Option<Problem> {
-        let detail = "Mail still flows, but changes are impossible, and this page may be outdated.";
+        let detail = "It accepts mail, but queued mail may wait for spool.isolation_wait. Changes \
+                      are impossible, and this page may be outdated.";
         let title = "This host cannot reach a quorum".to_owned();
         (!self.is_current).then(|| Problem::new(Level::Issue, title, "/hosts", detail))
     }

@@ -54,7 +54,7 @@ async fn show(session: Session, Query(listing): Query<Listing>, done: Query<Done
     let rows =
         rows.filter(|row| row.queued.name.contains(&needle) || row.customer().contains(&needle));
     let if_empty =
-        if needle.is_empty() { "The queue is empty." } else { "No queued mail matches." };
+        if queues.total.messages == 0 { "The queue is empty." } else { "No queued mail matches." };
     let total = &queues.total;
     let content = html! {
         (heading(&[], "Queue", &html! {}))

@@ -11,7 +11,7 @@ use crate::delivery::queue::DestinationState;
 use crate::interface::admin::call::Call;
 use crate::interface::admin::protocol::OnHost;
 use crate::interface::admin::queue::{FromHosts, QueueCall, QueuesCall, QueuesSummary};
-use crate::interface::web::query_value;
+use crate::interface::web::{counted, query_value};
 
 /// The mail for one destination, on all hosts.
 #[derive(Debug, Clone, Default)]
@@ -48,7 +48,7 @@ impl Queues {
         Ok(Self::new(result, problems))
     }
 
-    fn new(mut total: QueuesSummary, problems: Vec<String>) -> Self {
+    fn new(mut total: QueuesSummary, mut problems: Vec<String>) -> Self {
         let mut rows = BTreeMap::<String, Queued>::new();
         for OnHost { host, row } in total.destinations.drain(..).filter(|one| one.row.messages > 0)
         {
@@ -65,6 +65,12 @@ impl Queues {
             }
             sum.is_deferred |= row.state != DestinationState::Ok;
             sum.reply = row.error.or(sum.reply.take()).or(row.last_reply);
+        }
+        // A host that is cut off sets aside mail that others may have taken over.
+        let unlisted = total.messages.saturating_sub(rows.values().map(|row| row.messages).sum());
+        if unlisted > 0 && !problems.is_empty() {
+            let count = counted(unlisted, "queued message");
+            problems.push(format!("not listed: {count}, set aside until the hosts are in contact"));
         }
         Self { total, rows, problems }
     }

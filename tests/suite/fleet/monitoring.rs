@@ -117,6 +117,11 @@ fn round(server: std::net::SocketAddr, number: u64) {
             accepts("RSET\r\n");
         }
     }
+    // The alert about rejections needs ten in a window, also when a round takes long.
+    accepts(&format!("MAIL FROM:<{}>\r\n", message::sender(number)));
+    for _ in 0..4 {
+        accepts("RCPT TO:<user@stuck.test>\r\n");
+    }
     accepts("QUIT\r\n");
 }
 

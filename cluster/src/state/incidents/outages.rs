@@ -22,6 +22,8 @@ const REPLY_BYTES_MAX: usize = 300;
 const HOSTS_MAX: usize = 32;
 /// After a fault of our own hosts, they reach the servers again one by one within this time.
 const RECOVERY_MS: u64 = 10 * 60_000;
+/// For this long after an outage, a report of its problem is taken for one that came late.
+const LATE_MS: u64 = 60_000;
 /// The cluster version from which outages are recorded.
 const SINCE: u16 = 5;
 
@@ -179,6 +181,10 @@ pub(in crate::state) fn follow(state: &mut State) {
         let known = outages.0.get(incident.domain);
         let mut all = known.map(|row| row.outages.clone()).unwrap_or_default();
         let ongoing = all.pop_if(|last| last.ended_ms.is_none());
+        let ended_ms = all.last().and_then(|last| last.ended_ms).filter(|_| ongoing.is_none());
+        if ended_ms.is_some_and(|at_ms| incident.since_ms < at_ms && now_ms < at_ms + LATE_MS) {
+            continue;
+        }
         let outage = ongoing
             .unwrap_or_else(|| Outage::new(start(state, incident, all.last()), incident.kind));
         all.drain(..all.len().saturating_sub(OUTAGES_MAX - 1));

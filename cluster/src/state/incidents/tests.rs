@@ -258,6 +258,19 @@ fn a_fault_of_our_own_host_is_no_outage_of_a_customer() {
 }
 
 #[test]
+fn a_late_report_of_an_outage_begins_no_second_one() {
+    let mut fleet = Fleet::new(2, 1);
+    fleet.report(1, 0..1, &fails(ProblemKind::Down));
+    fleet.now_ms = 7 * MINUTE;
+    fleet.report(1, 0..1, &WORKS);
+    fleet.report(2, 0..1, &fails(ProblemKind::Down));
+    assert_eq!(fleet.outages(), [(1, Some(7), 0)]);
+    fleet.now_ms = 9 * MINUTE;
+    fleet.apply(Command::Tick);
+    assert_eq!(fleet.outages(), [(9, None, 0), (1, Some(7), 0)], "unless the problem stays");
+}
+
+#[test]
 fn maintenance_interrupts_an_outage() {
     let mut fleet = Fleet::new(1, 1);
     fleet.report(1, 0..1, &fails(ProblemKind::Down));

@@ -275,7 +275,7 @@ fn caches_can_have_the_longest_ttl_of_any_server() {
     await_state(node, "redirected", "mx2");
     let waits = name(node)["waits_for"].as_str().unwrap_or_default().to_owned();
     let until = waits.strip_prefix("DNS caches of mx1 to expire at ").expect(&waits);
-    let until: jiff::Timestamp = until.parse().unwrap();
+    let until: jiff::Timestamp = until.replace(" UTC", "Z").parse().unwrap();
     let left_s = until.as_second() - jiff::Timestamp::now().as_second();
     assert!(left_s > 300, "some remember it for ten minutes: {waits}");
 }

@@ -140,14 +140,19 @@ fn has_its_names(node: &Node) -> bool {
     })
 }
 
+/// The first page of a customer, and the pages of its domains.
 fn page(node: &Node, id: &str) -> String {
     let link = node.call(&json!({ "call": "customer_link", "id": id }));
-    http_get(node.http(), link["link"].as_str().unwrap()).unwrap().1
+    let get = |path: &str| http_get(node.http(), path).unwrap().1;
+    let first = get(link["link"].as_str().unwrap());
+    let paths = first.split('"').filter(|text| text.contains("/domains/"));
+    let paths: BTreeSet<&str> = paths.filter_map(|path| path.split('#').next()).collect();
+    paths.into_iter().map(get).chain([first.clone()]).collect()
 }
 
 fn assert_all_is_correct(node: &Node, id: &str, kind: &Kind) {
     let page = page(node, id);
-    assert_eq!(page.matches("Its MX records are correct.").count(), kind.domains.len(), "{page}");
+    assert_eq!(page.matches("Its MX records are correct").count(), kind.domains.len(), "{page}");
     assert!(!page.contains("Action required") && !page.contains("your DNS"), "{page}");
 }
 

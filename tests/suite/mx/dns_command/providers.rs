@@ -71,7 +71,8 @@ fn names_are_added_certified_moved_and_removed_through_octodns() {
 
 /// The seconds until the date at the end of a text.
 fn seconds_left(words: &str) -> i64 {
-    let until: jiff::Timestamp = words.rsplit(' ').next().unwrap().parse().expect(words);
+    let until: jiff::Timestamp =
+        words.rsplit(" at ").next().unwrap().replace(" UTC", "Z").parse().expect(words);
     until.as_second() - jiff::Timestamp::now().as_second()
 }
 

@@ -199,6 +199,8 @@ fn the_tables_lead_to_the_failing_server_and_offer_only_what_the_role_allows() {
         _ => Action::Default,
     });
     let node = Node::start();
+    // The status must not change while the test waits for its turn at the browser.
+    node.admin(&["settings", "set", "incident.after", "1d"]);
     add_customers(&node, &server.route());
     for (role, screen) in [("support", SCREENS[0]), ("read-only", SCREENS[1])] {
         let desk = Desk::open(&node, role, screen);

@@ -55,6 +55,8 @@ fn a_link_works_once_in_the_fleet_and_its_session_on_every_host() {
 
 #[test]
 fn a_preview_does_not_use_up_a_link() {
+    // A link lasts only minutes, and a browser may have to wait for its turn.
+    let browser = Browser::open(SCREENS[0]);
     let node = Node::start();
     let (_, link) = operator(&node, "jane", "support");
     for options in [
@@ -66,7 +68,6 @@ fn a_preview_does_not_use_up_a_link() {
         let answer = curl(node.console(), &link, options);
         assert_eq!((answer.status, answer.header("set-cookie")), (200, None), "{options:?}");
     }
-    let browser = Browser::open(SCREENS[0]);
     let url = |path: &str| format!("http://{}{path}", node.console());
     browser.go(&format!("data:text/html,<a href='{}'>from webmail</a>", url(&link)));
     browser.click("a");

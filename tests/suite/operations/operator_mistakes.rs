@@ -131,7 +131,7 @@ fn customers_settings_and_queue_ids_are_checked() {
             (&["settings", "set", "queue.retry_min", "2h"], 1, "and queue.retry_max is 1h; set"),
             (&["queue", "show", "nonsense"], 1, "is not a queue ID"),
             (&["queue", "delete"], 2, "required"),
-            (&["explain", "rcpt", "nonsense"], 1, "an @ and a domain"),
+            (&["explain", "rcpt", "nonsense"], 1, "write a whole address"),
             (
                 &["notice", "open", "--title", "t", "--text", "t", "--component", "nonsense"],
                 1,

@@ -68,7 +68,7 @@ def see_that_mail_was_held(browser, world):
     browser.go(world.lab.customer_link("acme"))
     browser.follow(ACME)
     began, ended, messages = world.outage
-    expect(browser, "server down", f"{began:%Y-%m-%d %H}:", f"until {ended:%Y-%m-%d %H}:",
+    expect(browser, "server down", f"{began:%Y-%m-%d %H}:", f"{ended:%Y-%m-%d %H}:",
            f" {messages} messages", "Connection refused", within="table[aria-label=Outages]")
     browser.go(world.lab.customer_link("bolt"))
     expect(browser, "server down", REFUSAL)

@@ -2,14 +2,20 @@
 //! tool that repeats its changes every hour would push all real ones out of the audit log.
 
 use super::{
-    Command, CustomerCommand, DomainChange, DomainCommand, HostCommand, IncidentCommand,
-    RecipientsCommand, Request, ReturnPathCommand, SettingCommand, State, check_row, settings,
+    Command, CommandError, CustomerCommand, DomainChange, DomainCommand, HostCommand,
+    IncidentCommand, RecipientsCommand, Request, ReturnPathCommand, SettingCommand, State,
+    check_row, settings,
 };
 
 impl State {
     /// Whether the fleet has decided a request with this ID.
     pub fn knows_request(&self, id: u128) -> bool {
         self.requests.outcome(id).is_some()
+    }
+
+    /// Why the fleet has refused the request with this ID, if it has.
+    pub fn refusal_of(&self, id: u128) -> Option<&CommandError> {
+        self.requests.outcome(id)?.as_ref().err()
     }
 
     /// Whether a new request would succeed and change nothing. One that is repeated is not: it gets

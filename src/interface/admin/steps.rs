@@ -172,7 +172,13 @@ impl Admin {
         // The ID of a step does not depend on which others are needed, so a retry finds it.
         let id = options.request_id.unwrap_or_else(random_id);
         let id_of = |step: &Step| id.wrapping_add(crc32fast::hash(step.field.as_bytes()).into());
-        let is_repeated = self.view().knows_request(id);
+        let state = self.view();
+        // Somebody else may have set the same values since, so that no step is left to refuse.
+        if let Some(refusal) = state.refusal_of(id).filter(|_| steps.is_empty()) {
+            return Err(refusal.clone().into());
+        }
+        let is_repeated = state.knows_request(id);
+        drop(state);
         if let Some(expected) = options.expected_version.filter(|v| *v != version && !is_repeated) {
             return Err(ApiError::conflict(format!(
                 "it was changed in the meantime: it has version {version}, not {expected}"

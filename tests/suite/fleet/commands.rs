@@ -33,6 +33,18 @@ fn a_retried_request_is_applied_once_on_any_node() {
 }
 
 #[test]
+fn a_refused_request_stays_refused_when_another_one_has_set_its_values() {
+    let node = Node::start();
+    node.serve("acme.test", "127.0.0.1:2525");
+    let change = ["domain", "set", "acme.test", "--customer", "other"];
+    let refused = [&["--request-id", "c0ffee"][..], &change].concat();
+    assert_fails(&node.try_admin(&refused), "other");
+    node.admin(&add("other", "Other"));
+    node.admin(&change);
+    assert_fails(&node.try_admin(&refused), "other");
+}
+
+#[test]
 fn a_change_based_on_an_old_version_is_rejected() {
     let fleet = Fleet::start(3);
     fleet.nodes[0].admin(&add("acme", "Acme"));

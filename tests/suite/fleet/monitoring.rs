@@ -62,21 +62,23 @@ impl Site {
         site
     }
 
-    /// Send about ten recipients per second to every node; most do not exist.
+    /// Send mail to every node; most recipients do not exist.
     fn send(&mut self) {
         for (n, node) in (0_u64..).zip(&self.fleet.nodes) {
-            let (server, stop) = (node.smtp(), Arc::clone(&self.stop));
-            self.senders.push(std::thread::spawn(move || {
-                let mut number = n * 1_000_000;
-                while !stop.load(Ordering::SeqCst) {
-                    // Retry until the server is back, as senders do.
-                    if Smtp::open(server).is_ok() {
-                        round(server, number);
+            for round in [send_mail, ask_for_recipients] {
+                let (server, stop) = (node.smtp(), Arc::clone(&self.stop));
+                self.senders.push(std::thread::spawn(move || {
+                    let mut number = n * 1_000_000;
+                    while !stop.load(Ordering::SeqCst) {
+                        // Retry until the server is back, as senders do.
+                        if let Ok(client) = Smtp::open(server) {
+                            round(client, number);
+                        }
+                        number += 1;
+                        std::thread::sleep(Duration::from_millis(500)); // a moderate load
                     }
-                    number += 1;
-                    std::thread::sleep(Duration::from_millis(500)); // a moderate load
-                }
-            }));
+                }));
+            }
         }
     }
 }
@@ -91,12 +93,23 @@ impl Drop for Site {
     }
 }
 
-fn round(server: std::net::SocketAddr, number: u64) {
-    let Ok(mut client) = Smtp::open(server) else { return };
-    let mut accepts = |line: &str| {
-        client.send(line.as_bytes());
-        client.try_reply().is_ok_and(|reply| [250, 354].contains(&reply.code))
-    };
+fn accepts(client: &mut Smtp, line: &str) -> bool {
+    client.send(line.as_bytes());
+    client.try_reply().is_ok_and(|reply| [250, 354].contains(&reply.code))
+}
+
+/// The alert about rejections needs ten in each window, also while the disk delays other mail.
+fn ask_for_recipients(mut client: Smtp, number: u64) {
+    let mail = format!("MAIL FROM:<{}>\r\n", message::sender(number));
+    let recipients = ["RCPT TO:<user@stuck.test>\r\n"; 12];
+    for line in ["", "EHLO sender.test\r\n", &mail].into_iter().chain(recipients) {
+        accepts(&mut client, line);
+    }
+    accepts(&mut client, "QUIT\r\n");
+}
+
+fn send_mail(mut client: Smtp, number: u64) {
+    let mut accepts = |line: &str| accepts(&mut client, line);
     accepts("");
     accepts("EHLO sender.test\r\n");
     for to in [
@@ -116,11 +129,6 @@ fn round(server: std::net::SocketAddr, number: u64) {
         } else {
             accepts("RSET\r\n");
         }
-    }
-    // The alert about rejections needs ten in a window, also when a round takes long.
-    accepts(&format!("MAIL FROM:<{}>\r\n", message::sender(number)));
-    for _ in 0..4 {
-        accepts("RCPT TO:<user@stuck.test>\r\n");
     }
     accepts("QUIT\r\n");
 }

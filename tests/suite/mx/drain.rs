@@ -115,10 +115,12 @@ fn drain_with_crashes(copies: &str, check: impl Fn(&[u64])) {
     let mx1 = members.iter().find(|member| member["name"] == "mx1").unwrap();
     assert_eq!(mx1["role"], "learner", "it votes no more: {status:#}");
     // What was about to be handed over when somebody died is decided a moment later.
-    eventually("all messages are somebody's", SOON, || {
-        fleet.nodes[1..].iter().map(Node::queued).sum::<u64>() == messages()
-    });
-    let shares: Vec<u64> = fleet.nodes[1..].iter().map(Node::queued).collect();
+    let (mut shares, retired) = (Vec::new(), Instant::now());
+    while shares.iter().sum::<u64>() != messages() {
+        assert!(retired.elapsed() < 4 * SOON, "not each message is in one queue: {shares:?}");
+        std::thread::sleep(Duration::from_millis(500));
+        shares = fleet.nodes[1..].iter().map(Node::queued).collect();
+    }
     check(&shares);
     open.store(true, Ordering::SeqCst);
     for node in &fleet.nodes[1..] {

@@ -10,7 +10,7 @@ use super::evidence::{self, Orphan};
 use super::ledger::Release;
 use super::messages::{Call, IDS_MAX};
 use super::{Inner, find};
-use crate::spool::EntryId;
+use crate::spool::{EntryId, Hold};
 
 /// Decide about copies at `holder`. After an error, this must be repeated.
 pub(super) async fn resolve(
@@ -19,6 +19,9 @@ pub(super) async fn resolve(
     ids: &[EntryId],
 ) -> Result<(), String> {
     let others = inner.others();
+    // Before the others answer. Later, a transfer may be complete that its receiver did not know
+    // about when it answered, and the holder would become a second owner.
+    let holds: Vec<_> = ids.iter().map(|id| (*id, inner.spool.hold_of(*id))).collect();
     let findings = find::ask(inner, &others, inner.node, ids).await;
     if let Some(why) = findings.failures.first() {
         return Err(why.clone());
@@ -27,9 +30,11 @@ pub(super) async fn resolve(
     let is_complete = findings.is_complete();
     let (mut assigned, mut lost) =
         (BTreeMap::<HostId, Vec<EntryId>>::new(), [Vec::new(), Vec::new()]);
-    for id in ids.iter().copied().filter(|id| !inner.spool.owns(*id)) {
-        match evidence::of_this_host(findings.of(id), holder, inner.spool.hold_of(id), has_answered)
-        {
+    for (id, hold) in holds {
+        if hold.is_some_and(Hold::is_ours) || inner.spool.owns(id) {
+            continue;
+        }
+        match evidence::of_this_host(findings.of(id), holder, hold, has_answered) {
             Orphan::Release => inner.ledger.lock().release(holder, id, Release::Ended),
             Orphan::Assign(owner) => assigned.entry(owner).or_default().push(id),
             Orphan::Deliver { is_possible } => {

@@ -36,12 +36,15 @@ fn a_retried_request_is_applied_once_on_any_node() {
 fn a_refused_request_stays_refused_when_another_one_has_set_its_values() {
     let node = Node::start();
     node.serve("acme.test", "127.0.0.1:2525");
-    let change = ["domain", "set", "acme.test", "--customer", "other"];
+    for domain in ["b.test", "c.test"] {
+        node.admin(&["domain", "add", domain, "--alias-of", "acme.test"]);
+    }
+    let change = ["domain", "set", "b.test", "--alias-of", "c.test"];
     let refused = [&["--request-id", "c0ffee"][..], &change].concat();
-    assert_fails(&node.try_admin(&refused), "other");
-    node.admin(&add("other", "Other"));
+    assert_fails(&node.try_admin(&refused), "itself an alias");
+    node.admin(&["domain", "set", "c.test", "--route", "127.0.0.1:2525"]);
     node.admin(&change);
-    assert_fails(&node.try_admin(&refused), "other");
+    assert_fails(&node.try_admin(&refused), "itself an alias");
 }
 
 #[test]

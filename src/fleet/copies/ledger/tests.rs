@@ -33,6 +33,17 @@ fn a_message_that_is_copied_again_during_its_release_counts_as_missing() {
 }
 
 #[test]
+fn a_copy_that_is_stored_during_the_report_of_its_end_is_released_again() {
+    let mut ledger = Ledger::default();
+    ledger.finish(id(1), Some(2));
+    ledger.add(2, id(1), None);
+    ledger.confirm(2, &[id(1)], Release::Ended);
+    assert_eq!(ledger.released(2, 9).1, [id(1)]);
+    ledger.confirm(2, &[id(1)], Release::Ended);
+    assert!(ledger.is_empty());
+}
+
+#[test]
 fn holders_learn_which_messages_are_being_delivered() {
     let (mut ledger, start) = (Ledger::default(), Instant::now());
     let at = |ms| start + Duration::from_millis(ms);

@@ -104,16 +104,16 @@ async fn over_udp(
     socket.connect(server).await?;
     socket.send(&bytes).await?;
     // Some servers send more than was requested. One byte more shows that a datagram did not fit.
-    let mut buffer = vec![0; wire::BYTES_MAX + 1];
+    let mut bytes = Vec::with_capacity(wire::BYTES_MAX + 1);
     loop {
-        let length = socket.recv(&mut buffer).await?;
-        let bytes = buffer.get(..length).unwrap_or_default();
+        bytes.clear();
+        socket.recv_buf(&mut bytes).await?;
         // Late answers to other questions, and forged ones, have another ID.
         if bytes.starts_with(&asked.id.to_be_bytes()) {
             // It may end within a record, so it is not parsed.
-            let is_truncated =
-                length == buffer.len() || bytes.get(2).is_some_and(|flags| flags & TRUNCATED != 0);
-            return if is_truncated { Ok(None) } else { parse(bytes, query).map(Some) };
+            let is_truncated = bytes.len() > wire::BYTES_MAX
+                || bytes.get(2).is_some_and(|flags| flags & TRUNCATED != 0);
+            return if is_truncated { Ok(None) } else { parse(&bytes, query).map(Some) };
         }
     }
 }

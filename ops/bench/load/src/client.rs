@@ -1,6 +1,7 @@
 //! An SMTP client.
 
 use std::io;
+use std::time::{Duration, Instant};
 
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
@@ -21,7 +22,11 @@ pub(crate) struct Client {
 
 impl Client {
     pub(crate) async fn connect(server: &str) -> io::Result<Self> {
-        let stream = TcpStream::connect(server).await?;
+        Self::greet(TcpStream::connect(server).await?).await
+    }
+
+    /// Receive the greeting on a new connection, and send EHLO.
+    pub(crate) async fn greet(stream: TcpStream) -> io::Result<Self> {
         stream.set_nodelay(true)?;
         let mut client = Self { stream: Box::new(stream), buffer: vec![0; 4096], filled: 0 };
         client.expect(b'2').await?;
@@ -29,12 +34,15 @@ impl Client {
         Ok(client)
     }
 
-    pub(crate) async fn start_tls(&mut self, tls: &TlsConnector) -> io::Result<()> {
+    /// Returns how long the first reply after the handshake took.
+    pub(crate) async fn start_tls(&mut self, tls: &TlsConnector) -> io::Result<Duration> {
         self.command(b"STARTTLS\r\n", b'2').await?;
         let name = ServerName::try_from("mx1.relay.example").map_err(io::Error::other)?;
         let tcp = std::mem::replace(&mut self.stream, Box::new(tokio::io::empty()));
         self.stream = Box::new(tls.connect(name, tcp).await?);
-        self.command(b"EHLO load.test\r\n", b'2').await
+        let start = Instant::now();
+        self.command(b"EHLO load.test\r\n", b'2').await?;
+        Ok(start.elapsed())
     }
 
     /// Send a command, and expect a reply whose code begins with this digit.
@@ -84,7 +92,7 @@ impl Client {
     }
 
     /// Read one reply. Any other than the expected one is an error.
-    async fn expect(&mut self, digit: u8) -> io::Result<()> {
+    pub(crate) async fn expect(&mut self, digit: u8) -> io::Result<()> {
         loop {
             if let Some(end) = reply_end(&self.buffer[..self.filled]) {
                 if self.buffer[0] != digit {

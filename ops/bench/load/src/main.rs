@@ -7,8 +7,10 @@
 //! mxfleet-load fill     server=HOST:PORT to=ADDRESS [count=10000] [bytes=600] [each=1] [rate=100]
 //! mxfleet-load latency  server=HOST:PORT to=ADDRESS [rate=100] [seconds=20] [bytes=4096]
 //! mxfleet-load sink     listen=HOST:PORT [refuse=PREFIX] [messages=100] [certificate=FILE]
+//!                       [hash=1]
 //! mxfleet-load filter   listen=HOST:PORT
 //! mxfleet-load distance to=PORT,PORT... [listen=27000] [ms=5]
+//! mxfleet-load production certificate=FILE dkim_key=FILE
 //! ```
 //!
 //! There are 50 clients (`connections`) at the same time, except for `latency`. The clients
@@ -22,7 +24,9 @@ mod client;
 mod distance;
 mod filter;
 mod modes;
+mod production;
 mod sink;
+mod text;
 mod tls;
 
 use std::cell::Cell;
@@ -104,6 +108,7 @@ fn main() -> Result<()> {
             "fill" => run_clients(&options, modes::fill).await,
             "latency" => modes::latency(&options).await,
             "sink" => sink::sink(&options).await,
+            "production" => production::run(&options).await,
             "distance" => match distance::distance(&options).await? {},
             "filter" => match filter::filter(&options).await? {},
             _ => bail!("unknown mode {mode}"),

@@ -2,28 +2,49 @@
 
 use std::cell::Cell;
 use std::io;
+use std::net::SocketAddr;
 use std::rc::Rc;
 
 use anyhow::Result;
 use rustls::HandshakeKind;
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader, BufWriter};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::{TcpListener, TcpSocket};
 use tokio::sync::Notify;
 use tokio_rustls::TlsAcceptor;
 
 use crate::client::Stream;
+use crate::text::Text;
 use crate::{Options, tls};
 
 /// The reply to EHLO without its last line.
 const EXTENSIONS: &[u8] = b"250-sink.test\r\n250-PIPELINING\r\n250-SIZE 104857600\r\n\
     250-8BITMIME\r\n250-SMTPUTF8\r\n250-ENHANCEDSTATUSCODES\r\n";
 
+/// Connections that wait to be accepted. A busy server must not drop any.
+const BACKLOG: u32 = 4096;
+/// Bytes that are read at once.
+const BUFFER_BYTES: usize = 32 * 1024;
+
+/// A message that has arrived.
+pub(crate) struct Received<'a> {
+    /// The addresses of its recipients, joined.
+    pub(crate) to: &'a str,
+    pub(crate) is_tls: bool,
+    pub(crate) text: &'a Text,
+}
+
+/// Is shown each message before it is accepted.
+pub(crate) type Observer<'a> = &'a dyn Fn(Received<'_>);
+
 /// What all sessions share.
-struct Sink {
+#[derive(Default)]
+pub(crate) struct Sink {
     /// What RCPT commands for unknown recipients contain.
     unknown: Option<String>,
     tls: Option<TlsAcceptor>,
+    /// Compute SHA-256 of each text, which every verifier of DKIM must do.
+    hashes: bool,
     messages: Cell<u64>,
     tls_messages: Cell<u64>,
     tls_sessions: Cell<u64>,
@@ -33,24 +54,22 @@ struct Sink {
 
 /// Receive this number of messages; 0 means no limit. With a certificate, STARTTLS is offered.
 pub(crate) async fn sink(options: &Options) -> Result<Value> {
-    let listener = TcpListener::bind(options.text("listen")?).await?;
+    let listener = listen(options.text("listen")?.parse()?)?;
     let messages_max = options.number("messages", 0)?;
     let sink = Rc::new(Sink {
         unknown: options.text("refuse").ok().map(|prefix| format!("<{prefix}")),
         tls: options.text("certificate").ok().map(tls::acceptor).transpose()?,
-        messages: Cell::new(0),
-        tls_messages: Cell::new(0),
-        tls_sessions: Cell::new(0),
-        tls_sessions_resumed: Cell::new(0),
-        has_message: Notify::new(),
+        hashes: options.number("hash", 0)? != 0,
+        ..Sink::default()
     });
     while messages_max == 0 || sink.messages.get() < messages_max {
         tokio::select! {
             accepted = listener.accept() => {
                 let (stream, _) = accepted?;
+                stream.set_nodelay(true)?;
                 let sink = Rc::clone(&sink);
                 // An error ends only the session with this client.
-                tokio::task::spawn_local(async move { sink.serve(stream).await.ok() });
+                tokio::task::spawn_local(async move { sink.serve(stream, &|_| {}).await.ok() });
             }
             () = sink.has_message.notified() => {}
         }
@@ -63,25 +82,47 @@ pub(crate) async fn sink(options: &Options) -> Result<Value> {
     }))
 }
 
+/// Listen at this address.
+pub(crate) fn listen(address: SocketAddr) -> io::Result<TcpListener> {
+    let socket = TcpSocket::new_v4()?;
+    socket.set_reuseaddr(true)?;
+    socket.bind(address)?;
+    socket.listen(BACKLOG)
+}
+
 impl Sink {
-    async fn serve(&self, stream: TcpStream) -> io::Result<()> {
-        stream.set_nodelay(true)?;
+    /// A server with STARTTLS that accepts all mail.
+    pub(crate) fn with_tls(tls: TlsAcceptor) -> Self {
+        Self { tls: Some(tls), ..Self::default() }
+    }
+
+    /// Serve one client.
+    pub(crate) async fn serve(
+        &self,
+        stream: impl Stream,
+        observer: Observer<'_>,
+    ) -> io::Result<()> {
         let mut stream = buffered(stream);
         stream.write_all(b"220 sink.test ESMTP\r\n").await?;
-        let must_start_tls = self.reply(&mut stream, false).await?;
+        let must_start_tls = self.reply(&mut stream, false, observer).await?;
         let Some(tls) = self.tls.as_ref().filter(|_| must_start_tls) else { return Ok(()) };
         let stream = tls.accept(stream.into_inner().into_inner()).await?;
         increment(&self.tls_sessions);
         if stream.get_ref().1.handshake_kind() == Some(HandshakeKind::Resumed) {
             increment(&self.tls_sessions_resumed);
         }
-        self.reply(&mut buffered(stream), true).await?;
+        self.reply(&mut buffered(stream), true, observer).await?;
         Ok(())
     }
 
     /// Reply to all commands. Returns true if the client wants to start TLS.
-    async fn reply<S: Stream>(&self, stream: &mut Buffered<S>, is_tls: bool) -> io::Result<bool> {
-        let (mut line, mut has_recipient) = (Vec::new(), false);
+    async fn reply<S: Stream>(
+        &self,
+        stream: &mut Buffered<S>,
+        is_tls: bool,
+        observer: Observer<'_>,
+    ) -> io::Result<bool> {
+        let (mut line, mut to) = (Vec::new(), String::new());
         loop {
             // Replies to pipelined commands are sent together.
             if stream.buffer().is_empty() {
@@ -104,11 +145,15 @@ impl Sink {
                 }
                 b"RCPT" if self.is_unknown(&line) => b"550 5.1.1 User unknown\r\n",
                 b"RCPT" => {
-                    has_recipient = true;
+                    to += String::from_utf8_lossy(&line).split(['<', '>']).nth(1).unwrap_or("?");
                     b"250 2.1.5 Ok\r\n"
                 }
-                b"DATA" if has_recipient => {
-                    receive_text(stream).await?;
+                b"DATA" if !to.is_empty() => {
+                    let text = self.receive_text(stream).await?;
+                    observer(Received { to: &std::mem::take(&mut to), is_tls, text: &text });
+                    // At once, since the program may exit after this message.
+                    stream.write_all(b"250 2.0.0 Ok\r\n").await?;
+                    stream.flush().await?;
                     increment(&self.messages);
                     if is_tls {
                         increment(&self.tls_messages);
@@ -123,7 +168,7 @@ impl Sink {
                     return Ok(false);
                 }
                 _ => {
-                    has_recipient = false;
+                    to.clear();
                     b"250 2.0.0 Ok\r\n"
                 }
             };
@@ -135,28 +180,26 @@ impl Sink {
         let unknown = self.unknown.as_ref();
         unknown.is_some_and(|text| memchr::memmem::find(line, text.as_bytes()).is_some())
     }
-}
 
-/// Receive the text of a message, and accept it. The reply is sent at once, since the program may
-/// exit after this message.
-async fn receive_text<S: Stream>(stream: &mut Buffered<S>) -> io::Result<()> {
-    stream.write_all(b"354 End data with <CR><LF>.<CR><LF>\r\n").await?;
-    stream.flush().await?;
-    let mut line = Vec::new();
-    while line != b".\r\n" {
-        line.clear();
-        if stream.read_until(b'\n', &mut line).await? == 0 {
-            return Err(io::ErrorKind::UnexpectedEof.into());
+    async fn receive_text<S: Stream>(&self, stream: &mut Buffered<S>) -> io::Result<Text> {
+        stream.write_all(b"354 End data with <CR><LF>.<CR><LF>\r\n").await?;
+        stream.flush().await?;
+        let mut text = Text::new(self.hashes);
+        while !text.is_complete() {
+            let taken = text.take(stream.fill_buf().await?);
+            if taken == 0 {
+                return Err(io::ErrorKind::UnexpectedEof.into());
+            }
+            stream.consume(taken);
         }
+        Ok(text)
     }
-    stream.write_all(b"250 2.0.0 Ok\r\n").await?;
-    stream.flush().await
 }
 
 type Buffered<S> = BufReader<BufWriter<S>>;
 
 fn buffered<S: Stream>(stream: S) -> Buffered<S> {
-    BufReader::new(BufWriter::new(stream))
+    BufReader::with_capacity(BUFFER_BYTES, BufWriter::new(stream))
 }
 
 fn increment(counter: &Cell<u64>) {

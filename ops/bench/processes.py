@@ -17,8 +17,8 @@ def sh(*words, **options):
                           stdin=subprocess.DEVNULL, **options)
 
 
-def output(*words):
-    return sh(*words, stdout=subprocess.PIPE).stdout
+def output(*words, **options):
+    return sh(*words, stdout=subprocess.PIPE, **options).stdout
 
 
 def wait_for(what, happened, timeout=60, pause=0.02):

@@ -7,9 +7,21 @@ import sys
 from pathlib import Path
 
 import processes
-from processes import TICK, TOOLS, listening, require_free, sh, tree, wait_for
+from processes import TICK, TOOLS, listening, output, require_free, sh, tree, wait_for
 
 SINK = 25925
+P256 = ("ec", "-pkeyopt", "ec_paramgen_curve:P-256")
+
+
+def make_certificate(path, *key):
+    """Write a PEM file with a private key and its certificate. `key` are options of openssl."""
+    certificate = output("openssl", "req", "-x509", "-newkey", *key, "-nodes", "-days", "9",
+                         "-subj", "/CN=mx1.relay.example", "-keyout", path,
+                         "-addext", "subjectAltName=DNS:mx1.relay.example",
+                         stderr=subprocess.DEVNULL)
+    with open(path, "a") as file:
+        file.write(certificate)
+    return path
 
 
 class Server:
@@ -17,19 +29,12 @@ class Server:
     # Rejected, because the server does not relay for this domain.
     refused = "u@other.test"
 
-    def __init__(self, folder):
+    def __init__(self, folder, certificate=None):
         self.folder = Path(folder)
         self.folder.mkdir()
         self.folder.chmod(0o755)
         self.process = None
-        self.certificate = self.folder / "tls.pem"
-        sh("openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256",
-           "-nodes", "-days", "9", "-subj", "/CN=mx1.relay.example",
-           "-addext", "subjectAltName=DNS:mx1.relay.example",
-           "-keyout", self.certificate, "-out", self.folder / "certificate",
-           stderr=subprocess.DEVNULL)
-        with open(self.certificate, "a") as file:
-            file.write((self.folder / "certificate").read_text())
+        self.certificate = certificate or make_certificate(self.folder / "tls.pem", *P256)
 
     def start(self):
         require_free(self.port)
@@ -59,8 +64,8 @@ class Server:
 class Postfix(Server):
     name, port = "Postfix", 25922
 
-    def __init__(self, folder):
-        super().__init__(folder)
+    def __init__(self, folder, certificate=None):
+        super().__init__(folder, certificate)
         for name in ("etc", "queue", "data"):
             (self.folder / name).mkdir()
         shutil.chown(self.folder / "data", "postfix")

@@ -1,0 +1,191 @@
+"""Writes the figures into the page of results, between its marks, and draws the graph.
+
+To change the form without measuring again, run this in `ops/bench`:
+
+    python3 -B -m production.report FOLDER
+"""
+import json
+import math
+import re
+import statistics
+import subprocess
+import sys
+from pathlib import Path
+
+from . import incidents, sizing
+from .rates import LIMIT, SIMULATED
+
+PAGE = Path(__file__).parents[1] / "RESULTS.md"
+RELAYS = "mxfleet", "Postfix"
+TRAFFIC = {"junk": "95% junk", "no_junk": "No junk"}
+
+
+def number(value):
+    """Three significant digits for large values, and two for small ones."""
+    if value == math.inf:
+        return "fails"
+    digits = 0 if value >= 10 or value == 0 else 1 - math.floor(math.log10(value))
+    return f"{value:,.{digits}f}"
+
+
+def spread(values):
+    """The median, with the lowest and the highest value."""
+    values = sorted(values)
+    low, high = number(values[0]), number(values[-1])
+    return number(statistics.median(values)) + ("" if low == high else f" ({low} to {high})")
+
+
+def each(trials, *keys, scale=1):
+    """One figure of each trial."""
+    for key in keys:
+        trials = [trial[key] for trial in trials]
+    return [value * scale for value in trials]
+
+
+def ratio(dividends, divisors):
+    """Of the figures of the same round."""
+    return spread(one / other for one, other in zip(dividends, divisors))
+
+
+def table(*rows):
+    lines = ["| " + " | ".join(row) + " |" for row in rows]
+    return "\n".join([lines[0], "|" + " --- |" * len(rows[0]), *lines[1:]])
+
+
+def run(figures):
+    machine = figures["machine"]
+    return (f"Measured on {machine['date']}, in one run of {figures['minutes']:.0f} minutes with "
+            f"{figures['rounds']} rounds: {machine['cores']} cores of\n{machine['processor']}, "
+            f"and Postfix {machine['postfix']}.")
+
+
+def rates(figures):
+    rows = [("One host on one core", *RELAYS, "Lead of mxfleet, times")]
+    for traffic, name in TRAFFIC.items():
+        ours, theirs = (figures[traffic][relay]["best"] for relay in RELAYS)
+        for key, what, order in (("rate", f"**{name}:** attempts per second", 1),
+                                 ("cpu_ms", "CPU for each at that rate, ms", -1)):
+            pair = each(ours, key), each(theirs, key)
+            rows.append((what, *map(spread, pair), ratio(*pair[::order])))
+    most = (max(each(figures["junk"][relay]["trials"], "mib")) for relay in RELAYS)
+    return table(*rows, ("**Memory** after an overload with junk, MiB", *map(number, most), ""))
+
+
+def costs(figures):
+    both = [figures[traffic]["costs"] for traffic in TRAFFIC]
+    rows = [("CPU for each attempt", *(
+        title for name, one in zip(TRAFFIC.values(), both)
+        for title in (f"{name} at {one['floor'][0]['rate']:.0f}/s, ms", "Times the floor")))]
+    for server, what in (("floor", "The floor"), ("mxfleet", "One host"),
+                         ("three hosts", "Three hosts with copies, together"),
+                         ("P-256", "One host with a P-256 certificate")):
+        times = [(each(one[server], "cpu_ms"), each(one["floor"], "cpu_ms")) for one in both]
+        rows.append((what, *(cell for pair in times for cell in (spread(pair[0]), ratio(*pair)))))
+    return table(*rows)
+
+
+def stall(figures):
+    ours, theirs = (figures["incidents"]["usual"][relay] for relay in RELAYS)
+
+    def share(trials):
+        return f"{sum(each(trials, 'stalls')) / sum(each(trials, 'junk', 'count')):.0%}"
+    return (f"On a usual day, the first reply after the handshake took 35 ms or more in "
+            f"{share(theirs)} of the\nsessions with Postfix, and in {share(ours)} with mxfleet.")
+
+
+def days(figures):
+    rows = [("Good mail", "Relay", "Median, s", "Slowest, s", "Times the usual",
+             "Not accepted", "No result")]
+    for day, what in (("usual", "A usual day"), ("flood", "10 times the junk"),
+                      ("overload", "25 times the junk"), ("slow_dns", "A slow resolver")):
+        for relay in RELAYS:
+            trials, usual = figures["incidents"][day][relay], figures["incidents"]["usual"][relay]
+            count, p99 = sum(each(trials, "mail", "count")), each(trials, "mail", "p99")
+            rows.append((what if relay == RELAYS[0] else "", relay,
+                         spread(each(trials, "mail", "p50")), spread(p99),
+                         ratio(p99, each(usual, "mail", "p99")),
+                         f"{sum(each(trials, 'mail', 'failed')) / count:.0%}",
+                         f"{sum(each(trials, 'undecided')) / count:.0%}"))
+    return table(*rows)
+
+
+def backlog(figures):
+    ours, theirs = (figures["backlog"][relay] for relay in RELAYS)
+    rates = [[one["accepted"] / 10 / (end - start)
+              for start, end in zip([0, *one["tenths"]], one["tenths"])] for one in (ours, theirs)]
+    return table(
+        (f"{incidents.BACKLOG:,} messages", *RELAYS, "Lead of mxfleet, times"),
+        ("Messages per second, by tenth of the backlog", *map(spread, rates), ratio(*rates)),
+        ("First to last, s", *(number(one["tenths"][-1]) for one in (ours, theirs)), ""),
+        ("CPU for each, ms", *(number(one["cpu_ms"]) for one in (ours, theirs)), ""),
+        ("Memory while they wait, MiB", *(number(one["mib"]) for one in (ours, theirs)), ""))
+
+
+def hosts(figures):
+    sizes = figures["hosts"]
+
+    def row(what, key, scale=lambda size: 1):
+        return what, *(spread(each(trials, key, scale=scale(int(size))))
+                       for size, trials in sizes.items())
+    return table(
+        ("", *(f"{size} hosts" for size in sizes)),
+        row("CPU of an idle host, % of a core", "idle", lambda size: 100),
+        row("Packets per second that an idle host receives", "datagrams"),
+        row("Memory of a host, MiB", "mib", lambda size: 1 / size),
+        row("CPU of all hosts with 60 attempts per second, % of a core", "busy", lambda size: 100),
+        row("Attempts that failed", "failed"),
+        row("A change of a customer, ms", "change", lambda size: 1000),
+        row("A search for mail on all hosts, ms", "search", lambda size: 1000))
+
+
+def sizes(figures):
+    return table(*sizing.rows(figures))
+
+
+def verified(figures):
+    balances = [*figures["verified"].values(), *figures["backlog"].values()]
+    checked = [figures["verified"][relay] for relay in RELAYS]
+    counts = each(checked, "checked")
+    return (f"All {sum(each(balances, 'accepted')):,} accepted messages arrived once. Of "
+            f"{counts[0]:,} signed messages through mxfleet and {counts[1]:,}\nthrough Postfix, "
+            f"{checked[0]['undecided']} and {checked[1]['undecided']} had no result in time, and "
+            "all others had the expected results\nof DKIM and DMARC.")
+
+
+def draw(figures, path):
+    """The 99th percentile of each trial. Those that are off the scale are on its upper edge."""
+    top, script = 4, []
+    for traffic, name in TRAFFIC.items():
+        for relay in RELAYS:
+            points = "".join(f"{trial['rate']:.1f} {min(trial['mail']['p99'], top):.3f}\n"
+                             for trial in figures[traffic][relay]["trials"])
+            script.append(f"${relay} << END\n{points}END")
+        script.append(f"""set title "{name}"
+plot $Postfix title "Postfix" pt 5 ps 0.7 lc "#d55e00", \
+$mxfleet title "mxfleet" pt 7 ps 0.8 lc "#0072b2", \
+{LIMIT + SIMULATED} title "Limit" dt 2 lc "gray40"
+""")
+    subprocess.run(["gnuplot"], check=True, text=True, input=f"""
+set terminal svg size 900,380 font "sans-serif,13" background "white"
+set output "{path}"
+set xlabel "Attempts per second on one core"
+set ylabel "Connect to delivery, 99th percentile, s"
+set xrange [0:*]; set yrange [0:{top}]; set grid lc "gray80"; set border 3; set tics nomirror
+set key below reverse Left samplen 2 height 1; set multiplot layout 1,2
+""" + "\n".join(script) + "unset multiplot\n")
+
+
+def write(figures, folder):
+    """Returns the text of the page."""
+    parts = {part.__name__: part
+             for part in (run, rates, costs, stall, days, backlog, hosts, sizes, verified)}
+    text = re.sub(r"(<!-- generated: (\w+) -->\n).*?(<!-- end -->)",
+                  lambda found: f"{found[1]}{parts[found[2]](figures)}\n{found[3]}",
+                  PAGE.read_text(), flags=re.DOTALL)
+    (folder / PAGE.name).write_text(text)
+    draw(figures, folder / "latency.svg")
+    return text
+
+
+if __name__ == "__main__":
+    write(json.loads(Path(sys.argv[1], "figures.json").read_text()), Path(sys.argv[1]))

@@ -22,7 +22,7 @@ const UNCACHED: Duration = Duration::from_millis(20);
 /// The same for one in `SLOW_ONE_IN` answers of a resolver that is in trouble.
 const SLOW: Duration = Duration::from_secs(2);
 const SLOW_ONE_IN: u64 = 10;
-/// In seconds. It is shorter than a trial, so that the relays' own caches keep nothing for the next.
+/// In seconds. It is shorter than a trial, so that the relays' caches keep nothing for the next.
 const TTL: u32 = 5;
 /// Mail providers, whose SPF records those of the senders include.
 const PROVIDERS: u32 = 50;

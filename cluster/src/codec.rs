@@ -1,12 +1,12 @@
 //! The envelope of everything that is stored or sent, with a checksum over its content.
 //!
 //! ```text
-//! magic "mxfl" | format u8 | kind u8 | zero u16 | length u32 | crc-32 u32 | body
+//! magic "mxfl" | format u8 | kind u8 | version u16 | length u32 | crc-32 u32 | body
 //! ```
 //!
 //! Numbers are big-endian; the CRC covers the fields before it and the body. The body is bincode.
-//! Magic, length and CRC have the same position in every format, to distinguish data of a newer
-//! version from damaged data.
+//! `version` is the cluster version that the body needs (`since.rs`). Magic, length and CRC have
+//! the same position in every format, to distinguish data of a newer version from damaged data.
 //!
 //! **Invariant:** only this file uses bincode, always with a limit: without one, nine bytes that
 //! claim a length of 2^40 abort the process. A body must be consumed to its last byte.
@@ -16,6 +16,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::blob::Blob;
+use crate::since::{CLUSTER_VERSION, in_oldest_layout, with_layout};
 
 /// The size of everything before the body.
 pub(crate) const HEAD_BYTES: usize = 16;
@@ -85,6 +86,8 @@ pub(crate) enum CodecError {
     Magic,
     #[error("it has format {0}, this program reads format {FORMAT}")]
     Format(u8),
+    #[error("it needs cluster version {0}, this program supports {CLUSTER_VERSION}")]
+    Version(u16),
     #[error("it is a record of kind {0} where another was expected")]
     Kind(u8),
     #[error("its length is wrong")]
@@ -104,7 +107,7 @@ impl CodecError {
     pub(crate) fn is_newer(&self) -> bool {
         match self {
             Self::Format(format) => *format > FORMAT,
-            Self::Body(_) | Self::Trailing => true,
+            Self::Version(_) | Self::Body(_) | Self::Trailing => true,
             _ => false,
         }
     }
@@ -138,17 +141,20 @@ pub(crate) fn is_newer(error: &std::io::Error) -> bool {
 
 /// `value` in an envelope.
 pub(crate) fn encode<T: Serialize>(kind: Kind, value: &T) -> Result<Vec<u8>, CodecError> {
-    let mut bytes = Vec::with_capacity(256);
-    bytes.extend_from_slice(&MAGIC);
-    bytes.extend_from_slice(&[FORMAT, kind.number(), 0, 0, 0, 0, 0, 0, 0, 0, 0, 0]);
-    bincode::serde::encode_into_std_write(value, &mut bytes, CONFIG)
-        .map_err(|error| CodecError::Body(error.to_string()))?;
+    let (bytes, version) = in_oldest_layout(|| {
+        let mut bytes = Vec::with_capacity(256);
+        bytes.extend_from_slice(&MAGIC);
+        bytes.extend_from_slice(&[FORMAT, kind.number(), 0, 0, 0, 0, 0, 0, 0, 0, 0, 0]);
+        bincode::serde::encode_into_std_write(value, &mut bytes, CONFIG).map(|_| bytes)
+    });
+    let mut bytes = bytes.map_err(|error| CodecError::Body(error.to_string()))?;
     let length = bytes.len() - HEAD_BYTES;
     if length > BODY_BYTES_MAX {
         return Err(CodecError::TooLarge);
     }
     let length = u32::try_from(length).map_err(|_| CodecError::TooLarge)?;
     let (head, body) = bytes.split_at_mut(HEAD_BYTES);
+    head[6..8].copy_from_slice(&version.to_be_bytes());
     head[8..CRC_AT].copy_from_slice(&length.to_be_bytes());
     let crc = checksum(&head[..CRC_AT], body);
     head[CRC_AT..].copy_from_slice(&crc.to_be_bytes());
@@ -179,8 +185,19 @@ pub(crate) fn is_of(kind: Kind, bytes: &[u8]) -> bool {
 
 /// The size of the result of [`encode`].
 pub(crate) fn size<T: Serialize>(value: &T) -> Result<usize, CodecError> {
-    let size = bincode::serde::encode_into_std_write(value, &mut std::io::sink(), CONFIG);
-    size.map(|size| HEAD_BYTES + size).map_err(|error| CodecError::Body(error.to_string()))
+    measure(value).0.map(|size| HEAD_BYTES + size)
+}
+
+/// The cluster version that the fields and variants in `value` need; 0 if none of them is new.
+pub(crate) fn version_needed<T: Serialize>(value: &T) -> u16 {
+    measure(value).1
+}
+
+fn measure<T: Serialize>(value: &T) -> (Result<usize, CodecError>, u16) {
+    in_oldest_layout(|| {
+        let size = bincode::serde::encode_into_std_write(value, &mut std::io::sink(), CONFIG);
+        size.map_err(|error| CodecError::Body(error.to_string()))
+    })
 }
 
 /// An envelope around any body, cut to the maximum size.
@@ -215,8 +232,12 @@ pub(crate) fn decode<T: DeserializeOwned>(kind: Kind, bytes: &[u8]) -> Result<T,
     if found != kind {
         return Err(CodecError::Kind(found.number()));
     }
-    let (value, consumed) = bincode::serde::decode_from_slice::<T, _>(body, CONFIG)
-        .map_err(|error| CodecError::Body(error.to_string()))?;
+    let version = u16::from_be_bytes([head[6], head[7]]);
+    if version > CLUSTER_VERSION {
+        return Err(CodecError::Version(version));
+    }
+    let decoded = with_layout(version, || bincode::serde::decode_from_slice::<T, _>(body, CONFIG));
+    let (value, consumed) = decoded.map_err(|error| CodecError::Body(error.to_string()))?;
     if consumed != body.len() {
         return Err(CodecError::Trailing);
     }
@@ -231,9 +252,6 @@ pub(crate) fn read_head(head: &[u8; HEAD_BYTES]) -> Result<(Kind, usize), CodecE
     }
     let kind = Kind::ALL.into_iter().find(|kind| kind.number() == head[5]);
     let kind = kind.ok_or(CodecError::Kind(head[5]))?;
-    if head[6..8] != [0, 0] {
-        return Err(CodecError::Length);
-    }
     Ok((kind, length))
 }
 

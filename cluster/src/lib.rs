@@ -5,8 +5,8 @@
 //!
 //! The modules form layers. Each uses only the ones before it:
 //!
-//! - `hex`, `blob`, `clocks`, `codec`, `duration`, `file`, `random`, `events`: formats and small
-//!   tools.
+//! - `hex`, `blob`, `clocks`, `since`, `codec`, `duration`, `file`, `random`, `events`: formats and
+//!   small tools.
 //! - `state`: the tables, and the commands that change them. Pure.
 //! - `raft`: what openraft needs on this host: log, state machine, snapshots.
 //! - `identity`: the keys and certificates of this host and of the fleet.
@@ -39,6 +39,7 @@ mod random;
 mod recovery;
 #[cfg(test)]
 mod simulation;
+mod since;
 mod start;
 mod state;
 mod tasks;
@@ -67,6 +68,7 @@ pub use raft::replica::Difference;
 pub use raft::time::Clock;
 pub use random::random_id;
 pub use recovery::{Recovered, RecoveryError};
+pub use since::{Added, Since};
 pub use start::StartError;
 pub use state::{AUDIT_EVENTS_SINCE, AuditEntry, AuditEvent, AuditKind};
 pub use state::{

@@ -16,16 +16,10 @@ use super::{
     RecipientObservation, RecipientsCommand, ReturnPathCommand, RowKey, SenderCommand,
     SettingCommand, TrafficCount, UsedNames,
 };
+use crate::codec;
 use crate::state::history::HistoryCommand;
 use crate::state::senders::pattern;
 use crate::state::{AuditEvent, Domain, HostId, settings};
-
-/// The versions of a table's commands. Each command must be listed.
-macro_rules! since {
-    ($command:ident: $table:ident { $($version:literal: $($variant:ident)+;)+ }) => {
-        match $command { $($($table::$variant { .. })|+ => $version,)+ }
-    };
-}
 
 /// A command with what makes it traceable and repeatable.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -221,80 +215,43 @@ impl Command {
 
     /// The cluster version that this command needs.
     pub fn since(&self) -> u16 {
-        self.listed_since().max(patterns_since(self))
+        let of_values = match self {
+            Self::Batch(edits) => batch::since(edits),
+            Self::Setting(SettingCommand::Set { name, value }) => {
+                settings::find(name).map_or(1, |setting| setting.needs(value.as_deref()))
+            }
+            _ => self.development_version().max(patterns_since(self)),
+        };
+        of_values.max(codec::version_needed(self))
     }
 
-    /// A new command does not compile until it is listed here, with the version of the next
-    /// release.
-    fn listed_since(&self) -> u16 {
+    /// The versions of commands from before 1.0.0. Later ones have a `Since` in their type.
+    fn development_version(&self) -> u16 {
+        use ClusterCommand::{RemoveCompromised, ReplaceAuthority, ResealSecrets};
+        use OperatorCommand::{Add, Record, Remove};
         match self {
-            // A fleet needs the first ones to reach any version.
-            Self::Cluster(command) => since!(command: ClusterCommand {
-                0: Bootstrap IssueToken Join Announce PreferVoter Remove RaiseVersion;
-                1: ReplaceAuthority ResealSecrets;
-                5: RemoveCompromised;
-            }),
-            Self::Tick => 0,
-            Self::Batch(edits) => batch::since(edits),
-            Self::Customer(command) => since!(command: CustomerCommand {
-                1: Add Set SetStatus Remove AssignNames;
-            }),
+            Self::Cluster(ReplaceAuthority { .. } | ResealSecrets { .. })
+            | Self::Operator(Remove { .. } | Record { .. }) => 1,
             Self::Domain(command) => command.since(),
-            Self::Recipients(command) => since!(command: RecipientsCommand {
-                1: Stage Commit Remove Change;
-                3: SetOutage;
-            }),
-            Self::Setting(SettingCommand::Set { name, .. }) => {
-                settings::find(name).map_or(1, |setting| setting.since)
-            }
-            Self::Blacklist(command) => since!(command: BlacklistCommand {
-                1: Report Remove Allow Disallow Freeze Unfreeze Erase;
-            }),
-            Self::Host(command) => since!(command: HostCommand {
-                1: Set SetOutbound SetZone ReportOutbound Drain Resume QueueRemaining Retire;
-            }),
-            Self::Name(command) => since!(command: NameCommand {
-                1: Add Point CancelMove Retire CancelRetire Remove Observed DnsFaults AssignMissing
-                   AnnounceTtls;
-            }),
-            Self::Certificate(command) => since!(command: CertificateCommand {
-                1: Put Remove Fault KeyInDns KeysOutOfDns Activate;
-            }),
-            Self::Migration(command) => since!(command: MigrationCommand {
-                1: Plan Announce Notified Surveyed Remind Finish Cancel Overdue;
-            }),
-            Self::Notice(command) => since!(command: NoticeCommand { 1: Open Update Resolve; }),
             Self::Link(LinkCommand::Issue { request, .. }) => request.since(),
-            Self::Link(command) => since!(command: LinkCommand {
-                1: Issue Unlist SetWaiting SetSender End;
-            }),
-            Self::Operator(OperatorCommand::Add { role, .. }) => role.since(),
-            Self::Operator(command) => since!(command: OperatorCommand {
-                1: Add Remove Record;
-                5: ReplaceToken TokenUsed IssueLink LogIn LogOut EndSessions;
-            }),
-            Self::Loss(command) => since!(command: LossCommand { 1: Declare Return Succeed; }),
-            Self::Failover(command) => since!(command: FailoverCommand {
-                4: Observe Leave Return;
-            }),
-            Self::Sender(command) => since!(command: SenderCommand { 3: Change; }),
-            Self::History(command) => since!(command: HistoryCommand { 4: Handover Erase; }),
-            Self::MtaSts(command) => since!(command: MtaStsCommand {
-                4: Set Observed Published Expire;
-            }),
-            Self::Letter(command) => since!(command: LetterCommand { 4: Set; }),
-            Self::UsedNames { .. } => 4,
-            Self::QuorumLoss { .. } => 5,
-            Self::Audit(_) => 5,
+            Self::Operator(Add { role, .. }) => role.since(),
             Self::Incident(IncidentCommand::Report { reports, .. }) => {
                 reports.iter().map(|report| report.since()).max().unwrap_or(1)
             }
-            Self::Incident(command) => since!(command: IncidentCommand {
-                1: Report Notified SetWaiting;
-                5: Waited;
-            }),
-            Self::ReturnPath(command) => since!(command: ReturnPathCommand { 1: Set AddKey; }),
-            Self::Traffic { .. } | Self::Observations { .. } | Self::Connections { .. } => 1,
+            Self::Recipients(RecipientsCommand::SetOutage { .. }) | Self::Sender(_) => 3,
+            Self::Failover(_)
+            | Self::History(_)
+            | Self::MtaSts(_)
+            | Self::Letter(_)
+            | Self::UsedNames { .. } => 4,
+            Self::Cluster(RemoveCompromised { .. })
+            | Self::Operator(_)
+            | Self::Incident(IncidentCommand::Waited { .. })
+            | Self::QuorumLoss { .. }
+            | Self::Audit(_) => 5,
+            // A fleet needs these to reach any version.
+            Self::Cluster(_) | Self::Tick => 0,
+            _ => 1,
         }
     }
 }

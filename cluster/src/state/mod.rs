@@ -47,6 +47,7 @@ mod tests;
 mod text;
 
 use crate::clocks::StateTime;
+pub use crate::since::CLUSTER_VERSION;
 pub use audit::{AUDIT_EVENTS_SINCE, AuditEntry, AuditRecord};
 pub use audit_event::{AuditEvent, AuditKind};
 pub use availability::{Availability, Downtime};
@@ -74,8 +75,8 @@ pub use failover::{FailoverCommand, FailoverWait, FailoversView, Health};
 pub use fault::Fault;
 pub use history::{HistoryCommand, HistoryView, Tenure};
 pub use hosts::{
-    CLUSTER_VERSION, ClusterCommand, Drain, Host, HostCommand, HostState, Hosts, MovedName,
-    NewHost, NodeAddress, NodeAddressError, Outbound, Presence, Resealed,
+    ClusterCommand, Drain, Host, HostCommand, HostState, Hosts, MovedName, NewHost, NodeAddress,
+    NodeAddressError, Outbound, Presence, Resealed,
 };
 pub(crate) use hosts::{Hash, Standing, TOKEN_LIFE_MS_MAX};
 pub use incidents::{

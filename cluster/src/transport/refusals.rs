@@ -88,7 +88,7 @@ impl From<&CodecError> for Reason {
     fn from(error: &CodecError) -> Self {
         match error {
             CodecError::Short | CodecError::Length | CodecError::TooLarge => Self::Length,
-            CodecError::Format(_) => Self::Version,
+            CodecError::Format(_) | CodecError::Version(_) => Self::Version,
             CodecError::Trailing => Self::Trailing,
             CodecError::Magic
             | CodecError::Kind(_)

@@ -11,15 +11,23 @@ use crate::state::{
 /// Commands that the audit log names for a batch. It would cut a longer text.
 const NAMED_MAX: usize = 8;
 
+/// A command that can be part of a batch. A batch cannot, so decoding never recurses.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Edit {
+    Customer(CustomerCommand),
+    Domain(DomainCommand),
+    Recipients(RecipientsCommand),
+    Setting(SettingCommand),
+    Incident(IncidentCommand),
+    ReturnPath(ReturnPathCommand),
+    Sender(SenderCommand),
+    MtaSts(MtaStsCommand),
+    Letter(LetterCommand),
+}
+
 macro_rules! edits {
     ($($table:ident($command:ident),)*) => {
-        /// A command that can be part of a batch. A batch cannot, so decoding never recurses.
-        #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-        #[serde(rename_all = "snake_case")]
-        pub enum Edit {
-            $($table($command),)*
-        }
-
         impl From<Edit> for Command {
             fn from(edit: Edit) -> Self {
                 match edit {

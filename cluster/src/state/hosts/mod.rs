@@ -30,7 +30,6 @@ use joining::Token;
 pub use node_address::{NodeAddress, NodeAddressError};
 pub use outbound::Outbound;
 pub use state::{Drain, HostState, MovedName};
-pub use version::CLUSTER_VERSION;
 
 use super::{CommandError, HostId, Outcome, State};
 

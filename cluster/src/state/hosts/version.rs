@@ -1,7 +1,7 @@
 //! The cluster version: which commands the fleet may use.
 //!
 //! Hosts are upgraded one at a time, and a host that cannot read a command must stop. So each host
-//! reports the newest version that it understands, the leader raises the cluster version once all
+//! reports the newest version that it understands, the operator raises the cluster version once all
 //! hosts understand it, and commands of a newer version are refused until then.
 //!
 //! **Invariant:** the cluster version is never lowered.
@@ -9,21 +9,25 @@
 use std::cmp::Reverse;
 
 use super::Hosts;
+use crate::since::{CLUSTER_VERSION, Since};
 use crate::state::{CommandError, Outcome};
-
-/// The newest cluster version that this program understands. It grows with every release that adds
-/// commands, or changes anything else that is stored or sent.
-///
-/// 1: the first commands. 2: the incident `incompatible`. 3: what sites that come from Postfix
-/// need, such as alias domains, and batches of commands. 4: MX names that leave lost hosts,
-/// hosted MTA-STS, templates of letters, and history that outlives its host. 5: sessions of the
-/// console, more roles, the parts of the audit log, and the history of outages.
-pub const CLUSTER_VERSION: u16 = 5;
 
 impl Hosts {
     /// The cluster version; `None` before the first host, when any command is allowed.
     pub fn cluster_version(&self) -> Option<u16> {
         self.version
+    }
+
+    /// `value` for a field or variant of the cluster version `VERSION`.
+    ///
+    /// # Errors
+    /// If the fleet has not reached that version; the text names the next step of the upgrade.
+    pub fn since<const VERSION: u16, T>(
+        &self,
+        value: T,
+    ) -> Result<Since<VERSION, T>, CommandError> {
+        const { assert!(VERSION <= CLUSTER_VERSION, "raise CLUSTER_VERSION") };
+        self.check_version(VERSION).map(|()| Since::decoded(value))
     }
 
     /// Whether the fleet can use a command of this version yet; if not, which host to upgrade.

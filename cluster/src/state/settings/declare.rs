@@ -9,6 +9,7 @@ macro_rules! settings {
             about: $about:literal,
             caution: $caution:literal,
             $(since: $since:literal,)?
+            $(before: [$($before:expr),+],)?
         })*
     })*) => {
         $($(#[$doc])* pub mod $module {
@@ -21,6 +22,7 @@ macro_rules! settings {
                 about: $about,
                 caution: $caution,
                 since: [$($since,)? 1][0],
+                before: &[$($($before),+)?],
             });)*
         })*
 

@@ -57,9 +57,20 @@ pub struct Setting {
     pub caution: &'static str,
     /// The first cluster version that has it. Older hosts would refuse what others apply.
     pub since: u16,
+    /// For each cluster version that added values, the oldest first: what was valid before it.
+    pub before: &'static [(u16, SettingKind)],
 }
 
 impl Setting {
+    /// The cluster version that a change to this value needs; `None` is the default.
+    pub(in crate::state) fn needs(&self, value: Option<&str>) -> u16 {
+        let is_new = |kind: &SettingKind| {
+            value.is_some_and(|value| self.kind.accepts(value) && !kind.accepts(value))
+        };
+        let versions = self.before.iter().filter(|(_, kind)| is_new(kind));
+        versions.map(|(version, _)| *version).fold(self.since, u16::max)
+    }
+
     /// Check a value for this setting.
     pub fn check(&self, value: &str) -> Result<(), CommandError> {
         if value.len() <= VALUE_BYTES_MAX && self.kind.accepts(value) {

@@ -130,3 +130,14 @@ fn a_default_can_contradict_too_except_for_the_warning() {
     assert_eq!(settings.set(4, "queue.lifetime", Some("1m")), Ok(1));
     settings.set(5, "queue.warn_after", Some("4h")).unwrap_err();
 }
+
+#[test]
+fn a_value_that_was_added_needs_its_cluster_version() {
+    const fn count(max: u64) -> SettingKind {
+        SettingKind::Count { min: 1, max }
+    }
+    const BEFORE: &[(u16, SettingKind)] = &[(7, count(10)), (8, count(20))];
+    let setting = Setting { kind: count(30), since: 3, before: BEFORE, ..*queue::LIFETIME.setting };
+    let needed = [None, Some("10"), Some("11"), Some("21"), Some("31")].map(|v| setting.needs(v));
+    assert_eq!(needed, [3, 3, 7, 8, 3]);
+}

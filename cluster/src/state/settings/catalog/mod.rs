@@ -2,7 +2,7 @@
 //!
 //! To add one, declare it in the file of its subject, and read it with
 //! [`Settings::get`](super::Settings::get). A new one needs `since`, the cluster version of the
-//! next release.
+//! next release, and a new value needs `before`.
 
 mod accepting;
 mod delivering;

@@ -441,6 +441,6 @@ fn stored_data_keeps_its_format() {
         let _ = state.apply(index, &request); // refusals are part of the state too
     }
     for (at, part) in state.parts().enumerate() {
-        check(&format!("part_{at}"), Kind::SnapshotPart, &part);
+        check(&format!("part_{at}"), Kind::SnapshotPart, &part.without_reasons());
     }
 }

@@ -257,6 +257,7 @@ fn scan(
 pub(crate) fn digest(state: &State) -> io::Result<Hash> {
     let mut digest = Context::new(&SHA256);
     for part in state.parts() {
+        let part = if state.is_comparable() { part.without_reasons() } else { part };
         digest.update(&codec::encode(Kind::SnapshotPart, &part)?);
     }
     Ok(finish(digest))

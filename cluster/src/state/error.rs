@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::text::clip;
 
-const TEXT_BYTES_MAX: usize = 1024;
+pub(super) const TEXT_BYTES_MAX: usize = 1024;
 
 /// The number of rows that a command changed or the ID that it created, or why it was refused.
 pub type Outcome = Result<u64, CommandError>;

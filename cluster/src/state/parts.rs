@@ -43,6 +43,9 @@ const USAGES: usize = 128;
 /// The outages of a domain have at most about 20 KiB.
 const OUTAGES: usize = 64;
 
+/// The cluster version from which digests leave out the reasons of refusals.
+const COMPARABLE_SINCE: u16 = 6;
+
 /// A part of the state.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) enum Part {
@@ -92,7 +95,26 @@ pub(crate) enum Part {
     AuditEntries(Vec<AuditEntry>),
 }
 
+impl Part {
+    /// Without the reasons of refusals, which each program words in its own way.
+    pub(crate) fn without_reasons(mut self) -> Self {
+        let forget = |record: &mut AuditRecord| record.refused.iter_mut().for_each(String::clear);
+        match &mut self {
+            Self::Requests(requests) => requests.iter_mut().for_each(AppliedRequest::forget_reason),
+            Self::Audit(records) => records.iter_mut().for_each(forget),
+            Self::AuditEntries(all) => all.iter_mut().for_each(|entry| forget(&mut entry.record)),
+            _ => {}
+        }
+        self
+    }
+}
+
 impl State {
+    /// Whether all programs compute the same digest of this state.
+    pub(crate) fn is_comparable(&self) -> bool {
+        self.hosts.cluster_version() >= Some(COMPARABLE_SINCE)
+    }
+
     /// The parts, small ones first.
     pub(crate) fn parts(&self) -> impl Iterator<Item = Part> {
         let core = Part::Core {

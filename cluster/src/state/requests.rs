@@ -30,6 +30,15 @@ pub(crate) struct AppliedRequest {
     decided: Decided,
 }
 
+impl AppliedRequest {
+    /// Keep of a refusal only that it was one.
+    pub(super) fn forget_reason(&mut self) {
+        if let Err(reason) = &mut self.decided.outcome {
+            *reason = CommandError::invalid("");
+        }
+    }
+}
+
 impl Requests {
     /// The outcome of the request with this ID.
     pub(super) fn outcome(&self, id: u128) -> Option<&Outcome> {

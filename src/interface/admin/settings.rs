@@ -59,6 +59,8 @@ answers! {
         row.ok_or_else(|| ApiError::no_such("setting", &name, "settings list"))?
     };
     Set { name, value } => Changed = {
+        // A newer host may know the name, and would record the refusal differently.
+        find(&name).ok_or_else(|| ApiError::no_such("setting", &name, "settings list"))?;
         let command = SettingCommand::Set { name: name.clone(), value: value.clone() };
         let changed = admin.propose(command, options).await?;
         Changed { changed, warning: admin.filters.problem(&name, &value.unwrap_or_default()).await }

@@ -8,6 +8,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap, VecDeque};
 
 use super::{AuditEntry, AuditKind};
+use crate::state::error::TEXT_BYTES_MAX as REFUSAL_BYTES_MAX;
 
 /// About 30,000 usual records. At most eight sections are in use.
 pub(super) const SECTION_BYTES_MAX: usize = 4 << 20;
@@ -34,7 +35,8 @@ impl Section {
 /// The bytes that an entry counts for.
 pub(super) fn size(entry: &AuditEntry) -> usize {
     let record = &entry.record;
-    let refused = record.refused.as_ref().map_or(0, String::len);
+    // Programs word a refusal differently, and must still delete the same records.
+    let refused = record.refused.as_ref().map_or(0, |_| REFUSAL_BYTES_MAX);
     ENTRY_BYTES + record.actor.len() + record.what.len() + refused
 }
 

@@ -90,10 +90,11 @@ async fn ask_all(node: &Node) -> BTreeMap<HostId, Option<StateReport>> {
 /// Record who differs, and correct that. Returns whether there was something to correct.
 async fn act(node: &Node, reports: &BTreeMap<HostId, Option<StateReport>>) -> bool {
     let voters: Vec<HostId> = node.raft.metrics().borrow().membership_config.voter_ids().collect();
+    let program = (!node.forwarder.view.state().is_comparable()).then_some(&*node.config.version);
     let compared = |(id, report): (&HostId, &Option<StateReport>)| Compared {
         id: *id,
         votes: voters.contains(id),
-        found: report.as_ref().map_or(Found::Unknown, |report| found(report, &node.config.version)),
+        found: report.as_ref().map_or(Found::Unknown, |report| found(report, program)),
     };
     let members: Vec<Compared> = reports.iter().map(compared).collect();
     let Some(own) = reports.get(&node.id()).and_then(|report| report.as_ref()?.digest) else {
@@ -125,11 +126,11 @@ async fn act(node: &Node, reports: &BTreeMap<HostId, Option<StateReport>>) -> bo
     }
 }
 
-/// Another version may encode the same state differently.
-fn found(report: &StateReport, version: &str) -> Found {
+/// `program` is the only version whose digests can be compared, if there is such a restriction.
+fn found(report: &StateReport, program: Option<&str>) -> Found {
     match report.digest {
         _ if report.difference == Some(Difference::Differs) => Found::Waiting,
-        Some(digest) if report.version == version => Found::Digest(digest),
+        Some(digest) if program.is_none_or(|only| only == report.version) => Found::Digest(digest),
         Some(_) | None => Found::Unknown,
     }
 }

@@ -8,7 +8,7 @@ use crate::state::{Hash, HostId};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Found {
     Digest(Hash),
-    /// It has no digest that can be compared: it is down, behind, or of another version.
+    /// It has no digest that can be compared: it is down, behind, or a development build.
     Unknown,
     /// It is known to differ, and waits for a new state.
     Waiting,

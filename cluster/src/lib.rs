@@ -57,6 +57,7 @@ pub use handle::join::JoinError;
 pub use handle::peers::PeerError;
 pub use handle::status::{DifferingHost, Member, MemberRole, MemberState, Status};
 pub use handle::token::{Token, TokenError};
+pub use handle::upgrade::Upgrade;
 pub use handle::{Cluster, Detached, ManageError};
 pub use identity::secret_files;
 pub use identity::vault::VaultError;

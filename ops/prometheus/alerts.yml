@@ -314,6 +314,17 @@ groups:
             Status: {{ $labels.status }}. The host may have accepted or rejected mail by other rules
             than the fleet. If disks were reverted to snapshots, confirmed changes may be lost.
           runbook_url: https://docs.example/mxfleet/runbooks/StateDiffers.md
+      - alert: UpgradeUnfinished
+        expr: |
+          max by (cluster) (mxfleet_cluster_version_supported) > max by (cluster) (mxfleet_cluster_version)
+        for: 3d
+        labels: {severity: warning}
+        annotations:
+          summary: "An upgrade of the fleet has been unfinished for three days"
+          description: >-
+            The features of the new version are off. Finalize the upgrade, or return to the previous
+            version.
+          runbook_url: https://docs.example/mxfleet/runbooks/UpgradeUnfinished.md
       - alert: HostCloned
         expr: |
           sum by (cluster, instance) (increase(mxfleet_cluster_peers_refused_total{reason="clone"}[1h])) > 0

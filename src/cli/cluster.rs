@@ -7,7 +7,7 @@ use std::process::ExitCode;
 
 use clap::Subcommand;
 use mxfleet_cluster::{
-    Cluster, Difference, DifferingHost, Member, Status, Token, render_duration, some_of,
+    Cluster, Difference, DifferingHost, Member, Status, Token, Upgrade, render_duration, some_of,
 };
 
 use super::output::{brief, exactly_when, or_dash, write_json, write_out};
@@ -178,6 +178,14 @@ pub(super) fn run(call: ClusterCall, client: &AdminClient, output: Output) -> an
                  its disk was stolen, also run `mxfleet cluster rotate-ca`"
             )
         }
+        ClusterCall::Finalize => {
+            let changed: Changed = client.call(&Call::Cluster(call))?;
+            let message = match changed.changed {
+                0 => "there is no upgrade to finalize",
+                _ => "the upgrade is finalized; no host can return to the previous version",
+            };
+            return output.message(&changed, message);
+        }
         ClusterCall::Prefer { name } => format!("{name} is preferred as a voter"),
         ClusterCall::RotateCa => {
             "the fleet has a new certificate authority; create a new backup".to_owned()
@@ -216,6 +224,16 @@ fn status(status: &Status, output: Output) -> anyhow::Result<()> {
         "leader {leader}, term {term}, applied index {applied_index}, cluster version {version}\n"
     ))?;
     members(&status.members, output)?;
+    if let Some(Upgrade { to, waits_for }) = &status.upgrade {
+        let next = match waits_for.as_slice() {
+            [] => "run `mxfleet cluster finalize`".to_owned(),
+            hosts => format!("upgrade {}", hosts.join(", ")),
+        };
+        write_out(&format!(
+            "the upgrade to cluster version {to} is unfinished: {next}, or return to the previous \
+             version\n"
+        ))?;
+    }
     for DifferingHost { name, difference } in &status.differing_hosts {
         write_out(&match difference {
             Difference::Differs => format!(

@@ -26,6 +26,8 @@ pub struct Gauges {
     pub last_log_index: u64,
     /// The index of the last entry that it has applied.
     pub applied_index: u64,
+    /// The cluster version; `None` before the first host.
+    pub cluster_version: Option<u16>,
     /// The number of voters.
     pub voters: usize,
     /// The number of learners.
@@ -82,6 +84,7 @@ impl Cluster {
             term: metrics.current_term,
             last_log_index: metrics.last_log_index.unwrap_or(0),
             applied_index: state.applied_index(),
+            cluster_version: state.hosts().cluster_version(),
             voters,
             learners: membership.learner_ids().count(),
             state_age: node.forwarder.view.state_age(),

@@ -1,7 +1,7 @@
 //! [`Cluster`]: the product's handle on the replicated state.
 //!
 //! Its methods are grouped in the files of this folder: `join`, `import`, `status`, `gauges`,
-//! `freshness`, `contact`, `secrets` and `peers`.
+//! `freshness`, `contact`, `secrets`, `peers` and `upgrade`.
 
 pub(crate) mod contact;
 pub(crate) mod freshness;
@@ -12,6 +12,7 @@ pub(crate) mod peers;
 mod secrets;
 pub(crate) mod status;
 pub(crate) mod token;
+pub(crate) mod upgrade;
 
 use std::io;
 use std::net::SocketAddr;

@@ -6,6 +6,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
+use crate::handle::upgrade::Upgrade;
 use crate::handle::{Cluster, Detached};
 use crate::hex;
 use crate::node::Node;
@@ -33,8 +34,11 @@ pub struct Status {
     pub applied_index: u64,
     /// SHA-256 of this node's state at that index, in hexadecimal.
     pub state_digest: String,
-    /// The newest cluster version that all hosts support.
+    /// The version of the formats and features that the fleet uses.
     pub cluster_version: Option<u16>,
+    /// The upgrade that is not finalized, if there is one.
+    #[serde(default)]
+    pub upgrade: Option<Upgrade>,
     /// All members, in order of ID.
     pub members: Vec<Member>,
     /// The hosts whose state the leader has found to differ.
@@ -103,6 +107,7 @@ impl Cluster {
             term,
             applied_index: state.applied_index(),
             cluster_version: state.hosts().cluster_version(),
+            upgrade: Upgrade::of(state.hosts()),
             state_digest: match self.shared.view.digest(state).await {
                 Ok(digest) => hex::encode(&digest.hash),
                 Err(error) => format!("failed: {error}"),

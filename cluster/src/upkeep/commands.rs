@@ -34,29 +34,19 @@ pub(super) async fn apply_due(cluster: &Cluster) {
     }
 }
 
-/// Update this host's address and version in the replicated state. As the leader, also raise the
-/// cluster version to the newest one that all hosts support.
+/// Update this host's address and version in the replicated state.
 pub(super) async fn announce(cluster: &Cluster) {
     let Ok(node) = cluster.node() else { return };
     let (now_ms, state) = (node.passed_ms(), cluster.view());
     let Some(host) = state.hosts().get(node.id()) else { return };
     let address = node.endpoint.advertised().to_string();
     let (version, protocol_version) = (node.config.version.clone(), node.config.protocol_version);
-    let leads = node.is_leader();
-    let command = if (&host.address, &host.version, host.protocol_version)
-        != (&address, &version, protocol_version)
+    if (&host.address, &host.version, host.protocol_version)
+        == (&address, &version, protocol_version)
     {
-        Command::Cluster(ClusterCommand::Announce {
-            id: node.id(),
-            address,
-            version,
-            protocol_version,
-        })
-    } else if let Some(to) = state.hosts().version_due().filter(|_| leads) {
-        Command::Cluster(ClusterCommand::RaiseVersion { to })
-    } else {
         return;
-    };
+    }
+    let command = ClusterCommand::Announce { id: node.id(), address, version, protocol_version };
     if let Ok(Err(refusal)) = cluster.change(ACTOR, now_ms, command).await {
         tracing::warn!(%refusal, "the fleet refused an update of this host's address or version");
     }

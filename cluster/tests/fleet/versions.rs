@@ -1,6 +1,6 @@
 //! A fleet whose nodes are upgraded one at a time.
 
-use mxfleet_cluster::{Cluster, HostId, JoinError, StartError};
+use mxfleet_cluster::{Cluster, HostId, JoinError, StartError, Upgrade};
 
 use crate::support::{Fleet, HOUR_MS, customer};
 
@@ -29,12 +29,23 @@ async fn new_commands_need_all_nodes_upgraded_and_older_nodes_are_refused() {
         let why = format!("{needs}{still} supports only version 0; upgrade or remove it first");
         let refusal = fleet.node(1).propose(customer("acme")).await.unwrap().unwrap_err();
         assert_eq!(refusal.to_string(), why);
+        let refusal = fleet.node(1).finalize("ops").await.unwrap_err().to_string();
+        assert!(refusal.contains(&format!("upgrade or remove {still}")), "{refusal}");
     }
     upgrade(&mut fleet, 3).await;
+    fleet.stop(3).await;
+    let refusal = async |fleet: &Fleet| fleet.node(1).finalize("ops").await.unwrap_err();
+    assert_eq!(refusal(&fleet).await.to_string(), "mx3 does not answer: start or remove it first");
+    fleet.start(3).await;
+    let upgrade = fleet.status(3).await.upgrade;
+    assert_eq!(upgrade, Some(Upgrade { to: 1, waits_for: Vec::new() }));
+    let finalizes = async |fleet: &Fleet| fleet.node(2).finalize("ops").await.is_ok();
+    fleet.eventually("the upgrade is finalized", finalizes).await;
     for id in 1..=3 {
         let raised = async |fleet: &Fleet| fleet.view(id).hosts().cluster_version() == Some(1);
         fleet.eventually("the version is raised", raised).await;
     }
+    assert_eq!(fleet.node(1).finalize("ops").await.unwrap(), None);
     assert_eq!(fleet.node(3).propose(customer("acme")).await.unwrap(), Ok(1));
     fleet.eventually_equal().await;
 

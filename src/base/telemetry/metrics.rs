@@ -213,6 +213,9 @@ declare! {
     raft_snapshot_duration_seconds: histogram(SNAPSHOT_SECONDS), "Time to write a snapshot";
     cluster_peers_refused_total: counters(&["reason"]),
         "Connections refused on the cluster port, by reason";
+    cluster_version: gauge(), "Version of the formats and features that the fleet uses";
+    cluster_version_supported: gauge(),
+        "Newest cluster version that this program supports; higher during an upgrade";
     cluster_state_differs: gauges(&["peer", "status"]),
         "On the leader: 1 if the state of a host differs, or was replaced in the last hour";
     cluster_state_age_seconds: seconds(),

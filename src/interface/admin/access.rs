@@ -102,6 +102,7 @@ pub fn needed(call: &Call) -> Permission {
             ClusterCall::Token { .. }
             | ClusterCall::Remove { .. }
             | ClusterCall::Prefer { .. }
+            | ClusterCall::Finalize
             | ClusterCall::RotateCa
             | ClusterCall::Backup { .. } => Socket,
         },

@@ -59,6 +59,12 @@ pub enum ClusterCall {
         /// Name of the host
         name: String,
     },
+    /// Finish an upgrade: enable the new version's features, and give up the way back
+    #[command(
+        after_help = "Run this when all hosts have run the new version for long enough that \
+        you trust it. Until then, any host can return to the previous version."
+    )]
+    Finalize,
     /// Show the audit log: changes, logins and searches for mail, newest first
     Audit(AuditCall),
     /// Replace the fleet's certificate authority, for example after the theft of a disk or backup
@@ -116,6 +122,10 @@ answers! {
     };
     Prefer { name } => Changed =
         admin.cluster.prefer_voter(&name, &options.actor).await.map(|_| changed(1))?;
+    Finalize => Changed = {
+        let raised = admin.cluster.finalize(&options.actor).await?;
+        changed(raised.is_some().into())
+    };
     Audit(call) => Vec<AuditRow> = audit::rows(admin, call).await?;
     RotateCa => Changed = {
         admin.cluster.rotate_ca(&options.actor).await?;

@@ -1,7 +1,7 @@
 //! What needs attention now, the worst first. Pure.
 
 use maud::{Markup, html};
-use mxfleet_cluster::{AgreedTime, Notice, NoticeStatus, State};
+use mxfleet_cluster::{AgreedTime, Notice, NoticeStatus, State, Upgrade};
 
 use super::hosts;
 use super::queues::{Queued, Queues};
@@ -62,6 +62,7 @@ impl Facts<'_> {
         all.extend(self.names.iter().flat_map(name));
         all.extend(self.mail());
         all.extend(self.notices());
+        all.extend(self.upgrade());
         if self.shows_tokens {
             all.extend(self.tokens());
         }
@@ -74,6 +75,15 @@ impl Facts<'_> {
                       are impossible, and this page may be outdated.";
         let title = "This host cannot reach a quorum".to_owned();
         (!self.is_current).then(|| Problem::new(Level::Issue, title, "/hosts", detail))
+    }
+
+    fn upgrade(&self) -> Option<Problem> {
+        let detail = match Upgrade::of(self.state.hosts())?.waits_for.as_slice() {
+            [] => html! { "New features wait for " code { "mxfleet cluster finalize" } "." },
+            hosts => html! { "These hosts have the previous version: " (hosts.join(", ")) "." },
+        };
+        let (title, href) = ("An upgrade is unfinished".to_owned(), "/hosts".to_owned());
+        Some(Problem { level: Level::Reduced, title, href, detail })
     }
 
     /// The status page warns customers for as long as somebody forgets to resolve one.

@@ -9,7 +9,7 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use ipnet::IpNet;
-use mxfleet_cluster::{Cluster, Difference, Gauges, Host, HostState};
+use mxfleet_cluster::{CLUSTER_VERSION, Cluster, Difference, Gauges, Host, HostState};
 use parking_lot::Mutex;
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
@@ -163,6 +163,8 @@ fn drains_late(state: &mxfleet_cluster::State, now_ms: u64) -> u64 {
 fn look_at_fleet(gauges: &Gauges) {
     METRICS.raft_has_leader.set(gauges.has_leader.into());
     METRICS.raft_is_leader.set(gauges.is_leader.into());
+    METRICS.cluster_version.set(gauges.cluster_version.unwrap_or(CLUSTER_VERSION).into());
+    METRICS.cluster_version_supported.set(CLUSTER_VERSION.into());
     METRICS.raft_term.set(whole(gauges.term));
     METRICS.raft_last_log_index.set(whole(gauges.last_log_index));
     METRICS.raft_applied_index.set(whole(gauges.applied_index));

@@ -37,7 +37,10 @@ impl Hosts {
         }
         Err(CommandError::conflict(match outdated(self, needed) {
             Some(host) => format!("this needs cluster version {needed}: {host}"),
-            None => format!("the fleet is upgrading to cluster version {needed}; try again"),
+            None => format!(
+                "this needs cluster version {needed}: finish the upgrade with `mxfleet cluster \
+                 finalize`"
+            ),
         }))
     }
 

@@ -5,8 +5,9 @@ use serde_json::{Value, json};
 use crate::interface::admin::protocol::{EXPECTED_VERSION_HEADER, IDEMPOTENCY_KEY};
 
 /// Calls that need the command line on a host. A test compares this with the permissions.
-pub(super) const LOCAL_CALLS: [&str; 10] = [
+pub(super) const LOCAL_CALLS: [&str; 11] = [
     "cluster/backup",
+    "cluster/finalize",
     "cluster/prefer",
     "cluster/remove",
     "cluster/rotate-ca",

@@ -22,6 +22,7 @@ use crate::node::{ClusterConfig, Node};
 use crate::raft::log::{self, Claim, FileDisk, Guard, LogDisk, LogStore};
 use crate::raft::machine::Machine;
 use crate::raft::snapshot::SnapshotDir;
+use crate::raft::stamp::{Stamp, Stamper};
 use crate::raft::{self, Peer, Raft};
 use crate::random::random_id;
 use crate::state::{ClusterCommand, Command, NewHost, Request};
@@ -103,9 +104,15 @@ struct Files {
 }
 
 impl Cluster {
+    /// Check that this program is new enough for the folder in `config`. Changes nothing.
+    pub fn check_folder(config: &ClusterConfig) -> Result<(), StartError> {
+        checked_stamp(config).map(drop)
+    }
+
     /// Start the node whose folder is in `config`. The last applied state is available at once,
     /// also without a quorum.
     pub async fn start(config: ClusterConfig) -> Result<Self, StartError> {
+        let stamper = Stamper::new(&config.dir, config.program(), &checked_stamp(&config)?);
         let home = Home::new(config.dir.clone());
         let files = tokio::task::spawn_blocking(move || open(home))
             .await
@@ -115,7 +122,7 @@ impl Cluster {
         let (fleet, mut identity) = (stored.fleet, stored.identity.clone());
 
         let (view, space) = (machine.view(), log.space());
-        let machine = machine.waits_for(Arc::clone(&space));
+        let machine = machine.waits_for(Arc::clone(&space)).stamped(stamper);
         let admission = Admission::new(Arc::clone(&view), joined);
         let (credentials, endpoint) = open_port(&config, stored, Arc::clone(&admission))?;
         let transport = Arc::clone(&endpoint) as Arc<dyn crate::transport::Transport>;
@@ -174,6 +181,14 @@ impl Cluster {
         upkeep::start(&cluster);
         Ok(cluster)
     }
+}
+
+fn checked_stamp(config: &ClusterConfig) -> Result<Stamp, StartError> {
+    let io = |source| StartError::Io { path: config.dir.clone(), source };
+    let stamp = Stamp::read(&config.dir).map_err(io)?;
+    stamp
+        .refusal(&config.dir, &config.program())
+        .map_or(Ok(stamp), |why| Err(StartError::TooOld(why)))
 }
 
 /// Add the first host of a new fleet to the hosts table.

@@ -73,7 +73,9 @@ pub(super) fn run(args: &RunArgs) -> ExitCode {
     match ended {
         Ok(()) => ExitCode::SUCCESS,
         // systemd must not restart a clone: it would take the original's place at its next restart.
-        Err(error) if error.downcast_ref().is_some_and(FleetError::is_clone) => EXIT_CONFIG.into(),
+        Err(error) if error.downcast_ref().is_some_and(FleetError::is_permanent) => {
+            EXIT_CONFIG.into()
+        }
         Err(_) => EXIT_FAILED.into(),
     }
 }

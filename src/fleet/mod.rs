@@ -34,9 +34,10 @@ pub enum FleetError {
 }
 
 impl FleetError {
-    /// Whether another process of this host runs, so that a restart of this one does not help.
-    pub fn is_clone(&self) -> bool {
-        matches!(self, Self::Start(StartError::Clone(_)))
+    /// Whether a restart does not help: another process of this host runs, or the program is too
+    /// old.
+    pub fn is_permanent(&self) -> bool {
+        matches!(self, Self::Start(StartError::Clone(_) | StartError::TooOld(_)))
     }
 }
 
@@ -63,6 +64,11 @@ pub fn config(config: &Config) -> ClusterConfig {
         observer: Arc::new(telemetry::cluster::observe),
         segmentation_offload: config.cluster.segmentation_offload,
     }
+}
+
+/// Check that this program is new enough for the data folder, before anything in it is changed.
+pub fn check_folder(node: &Config) -> Result<(), FleetError> {
+    Ok(Cluster::check_folder(&config(node))?)
 }
 
 /// Start the cluster. Without `cluster.listen`, the first start creates a fleet of one host.

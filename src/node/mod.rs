@@ -46,6 +46,7 @@ type Tasks = JoinSet<anyhow::Result<()>>;
 pub async fn run(config: Config, file: &Path, inherited: Inherited) -> anyhow::Result<()> {
     let supervisor = Supervisor::from_environment().context("cannot reach the supervisor")?;
     let mut file = ConfigFile::new(file)?;
+    fleet::check_folder(&config)?;
     let data_dir = &config.node.data_dir;
     std::fs::create_dir_all(data_dir)
         .with_context(|| format!("cannot create {}", data_dir.display()))?;

@@ -6,6 +6,7 @@
 //! ca.key          its key, and others during its replacement (`keyring.rs`)
 //! node.pem node.key   this node's certificate and key; the key never leaves the host
 //! hosts.json      the hosts of the fleet when this node joined
+//! version.json    the program that the data folder needs (`raft/stamp.rs`)
 //! time            when this node last ran
 //! raft/ raft.guard snapshots/
 //! ```

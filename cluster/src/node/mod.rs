@@ -33,6 +33,7 @@ use crate::events::Observer;
 use crate::identity::keyring::Keyring;
 use crate::identity::{Home, Identity};
 use crate::raft::Raft;
+use crate::raft::stamp::Stamp;
 use crate::raft::time::Clock;
 use crate::state::{HostId, NodeAddress};
 use crate::transport::{Credentials, QuicEndpoint, Resolver};
@@ -62,6 +63,11 @@ pub struct ClusterConfig {
 }
 
 impl ClusterConfig {
+    /// The running program.
+    pub(crate) fn program(&self) -> Stamp {
+        Stamp { program: self.version.clone(), cluster_version: self.protocol_version }
+    }
+
     /// The address at which other nodes reach this one.
     pub(crate) fn advertised(&self) -> NodeAddress {
         self.advertise.clone().unwrap_or(NodeAddress::Ip(self.listen))

@@ -15,6 +15,7 @@ use crate::codec;
 use crate::events::{Event, Observer};
 use crate::raft::log::Space;
 use crate::raft::snapshot::{self, SnapshotDir, SnapshotFile};
+use crate::raft::stamp::Stamper;
 use crate::raft::view::View;
 use crate::raft::{
     Entry, LogId, Membership, Outcomes, SnapshotMeta, StorageError, StorageIOError, Types,
@@ -31,6 +32,7 @@ pub(crate) struct Machine {
     received: u64,
     space: Arc<Space>,
     observer: Observer,
+    stamper: Option<Stamper>,
 }
 
 impl Machine {
@@ -48,8 +50,8 @@ impl Machine {
         let (last, membership) = (meta.last_log_id, meta.last_membership);
         view.replica.applied(last, &state);
         let observer: Observer = Arc::new(|_| ());
-        let (received, space) = Default::default();
-        Ok(Self { state, last, membership, view, snapshots, received, space, observer })
+        let (received, space, stamper) = Default::default();
+        Ok(Self { state, last, membership, view, snapshots, received, space, observer, stamper })
     }
 
     /// Use the log's [`Space`], to wait for disk space for snapshots as well.
@@ -60,6 +62,18 @@ impl Machine {
     /// Report written snapshots to `observer`.
     pub(crate) fn observed(self, observer: &Observer) -> Self {
         Self { observer: Arc::clone(observer), ..self }
+    }
+
+    /// Record each new cluster version in the node's folder.
+    pub(crate) fn stamped(self, stamper: Stamper) -> Self {
+        Self { stamper: Some(stamper), ..self }
+    }
+
+    fn publish(&mut self) {
+        if let Some(stamper) = &mut self.stamper {
+            stamper.update(&self.state);
+        }
+        self.view.publish(self.state.clone());
     }
 
     pub(crate) fn view(&self) -> Arc<View> {
@@ -114,7 +128,7 @@ impl RaftStateMachine<Types> for Machine {
         I::IntoIter: OptionalSend,
     {
         let applied: Result<_, _> = entries.into_iter().map(|e| self.apply_one(e)).collect();
-        self.view.publish(self.state.clone());
+        self.publish();
         applied.map_err(|error| *error)
     }
 
@@ -156,7 +170,7 @@ impl RaftStateMachine<Types> for Machine {
         self.state = state;
         self.last = meta.last_log_id;
         self.membership = meta.last_membership.clone();
-        self.view.publish(self.state.clone());
+        self.publish();
         self.view.replica.installed(self.last);
         if let Ok(Some(file)) = self.snapshots.newest() {
             self.view.set_saved(&file, u64::MAX);

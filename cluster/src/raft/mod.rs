@@ -5,6 +5,7 @@ pub(crate) mod log;
 pub(crate) mod machine;
 pub(crate) mod replica;
 pub(crate) mod snapshot;
+pub(crate) mod stamp;
 pub(crate) mod time;
 pub(crate) mod view;
 

@@ -29,6 +29,7 @@ use crate::node::ClusterConfig;
 use crate::raft::log::{self, FileDisk, LogDisk, LogStore};
 use crate::raft::machine::Machine;
 use crate::raft::snapshot::{self, SnapshotDir};
+use crate::raft::stamp::Stamp;
 use crate::raft::{LogId, Membership, Peer, SnapshotMeta, Vote};
 use crate::random::random_id;
 use crate::state::{HostId, NewHost, State};
@@ -45,6 +46,8 @@ struct Head {
     applied_index: u64,
     authority_hex: String,
     authority_keys: Vec<String>,
+    #[serde(default)]
+    needs: Stamp,
 }
 
 /// Why a restore or recovery failed.
@@ -112,7 +115,7 @@ impl Cluster {
             let why = "the key of the fleet's new CA has not arrived yet; try again";
             return Err(io::Error::other(why).into());
         }
-        let keys = node.keyring.keys();
+        let (keys, needs) = (node.keyring.keys(), node.config.program().for_state(&state));
         let work = move || {
             // Two operators may choose the same path.
             static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
@@ -125,6 +128,7 @@ impl Cluster {
                 applied_index: state.applied_index(),
                 authority_hex: hex::encode(&authority),
                 authority_keys: keys,
+                needs,
             };
             replace_file(&path, 0o600, |file| {
                 serde_json::to_writer(&mut *file, &head)?;
@@ -154,6 +158,7 @@ impl Cluster {
         let mut line = Vec::new();
         file.by_ref().take(HEAD_BYTES_MAX).read_until(b'\n', &mut line).map_err(io)?;
         let head: Head = serde_json::from_slice(&line).map_err(|e| io(e.into()))?;
+        check_stamp(&head.needs, backup, config)?;
         let (_, mut state) = snapshot::read_from(file, None).map_err(io)?;
         is_new_enough(config, &state)?;
         let certificate =
@@ -208,6 +213,7 @@ impl Cluster {
         let io = |source| RecoveryError::Io { path: config.dir.clone(), source };
         let other = |error: &dyn std::fmt::Display| RecoveryError::Other(error.to_string());
         let report = |bytes: Vec<u8>| serde_json::from_slice(&bytes).map_err(|e| io(e.into()));
+        check_stamp(&Stamp::read(&config.dir).map_err(io)?, &config.dir, config)?;
         if let Some(bytes) = takeover::finish(&home).map_err(io)? {
             return report(bytes);
         }
@@ -250,6 +256,10 @@ impl Cluster {
 
 fn orphaned(state: &State, now_ms: u64) -> Vec<String> {
     state.names().orphaned(now_ms).map(|row| row.name.clone()).collect()
+}
+
+fn check_stamp(stamp: &Stamp, place: &Path, config: &ClusterConfig) -> Result<(), RecoveryError> {
+    stamp.refusal(place, &config.program()).map_or(Ok(()), |why| Err(RecoveryError::Other(why)))
 }
 
 fn is_new_enough(config: &ClusterConfig, state: &State) -> Result<(), RecoveryError> {

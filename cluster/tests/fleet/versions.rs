@@ -53,6 +53,11 @@ async fn new_commands_need_all_nodes_upgraded_and_older_nodes_are_refused() {
     fleet.set_protocol_version(3, 0);
     let Err(error) = Cluster::start(fleet.config(3)).await else { panic!("it started") };
     assert!(matches!(error, StartError::TooOld(_)), "{error}");
+    let why =
+        "has cluster version 1, but mxfleet test supports only 0: install mxfleet test or later";
+    assert!(error.to_string().contains(why), "{error}");
+    std::fs::remove_file(fleet.config(3).dir.join("version.json")).unwrap();
+    let Err(error) = Cluster::start(fleet.config(3)).await else { panic!("it started") };
     let why = "the fleet uses cluster version 1, but mxfleet test supports only 0: install mxfleet \
                test as on mx";
     assert!(error.to_string().starts_with(why), "{error}");

@@ -12,8 +12,8 @@ use super::batch::DayRecords;
 use super::writing::{Names, Writing};
 use super::{address_list, indirect, value};
 
-/// Increase this when the tables change. Databases of other versions count as damaged: they are set
-/// aside before anything is written to them, and deleted when an address is erased.
+/// Databases of other versions count as damaged, so this and the tables below never change: new
+/// records get tables of their own, as in `indirect.rs`.
 const VERSION: i64 = 3;
 
 /// The columns `domain`, `helo`, `tls`, `server`, `reason` and `rejection.sender` refer to `word`.

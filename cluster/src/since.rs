@@ -29,6 +29,11 @@ impl<const VERSION: u16, T> Since<VERSION, T> {
     pub const fn decoded(value: T) -> Self {
         Self(value)
     }
+
+    /// Another value of the same version, which this one proves.
+    pub fn with<U>(&self, value: U) -> Since<VERSION, U> {
+        Since(value)
+    }
 }
 
 impl<const VERSION: u16, T> Deref for Since<VERSION, T> {

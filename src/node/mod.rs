@@ -59,8 +59,10 @@ pub async fn run(config: Config, file: &Path, inherited: Inherited) -> anyhow::R
     let joined = fleet::start_cluster(&config).await?;
     // Without the replicated state every recipient would be rejected.
     tokio::select! {
-        () = catch_up(&joined.cluster, &config.limits) => {}
+        // First, so that a program which is too old for that state does not open the spool.
+        biased;
         error = joined.cluster.failed() => anyhow::bail!(error),
+        () = catch_up(&joined.cluster, &config.limits) => {}
         () = signals.stop() => return Ok(()),
     }
     let (node, recovered) = Node::build(&config, joined)?;

@@ -94,10 +94,10 @@ tests:
     alert_rule_test:
       - {eval_time: 20m, alertname: StateDiffers, exp_alerts: []}
   - name: UpgradeUnfinished fires
-    interval: 5m
+    interval: 4m
     input_series:
-      - {series: 'mxfleet_cluster_version_supported{cluster="main", instance="mx1:9090", job="mxfleet"}', values: '7x900'}
-      - {series: 'mxfleet_cluster_version{cluster="main", instance="mx1:9090", job="mxfleet"}', values: '6x900'}
+      - {series: 'mxfleet_cluster_version_supported{cluster="main", instance="mx1:9090", job="mxfleet"}', values: '7x1200'}
+      - {series: 'mxfleet_cluster_version{cluster="main", instance="mx1:9090", job="mxfleet"}', values: '6x1200'}
     alert_rule_test:
       - eval_time: 73h
         alertname: UpgradeUnfinished
@@ -110,10 +110,10 @@ tests:
               runbook_url: "https://docs.example/mxfleet/runbooks/UpgradeUnfinished.md"
               summary: "An upgrade of the fleet has been unfinished for three days"
   - name: UpgradeUnfinished is silent
-    interval: 5m
+    interval: 4m
     input_series:
-      - {series: 'mxfleet_cluster_version_supported{cluster="main", instance="mx1:9090", job="mxfleet"}', values: '7x900'}
-      - {series: 'mxfleet_cluster_version{cluster="main", instance="mx1:9090", job="mxfleet"}', values: '6x600 7x300'}
+      - {series: 'mxfleet_cluster_version_supported{cluster="main", instance="mx1:9090", job="mxfleet"}', values: '7x1200'}
+      - {series: 'mxfleet_cluster_version{cluster="main", instance="mx1:9090", job="mxfleet"}', values: '6x750 7x450'}
     alert_rule_test:
       - {eval_time: 48h, alertname: UpgradeUnfinished, exp_alerts: []}
       - {eval_time: 73h, alertname: UpgradeUnfinished, exp_alerts: []}

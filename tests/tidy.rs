@@ -207,6 +207,17 @@ fn sled_and_bincode_each_stay_behind_one_file() {
     }
 }
 
+/// Everywhere else, a new value must come from the replicated state, which checks the version.
+#[test]
+fn only_decoders_bypass_the_cluster_version() {
+    let allowed =
+        ["cluster/src/state/hosts/version.rs", "src/spool/record.rs", "src/spool/hold.rs"];
+    let mut users = sources();
+    users.retain(|source| !is_test(source) && !allowed.contains(&source.path.as_str()));
+    users.retain(|source| source.text.contains("Since") && source.text.contains("::decoded("));
+    assert_none(&users.into_iter().map(|source| source.path).collect::<Vec<_>>());
+}
+
 #[test]
 fn pure_stages_do_no_input_or_output() {
     let pure = [

@@ -58,7 +58,8 @@ impl<'de, const VERSION: u16, T: Deserialize<'de>> Deserialize<'de> for Since<VE
 }
 
 /// A field that was added in the cluster version `VERSION`; empty in older data. Declare it with
-/// `#[serde(skip_serializing_if = "Added::is_omitted")]`.
+/// `#[serde(skip_serializing_if = "Added::is_omitted")]`. In JSON, `null` is empty too, so `T` must
+/// not be `()` or an `Option`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Added<const VERSION: u16, T>(Option<Since<VERSION, T>>);
 

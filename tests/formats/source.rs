@@ -1,0 +1,163 @@
+//! Finds the types that are stored or sent.
+//!
+//! These are all that can be deserialized, so that a new one cannot be forgotten, and the types of
+//! their fields.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use quote::ToTokens;
+use syn::{Attribute, Fields, ImplItem, Item};
+
+use crate::outline::Outline;
+
+/// The types here describe the input and output of the program, unless a format contains them.
+const OTHER_PLACES: [&str; 8] = [
+    "cluster/src/handle/",
+    "cluster/src/since.rs",
+    "src/cli/",
+    "src/inbound/filter/",
+    "src/interface/",
+    "src/service/customers/mail/",
+    "src/service/customers/onboarding/",
+    "src/service/mx/mta_sts/",
+];
+/// No file uses a type of a later one of these folders.
+const LAYERS: [&str; 4] = ["cluster/", "src/", "src/interface/", "src/cli/"];
+/// The spool encodes these without serde.
+const WITHOUT_SERDE: [&str; 3] = ["Hold", "RemovalReason", "StatusUpdate"];
+
+struct Found {
+    path: String,
+    outline: Outline,
+    /// Whether it can be part of a format.
+    is_encodable: bool,
+}
+
+/// In order of name.
+pub(super) fn formats() -> Vec<Outline> {
+    let (mut types, mut wanted) = (Vec::new(), Vec::new());
+    for path in ["cluster/src", "src"].iter().flat_map(|folder| files(folder)) {
+        let text = std::fs::read_to_string(root().join(&path)).unwrap();
+        for item in syn::parse_file(&text).unwrap().items {
+            wanted.extend(queries(&item).map(|name| (path.clone(), name)));
+            let Some((outline, derives)) = outline(&item) else { continue };
+            let is_manual =
+                path.starts_with("src/spool/") && WITHOUT_SERDE.contains(&outline.name());
+            if is_manual || derives && !OTHER_PLACES.iter().any(|place| path.starts_with(place)) {
+                wanted.push((path.clone(), outline.name().to_owned()));
+            }
+            let is_encodable = derives || is_manual || outline.line.starts_with("type ");
+            types.push(Found { path: path.clone(), outline, is_encodable });
+        }
+    }
+    let mut formats = BTreeSet::new();
+    while let Some((path, name)) = wanted.pop() {
+        for found in meanings(&types, &path, &name) {
+            if formats.insert((found.outline.name(), &found.outline)) {
+                wanted.extend(
+                    field_types(&found.outline).into_iter().map(|name| (found.path.clone(), name)),
+                );
+            }
+        }
+    }
+    formats.into_iter().map(|(_, outline)| outline.clone()).collect()
+}
+
+/// What a name in the file `path` may refer to: the type in that file, or else each with that name.
+fn meanings<'a>(types: &'a [Found], path: &str, name: &str) -> Vec<&'a Found> {
+    let layer = |path: &str| LAYERS.iter().rposition(|layer| path.starts_with(layer));
+    let is_visible = |found: &Found| layer(&found.path) <= layer(path);
+    let named = types.iter().filter(|found| found.outline.name() == name && is_visible(found));
+    let (here, elsewhere): (Vec<_>, Vec<_>) = named.partition(|found| found.path == path);
+    let all = if here.is_empty() { elsewhere } else { here };
+    all.into_iter().filter(|found| found.is_encodable).collect()
+}
+
+fn field_types(outline: &Outline) -> Vec<String> {
+    let own = outline.line.split_once(": ").map_or("", |(_, of_type)| of_type);
+    let own = own.split(" #").next().unwrap().split(|c: char| !c.is_alphanumeric());
+    own.map(str::to_owned).chain(outline.parts.iter().flat_map(field_types)).collect()
+}
+
+/// The types of the queries and answers of a `QueryHandler`.
+fn queries(item: &Item) -> impl Iterator<Item = String> {
+    let members = match item {
+        Item::Impl(of) if of.trait_.iter().any(|(_, name, _)| text(name) == "QueryHandler") => {
+            &*of.items
+        }
+        _ => &[],
+    };
+    members.iter().filter_map(|member| match member {
+        ImplItem::Type(alias) => Some(text(&alias.ty)),
+        _ => None,
+    })
+}
+
+/// All types in a source text.
+pub(super) fn outlines(source: &str) -> Vec<Outline> {
+    let items = syn::parse_file(source).unwrap().items;
+    items.iter().filter_map(outline).map(|(outline, _)| outline).collect()
+}
+
+/// The outline of a type, and whether it derives `Deserialize`.
+fn outline(item: &Item) -> Option<(Outline, bool)> {
+    let (outline, attributes) = match item {
+        Item::Struct(one) => {
+            (with_fields(format!("struct {}", one.ident), &one.attrs, &one.fields), &one.attrs)
+        }
+        Item::Enum(one) => {
+            let variants = one.variants.iter();
+            let parts = variants.map(|it| with_fields(it.ident.to_string(), &it.attrs, &it.fields));
+            let line = format!("enum {}{}", one.ident, options(&one.attrs));
+            (Outline { line, parts: parts.collect() }, &one.attrs)
+        }
+        Item::Type(one) => {
+            let line = format!("type {} : {}", one.ident, text(&one.ty));
+            (Outline { line, parts: Vec::new() }, &one.attrs)
+        }
+        _ => return None,
+    };
+    let mut derives = attributes.iter().filter(|attribute| attribute.path().is_ident("derive"));
+    Some((outline, derives.any(|derive| text(derive).contains("Deserialize"))))
+}
+
+fn with_fields(name: String, attributes: &[Attribute], fields: &Fields) -> Outline {
+    let field = |field: &syn::Field| {
+        let name = field.ident.as_ref().map_or("_".to_owned(), ToString::to_string);
+        let line = format!("{name}: {}{}", text(&field.ty), options(&field.attrs));
+        Outline { line, parts: Vec::new() }
+    };
+    let braces = if matches!(fields, Fields::Named(_)) { " {}" } else { "" };
+    Outline {
+        line: name + &options(attributes) + braces,
+        parts: fields.iter().map(field).collect(),
+    }
+}
+
+/// The attributes for serde.
+fn options(attributes: &[Attribute]) -> String {
+    let of_serde = attributes.iter().filter(|attribute| attribute.path().is_ident("serde"));
+    of_serde.map(|one| format!(" {}", one.to_token_stream().to_string().replace(' ', ""))).collect()
+}
+
+/// Without spaces and modules, which may change.
+fn text(syntax: &impl ToTokens) -> String {
+    let text = syntax.to_token_stream().to_string().replace(' ', "");
+    let (modules, last) = text.rsplit_once("::").unwrap_or(("", &text));
+    let is_name = |c: char| c.is_alphanumeric() || c == '_';
+    modules.split("::").map(|piece| piece.trim_end_matches(is_name)).chain([last]).collect()
+}
+
+fn root() -> &'static Path {
+    Path::new(env!("CARGO_MANIFEST_DIR"))
+}
+
+/// The Rust files below a folder, without tests.
+fn files(folder: &str) -> Vec<String> {
+    let names = root().join(folder).read_dir().unwrap().map(|entry| entry.unwrap().file_name());
+    let paths = names.map(|name| format!("{folder}/{}", name.display()));
+    let expand = |path: String| if root().join(&path).is_dir() { files(&path) } else { vec![path] };
+    let is_code = |path: &String| path.ends_with(".rs") && !path.contains("/tests");
+    paths.flat_map(expand).filter(is_code).collect()
+}

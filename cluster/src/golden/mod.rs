@@ -1,9 +1,11 @@
 //! Compares the encoding of everything that is stored or sent with that of earlier versions.
 //!
 //! A difference means that two versions could not communicate, or that a node could not read its
-//! own disk after an upgrade. `GOLDEN=write cargo test -p mxfleet-cluster golden` writes new files.
+//! own disk after an upgrade. `GOLDEN=1 tests/run golden` writes the files that are missing. Those
+//! that exist are frozen.
 
 mod messages;
+mod releases;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -25,10 +27,10 @@ use crate::state::{
     Survey, SurveyRow, TlsPolicy, TrafficCount, WaitingChange,
 };
 
-/// The content of a golden file. If `GOLDEN` is set, it is written first.
+/// The content of a golden file. If `GOLDEN` is set, a missing one is written first.
 fn golden(name: &str, found: &[u8]) -> String {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden").join(name);
-    if std::env::var_os("GOLDEN").is_some() {
+    if std::env::var_os("GOLDEN").is_some() && !path.exists() {
         std::fs::create_dir_all(path.parent().unwrap()).unwrap();
         std::fs::write(&path, hex::encode(found) + "\n").unwrap();
     }

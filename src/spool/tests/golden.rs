@@ -56,13 +56,7 @@ fn segment_and_sidecar() -> (Vec<u8>, Vec<u8>) {
 #[test]
 fn the_format_has_not_changed() {
     let (segment, sidecar) = segment_and_sidecar();
-    if std::env::var_os("GOLDEN_WRITE").is_some() {
-        let dir = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("src/spool/tests/golden");
-        std::fs::write(dir.join("segment-v1.bin"), &segment).unwrap();
-        std::fs::write(dir.join("sidecar-v2.bin"), &sidecar).unwrap();
-        return;
-    }
-    assert!(segment == SEGMENT && sidecar == SIDECAR, "the format changed: raise its version");
+    assert!(segment == SEGMENT && sidecar == SIDECAR, "a released format has changed");
 }
 
 #[test]

@@ -3,6 +3,8 @@
     python3 tests/chaos --seed 7 --minutes 6
     python3 tests/chaos --seed 7 --minutes 16 --calm      # no faults: does memory usage grow?
     python3 tests/chaos --seed 7 --minutes 6 --closed     # long queues, delivered at the end
+    python3 tests/chaos --soak                            # two hours with TLS and filters (soak.py)
+    python3 tests/chaos --upgrade-to PROGRAM              # to another build and back (upgrade.py)
 
 Starts real nodes on small disks, customers' servers that misbehave, and clients and operators that
 never pause. Meanwhile random faults are injected: kills, pauses, power loss, full disks, network
@@ -26,6 +28,7 @@ import tempfile
 
 sys.dont_write_bytecode = True  # nothing is left in the source tree
 
+import soak
 from checks import Checks
 from clients import Sender, UnknownRecipientSender
 from faults import FaultInjector
@@ -35,6 +38,7 @@ from node import NoAnswer, wait_for
 from operators import Counter, DomainAdder, Monitor, Operator, QueueOperator
 from record import Record
 from servers import DOMAINS, STRICT, CustomerServers
+from upgrade import Upgrader
 
 
 class Run:
@@ -48,8 +52,10 @@ class Run:
 
         def new():
             return random.Random(seeds.getrandbits(64))
+        self.tls, more_config = soak.start_services(self.folder) if options.soak else (None, "")
         self.servers = CustomerServers(self.folder, options.seed)
-        self.fleet = Fleet(self.folder, options.nodes, self.record, options.calm)
+        self.fleet = Fleet(self.folder, options.nodes, self.record, options.calm, more_config)
+        self.fleet.nodes[0].is_spared = options.soak
         self.set_up(new())
         self.senders = [Sender(self, new(), f"s{n}", options.rate / 5) for n in range(5)]
         self.workers = [Operator(self, new(), n) for n in range(4)]
@@ -57,10 +63,14 @@ class Run:
         self.workers += [UnknownRecipientSender(self, new())]
         if not options.calm:
             self.workers += [QueueOperator(self, new()), DomainAdder(self, new())]
-        self.monitor = Monitor(self, new(), 10 if options.calm else 2)
+        if options.soak:
+            self.workers += [soak.JunkSender(self, new()), soak.Reader(self, new())]
+        self.monitor = Monitor(self, new(), 10 if options.calm or options.soak else 2)
         self.faults = None
         if not options.calm:
             self.faults = FaultInjector(self, new(), options.only, options.without)
+        if options.upgrade_to:
+            self.faults = Upgrader(self, new(), self.faults)
 
     def set_up(self, random_):
         contacts = ["ops@acme.example"]
@@ -71,7 +81,8 @@ class Run:
                           "route": self.servers.route(name)})
         pauses = ("20s", "60s") if self.options.closed else ("1s", "4s")
         for name, value in (("queue.retry_min", pauses[0]), ("queue.retry_max", pauses[1]),
-                            ("mx.ttl_during_move", "1s"), ("mx.ttl", "1s")):
+                            ("mx.ttl_during_move", "1s"), ("mx.ttl", "1s"),
+                            *(soak.SETTINGS if self.options.soak else [])):
             calls.append({"call": "settings_set", "name": name, "value": value})
         for call in calls:
             is_done, answer = self.fleet.change(random_, call)
@@ -83,14 +94,19 @@ class Run:
 
     def go(self):
         """Run for the time that was given; whether a guarantee was violated."""
-        self.record.log(f"seed {self.options.seed}, {self.options.minutes} minutes")
+        length = "an upgrade" if self.options.upgrade_to else f"{self.options.minutes} minutes"
+        self.record.log(f"seed {self.options.seed}, {length}")
         if self.options.closed:
             for domain, mode in zip(DOMAINS, ("down", "full", "down", "greylist")):
                 self.servers.set_mode(domain, mode)
         faults = [self.faults] if self.faults else []
         for worker in [*self.senders, *self.workers, self.monitor, *faults]:
             worker.start()
-        if self.fleet.is_lost.wait(self.options.minutes * 60):
+        if self.options.upgrade_to:
+            self.faults.join()
+        else:
+            self.fleet.is_lost.wait(self.options.minutes * 60)
+        if self.fleet.is_lost.is_set():
             return self.report()  # there is nothing left to compare
         for worker in [*faults, *self.senders]:
             worker.finish()
@@ -130,6 +146,8 @@ class Run:
             json.dump(report, file, indent=1)
         print("\n".join(f"{count:8} {name}" for name, count in sorted(record.counts.items())))
         print("peaks:", dict(peaks))
+        if self.options.soak:
+            soak.report(self.folder, self.monitor.usage, self.options.minutes)
         for kind, count in collections.Counter(kind for kind, _ in record.violations).items():
             print(f"{count:8} VIOLATED: {kind}")
         print(f"{len(record.violations)} violations; see {self.folder}")
@@ -143,15 +161,21 @@ def names(text):
 def main():
     parser = argparse.ArgumentParser(prog="chaos", description=__doc__.partition("\n")[0])
     parser.add_argument("--seed", type=int, default=1)
-    parser.add_argument("--minutes", type=float, default=5)
+    parser.add_argument("--minutes", type=float, help="default: 5, with --soak 120")
     parser.add_argument("--nodes", type=int, default=3)
-    parser.add_argument("--rate", type=float, default=60, help="messages per second")
+    parser.add_argument("--rate", type=float, help="messages per second; 60, with --soak 8")
+    parser.add_argument("--fault-every", type=float, help="mean seconds; 3, with --soak 20")
+    parser.add_argument("--soak", action="store_true", help="the test of a release candidate")
+    parser.add_argument("--upgrade-to", type=os.path.abspath, metavar="PROGRAM")
     parser.add_argument("--calm", action="store_true", help="no faults")
     parser.add_argument("--closed", action="store_true", help="servers accept mail at the end only")
     parser.add_argument("--only", type=names, help="these faults only: kill,pause,...")
     parser.add_argument("--without", type=names, default=[], help="all faults but these")
     parser.add_argument("--dir", help="folder for the nodes and logs; it is emptied first")
     options = parser.parse_args()
+    for name, usual, of_soak in (("minutes", 5, 120), ("rate", 60, 8), ("fault_every", 3, 20)):
+        if getattr(options, name) is None:
+            setattr(options, name, of_soak if options.soak else usual)
     default = os.path.join(tempfile.gettempdir(), f"mxfleet-chaos-{options.seed}")
     options.dir = os.path.abspath(options.dir or default)
     enter_namespaces()

@@ -79,6 +79,8 @@ class Checks:
             if event["e"] == "accepted":
                 for recipient in event["to"]:
                     accepted[message, recipient].append(event)
+                record.counts["deliveries over TLS"] += event["tls"]
+                record.counts["deliveries with the fields of both filters"] += event["filtered"]
                 if not event["intact"]:
                     record.violation("a damaged text", str(event))
                 if message in record.declined:

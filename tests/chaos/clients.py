@@ -14,12 +14,15 @@ class Worker(threading.Thread):
     def __init__(self, run, random_):
         super().__init__(daemon=True)
         self.chaos, self.fleet, self.record, self.random = run, run.fleet, run.record, random_
-        self.stopping = threading.Event()
+        self.stopping, self.is_paused = threading.Event(), False
 
     def run(self):
         try:
             while not self.stopping.is_set():
-                self.step()
+                if self.is_paused:
+                    time.sleep(0.05)
+                else:
+                    self.step()
         except Exception as error:  # a defect of this program must not look like a good result
             self.record.violation("the test itself failed", f"{type(self).__name__}: {error!r}")
             raise
@@ -34,12 +37,22 @@ class Worker(threading.Thread):
 class Client:
     """One connection to a node."""
 
-    def __init__(self, node, timeout):
-        self.socket = socket.create_connection(("127.0.0.1", SMTP_PORT + node.number), timeout)
+    def __init__(self, node, timeout, tls=None, source=None):
+        """`tls`: a context for STARTTLS. `source`: the client's address."""
+        self.socket = socket.create_connection(("127.0.0.1", SMTP_PORT + node.number), timeout,
+                                               source and (source, 0))
         self.file = self.socket.makefile("rb")
         if self.reply() != 220 or self.command("EHLO sender.test") != 250:
             self.close()
             raise OSError("no service")
+        if tls:
+            if self.command("STARTTLS") != 220:
+                self.close()
+                raise OSError("no TLS")
+            self.file.close()
+            self.socket = tls.wrap_socket(self.socket)
+            self.file = self.socket.makefile("rb")
+            self.command("EHLO sender.test")
 
     def command(self, line):
         self.socket.sendall(line.encode() + b"\r\n")
@@ -54,9 +67,9 @@ class Client:
             if line[3:4] != b"-":
                 return int(line[:3])
 
-    def envelope(self, message, recipients):
+    def envelope(self, message, recipients, domain="sender.test"):
         """Send MAIL and RCPT; the recipients that are accepted."""
-        lines = [f"MAIL FROM:<{message}@sender.test>", *(f"RCPT TO:<{r}>" for r in recipients)]
+        lines = [f"MAIL FROM:<{message}@{domain}>", *(f"RCPT TO:<{r}>" for r in recipients)]
         self.socket.sendall("".join(line + "\r\n" for line in lines).encode())
         is_accepted = self.reply() == 250
         codes = [self.reply() for _ in recipients]
@@ -92,7 +105,7 @@ class Sender(Worker):
             if self.client is None or self.random.random() < 0.02:
                 self.disconnect()
                 self.node = self.random.choice(self.fleet.nodes)
-                self.client = Client(self.node, timeout=20)
+                self.client = Client(self.node, timeout=20, tls=self.chaos.tls)
             accepted = self.client.envelope(message, recipients)
             if not accepted:
                 self.client.command("RSET")
@@ -123,7 +136,8 @@ class Sender(Worker):
         """Lines that begin with a dot, below a header with their checksum."""
         line = b".%x some words to fill the line\r\n" % self.random.getrandbits(64)
         body = line * (size // len(line) + 1)
-        header = f"Subject: {message}\r\nX-Sum: {hashlib.sha1(body).hexdigest()}\r\n\r\n"
+        header = (f"From: {message}@sender.test\r\nMessage-ID: <{message}@sender.test>\r\n"
+                  f"Subject: {message}\r\nX-Sum: {hashlib.sha1(body).hexdigest()}\r\n\r\n")
         return header.encode() + body.replace(b"\r\n.", b"\r\n..").replace(b".", b"..", 1)
 
     def disconnect(self):

@@ -40,7 +40,7 @@ class FaultInjector(Worker):
         thread = threading.Thread(target=self.inject, args=(fault, random_), daemon=True)
         thread.start()
         self.threads.append(thread)
-        self.stopping.wait(self.random.random() * 6)
+        self.stopping.wait(self.random.random() * 2 * self.chaos.options.fault_every)
 
     def inject(self, fault, random_):
         try:
@@ -55,10 +55,15 @@ class FaultInjector(Worker):
         for thread in self.threads:
             thread.join(400)
 
-    def pick(self, random_, count=1):
-        """Random nodes; often the leader is one of them."""
-        nodes = random_.sample(self.fleet.nodes, count)
-        if random_.random() < 0.4 and (leader := self.fleet.leader()) and leader not in nodes:
+    def mortal(self):
+        """The nodes whose processes may end."""
+        return [node for node in self.fleet.nodes if not node.is_spared]
+
+    def pick(self, random_, count=1, among=None):
+        """Random nodes, by default mortal ones; often the leader is one of them."""
+        among = among or self.mortal()
+        nodes = random_.sample(among, min(count, len(among)))
+        if random_.random() < 0.4 and (leader := self.fleet.leader()) in among and leader not in nodes:
             nodes[0] = leader
         return nodes
 
@@ -99,7 +104,8 @@ class FaultInjector(Worker):
 
     def pause(self, random_):
         seconds = random_.choice([1, 2, 4, 8, 15, 30]) * (0.7 + random_.random() * 0.3)
-        self.each(self.pick(random_), f"pause {seconds:.1f} s", lambda node: node.pause(seconds))
+        nodes = self.pick(random_, among=self.fleet.nodes)
+        self.each(nodes, f"pause {seconds:.1f} s", lambda node: node.pause(seconds))
 
     def pause_all(self, random_):
         """As when virtual machines are migrated."""
@@ -126,7 +132,7 @@ class FaultInjector(Worker):
             return SKIPPED
         try:
             nodes = self.fleet.nodes
-            one, other = self.pick(random_, 2)
+            one, other = self.pick(random_, 2, among=nodes)
             rest = [node for node in nodes if node is not one]
             inward = [(node, one, 100) for node in rest]
             outward = [(one, node, 100) for node in rest]
@@ -199,7 +205,7 @@ class FaultInjector(Worker):
 
     def upgrade(self, random_):
         """Restart one host after the other, as the guide does."""
-        for node in random_.sample(self.fleet.nodes, len(self.fleet.nodes)):
+        for node in random_.sample(self.mortal(), len(self.mortal())):
             if not wait_for(lambda: self.fleet.check_stop(node)["ok"], 20):
                 return SKIPPED
             self.each([node], "upgrade", lambda node: node.terminate(0))
@@ -228,7 +234,7 @@ class FaultInjector(Worker):
             return SKIPPED
         try:
             drained = []
-            for node in self.pick(random_, 1 if len(self.fleet.nodes) < 4 else 2):
+            for node in self.pick(random_, 1 if len(self.fleet.nodes) < 4 else 2, self.fleet.nodes):
                 is_done, answer = self.host(random_, "drain", node, deadline_ms=None)
                 self.record.log(f"drain {node.name}: {is_done or answer['error']}")
                 drained += [node] if is_done else []

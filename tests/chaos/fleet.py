@@ -18,10 +18,10 @@ DECIDED_S = 600
 class Fleet:
     """Hosts join and leave one at a time, under the lock `membership`."""
 
-    def __init__(self, folder, count, record, calm):
+    def __init__(self, folder, count, record, calm, more_config=""):
         self.record, self.is_over, self.is_lost = record, threading.Event(), threading.Event()
         self.membership = threading.Lock()
-        self.nodes = [Node(n, folder, record, calm, has_own_clock=n == 2 and not calm)
+        self.nodes = [Node(n, folder, record, calm, n == 2 and not calm, more_config)
                       for n in range(1, count + 1)]
         first = self.nodes[0]
         self.require_success(first.run_offline("cluster", "init"))

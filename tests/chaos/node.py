@@ -43,13 +43,15 @@ class NoAnswer(Exception):
 class Node:
     """A host of the fleet. `busy` is held while a fault is injected into it."""
 
-    def __init__(self, number, folder, record, calm, has_own_clock):
+    def __init__(self, number, folder, record, calm, has_own_clock, more_config=""):
         self.number, self.name, self.record = number, f"mx{number}", record
         self.home = os.path.join(folder, self.name)
         self.disk = os.path.join(self.home, "disk")
         self.config = os.path.join(self.home, "mxfleet.toml")
         self.socket = os.path.join(self.home, "admin.sock")
         self.clock = os.path.join(self.home, "clock") if has_own_clock else None
+        self.program, self.more_config = BINARY, more_config
+        self.is_spared = False  # no fault ends its process
         self.process, self.starts, self.started = None, 0, 0.0
         self.start_at = None  # when the supervisor starts it; None: it stays down
         self.expected_exit = None  # why the end of its process is no fault
@@ -80,7 +82,8 @@ class Node:
                 f'[metrics]\nlisten = "{host}:{METRICS_PORT + self.number}"\n'
                 '[delivery]\nallow_loopback_routes = true\nverify_domains = false\n'
                 f'[log]\ndeliveries = "{self.home}/deliveries.log"\n'
-                f'[limits]\nprobe_pause_min = "1s"\nprobe_pause_max = "4s"\n{limits}')
+                f'[limits]\nprobe_pause_min = "1s"\nprobe_pause_max = "4s"\n{limits}'
+                + self.more_config)
 
     @property
     def cluster(self):
@@ -98,8 +101,9 @@ class Node:
         with open(os.path.join(self.home, "node.log"), "ab") as log:
             log.write(f"--- start {self.starts}\n".encode())
             log.flush()
-            self.process = subprocess.Popen([BINARY, "run", "--config", self.config], stdout=log,
-                                            stderr=log, stdin=subprocess.DEVNULL, env=environment)
+            self.process = subprocess.Popen(
+                [self.program, "run", "--config", self.config], stdout=log, stderr=log,
+                stdin=subprocess.DEVNULL, env=environment)
 
     def is_running(self):
         return self.process is not None and self.process.poll() is None
@@ -306,8 +310,12 @@ class Node:
 
     def run_offline(self, *arguments, stdin=""):
         """Run a command for a node that is stopped."""
-        command = [BINARY, *arguments, "--config", self.config]
-        return subprocess.run(command, input=stdin, capture_output=True, text=True, timeout=60)
+        return self.run(*arguments, "--config", self.config, stdin=stdin)
+
+    def run(self, *arguments, stdin=""):
+        """Run its program as a command line."""
+        return subprocess.run([self.program, *arguments], input=stdin, capture_output=True,
+                              text=True, timeout=60, env=os.environ | {"MXFLEET_ADMIN": self.socket})
 
 
 def wait_for(check, seconds, every=0.1):

@@ -103,7 +103,9 @@ class Operator(Worker):
     def upload(self):
         """Replace a list of recipients, which is sent in parts."""
         if name := self.pick(self.domains):
-            count = self.random.choice([1, 40, 4000, 20000])  # enough log for snapshots
+            # Enough log for snapshots. The second program of an upgrade needs less, and is slow.
+            large = [400, 1000] if self.chaos.options.upgrade_to else [4000, 20000]
+            count = self.random.choice([1, 40, *large])
             entries = [f"p{n}-{self.random.getrandbits(64):x}" for n in range(count)]
             call = {"call": "domain_recipients", "name": name, "entries": entries, "force": True}
             if self.apply(call):
@@ -243,4 +245,4 @@ class Monitor(Worker):
                 "anonymous_mib": int(values["RssAnon"].split()[0]) >> 10,
                 "threads": int(values["Threads"]), "files": len(os.listdir(f"{process}/fd")),
                 "log_mib": node.disk_usage("cluster") >> 20,
-                "spool_mib": node.disk_usage("spool") >> 20})
+                "spool_mib": node.disk_usage("spool") >> 20, "data_mib": node.disk_usage(".") >> 20})

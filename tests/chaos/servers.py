@@ -11,6 +11,7 @@ import json
 import os
 import random
 import re
+import ssl
 import subprocess
 import sys
 import threading
@@ -29,8 +30,11 @@ PERMANENT = {"mail": "550 5.7.1 not from there", "rcpt": "550 5.7.1 policy",
 class Servers:
     """All servers, one per port. The mode of each can change at any time."""
 
-    def __init__(self, log, seed):
-        self.log, self.random = log, random.Random(seed)
+    def __init__(self, log, seed, pem):
+        self.log, self.random, self.tls = log, random.Random(seed), None
+        if os.path.exists(pem):
+            self.tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+            self.tls.load_cert_chain(pem)
         self.modes, self.listeners = {}, {}
         self.writers = collections.defaultdict(set)
         self.greylisted = set()
@@ -122,8 +126,12 @@ class Session:
         if verb == "EHLO":
             self.client = rest.partition(".")[0]
             if not await self.fails("ehlo"):
+                offers_tls = self.servers.tls and not self.writer.get_extra_info("ssl_object")
                 await self.reply("250-customer.test\r\n250-PIPELINING\r\n250-8BITMIME\r\n"
-                                 "250 ENHANCEDSTATUSCODES")
+                                 + "250-STARTTLS\r\n" * bool(offers_tls) + "250 ENHANCEDSTATUSCODES")
+        elif verb == "STARTTLS" and self.servers.tls:
+            await self.reply("220 2.0.0 go ahead")
+            await self.writer.start_tls(self.servers.tls)
         elif verb == "MAIL":
             self.message, self.recipients = address.partition("@")[0], []
             if self.mode == "full":
@@ -173,7 +181,8 @@ class Session:
         # The server may have gone down since the text arrived.
         is_answered = is_answered and not self.writer.transport.is_closing()
         self.log(e="accepted", m=self.message, to=self.recipients, by=self.client,
-                 intact=is_intact(text), answered=is_answered,
+                 intact=is_intact(text), tls=bool(self.writer.get_extra_info("ssl_object")),
+                 filtered=b"\r\nX-Spam" in text and b"\r\nDKIM-Filter:" in text, answered=is_answered,
                  id=re.search(rb"\bid (\w{13})\b", text)[1].decode())
         if is_answered:
             await self.reply("250 2.0.0 accepted", delay=False)
@@ -195,7 +204,8 @@ def is_intact(text):
 
 
 class CustomerServers:
-    """Controls the process with the servers, and reads its log."""
+    """Controls the process with the servers, and reads its log. They offer STARTTLS if the folder
+    has a file `tls.pem`."""
 
     MODES = ["down", "silent", "slow", "erratic", "erratic", "forgetful", "full", "greylist"]
 
@@ -230,4 +240,5 @@ class CustomerServers:
 
 if __name__ == "__main__":
     with open(sys.argv[1], "a", buffering=1) as events:
-        asyncio.run(Servers(events, int(sys.argv[2])).run([int(port) for port in sys.argv[3:]]))
+        servers = Servers(events, int(sys.argv[2]), os.path.dirname(sys.argv[1]) + "/tls.pem")
+        asyncio.run(servers.run([int(port) for port in sys.argv[3:]]))

@@ -68,6 +68,7 @@ mod fleet {
     mod second_copy;
     mod stats;
     mod takeover;
+    mod upgrade;
 }
 
 mod mx {
@@ -105,6 +106,7 @@ mod operations {
     mod provisioning;
     mod queues;
     mod reference;
+    mod releases;
     mod stop;
     mod supervision;
     mod tour;

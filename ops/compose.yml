@@ -19,6 +19,8 @@ x-node: &node
   read_only: true
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
+  # Port 25 without privileges. Docker sets this by itself; Podman does not.
+  sysctls: {net.ipv4.ip_unprivileged_port_start: 0}
   restart: unless-stopped
   stop_grace_period: 90s
 
@@ -35,9 +37,8 @@ x-join: &join
   command:
     - |
       test -e /var/lib/mxfleet/cluster/identity.json && exit 0
-      mxfleet --admin /mx1/admin.sock cluster token "$$NAME" > /tmp/token
-      mxfleet cluster join --config /etc/mxfleet/mxfleet.toml --peer 172.30.25.11:4190 < /tmp/token
-  tmpfs: ["/tmp:uid=10025,gid=10025,mode=700"]
+      token=$$(mxfleet --admin /mx1/admin.sock cluster token "$$NAME")
+      echo "$$token" | mxfleet cluster join --config /etc/mxfleet/mxfleet.toml --peer 172.30.25.11:4190
 
 services:
   begin:

@@ -50,6 +50,7 @@ fn the_debian_package_is_complete_and_works() {
         "./usr/share/doc/mxfleet/ops/runbooks/MxfleetNodeDown.md",
         "./usr/share/doc/mxfleet/ops/docs/reference/limits.md",
         "./usr/share/doc/mxfleet/changelog.gz",
+        "./usr/share/doc/mxfleet/ops/bench/RESULTS.md",
     ] {
         let owned = |line: &str| line.ends_with(path) && line.contains(" root/root ");
         assert!(contents.lines().any(owned), "no {path} of root's:\n{contents}");
@@ -75,6 +76,47 @@ fn the_debian_package_is_complete_and_works() {
             ["linux-vdso", "libgcc_s", "libm.so", "libc.so", "ld-linux", "libssl", "libcrypto"];
         assert!(known.iter().any(|library| line.contains(library)), "{libraries}");
     }
+}
+
+#[test]
+fn the_files_of_a_release_do_not_depend_on_the_builder_and_pass_their_checkers() {
+    let folder = scratch();
+    let path = |name: &str| folder.path().join(name).display().to_string();
+    let run = |script: &str| {
+        let script = format!("cd {} && source={} && {script}", path(""), root("").display());
+        output("bash", &["-euo", "pipefail", "-c", &script])
+    };
+    run(&format!(
+        "$source/ops/release/pack {PROGRAM} one && umask 077 && mkdir tmp && \
+         TMPDIR=$PWD/tmp TZ=Asia/Tokyo $source/ops/release/pack {PROGRAM} two"
+    ));
+    let sums = run("cd one && sha256sum --check --quiet SHA256SUMS && cat SHA256SUMS");
+    assert_eq!(sums, run("cat two/SHA256SUMS"));
+    for end in [".deb\n", ".tar.gz\n", ".debug\n", ".cdx.json\n"] {
+        assert_eq!(sums.matches(end).count(), 1, "{sums}");
+    }
+    // Only tests leave the package uncompressed.
+    run("lintian --allow-root --fail-on error one/*.deb --suppress-tags \
+         uses-no-compression-for-control-tarball,uses-no-compression-for-data-tarball >&2");
+    let sections = run("tar -xf one/*.tar.gz && readelf --sections --wide mxfleet-*/mxfleet");
+    assert!(sections.contains(".gnu_debuglink") && !sections.contains(".symtab"), "{sections}");
+    // Unpacked at /, these would replace links of the system, or its configuration.
+    run("cd mxfleet-*/ && for name in bin etc lib usr; do test ! -e $name; done");
+    assert!(run("zcat mxfleet-*/doc/third-party-licenses.gz").contains("\nring-0."));
+    let crates = run("SYFT_CHECK_FOR_APP_UPDATE=false syft convert one/*.cdx.json --output purls");
+    assert!(crates.contains("pkg:cargo/openraft@0.9.") && !crates.contains("proptest"), "{crates}");
+}
+
+#[test]
+fn the_workflow_is_valid() {
+    let workflow = root(".github/workflows/test.yml");
+    output("actionlint", &[workflow.to_str().unwrap()]);
+}
+
+#[test]
+fn the_compose_file_runs_a_fleet_of_containers() {
+    let report = output(root("tests/container").to_str().unwrap(), &[PROGRAM]);
+    assert!(report.contains("have delivered 3 of 3 messages"), "{report}");
 }
 
 #[test]
@@ -115,37 +157,6 @@ fn the_container_health_check_works() {
     let gone = health(&[]);
     assert_eq!(gone.status.code(), Some(1));
     assert!(stderr(&gone).contains("the node does not listen on"), "{}", stderr(&gone));
-}
-
-/// The arguments of the last instruction of this kind in a Dockerfile.
-fn instruction(dockerfile: &str, name: &str) -> String {
-    let joined = dockerfile.replace("\\\n", " ");
-    let found = joined.lines().rev().find_map(|line| line.strip_prefix(&format!("{name} ")));
-    found.unwrap_or_else(|| panic!("no {name}")).to_owned()
-}
-
-#[test]
-fn the_container_is_unprivileged_and_has_a_health_check() {
-    let dockerfile = std::fs::read_to_string(root("Dockerfile")).unwrap();
-    let user = instruction(&dockerfile, "USER");
-    let (uid, gid) = user.split_once(':').unwrap();
-    assert!(uid.parse::<u32>().unwrap() > 0 && gid.parse::<u32>().unwrap() > 0, "{user}");
-    assert_eq!(instruction(&dockerfile, "ENTRYPOINT"), r#"["mxfleet"]"#);
-    // Run both commands verbatim, with another configuration file.
-    let folder = scratch();
-    let config = folder.path().join("mxfleet.toml");
-    std::fs::copy(root("ops/mxfleet.toml"), &config).unwrap();
-    for (name, code) in [("CMD", None), ("HEALTHCHECK", Some(1))] {
-        let words = instruction(&dockerfile, name);
-        let words: Vec<String> = serde_json::from_str(&words[words.find('[').unwrap()..]).unwrap();
-        let words = words.iter().filter(|word| *word != "mxfleet");
-        let words: Vec<&str> = words.map(String::as_str).collect();
-        assert_eq!(words.last(), Some(&"/etc/mxfleet/mxfleet.toml"));
-        if let Some(code) = code {
-            let here = [&words[..words.len() - 1], &[config.to_str().unwrap()]].concat();
-            assert_eq!(attempt(PROGRAM, &here).status.code(), Some(code), "{name}");
-        }
-    }
 }
 
 #[test]

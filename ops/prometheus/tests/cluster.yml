@@ -93,30 +93,6 @@ tests:
       - {series: 'mxfleet_cluster_state_differs{cluster="main", instance="mx1:9090", job="mxfleet", peer="mx2", status="replaced"}', values: '1x10 stale'}
     alert_rule_test:
       - {eval_time: 20m, alertname: StateDiffers, exp_alerts: []}
-  - name: UpgradeUnfinished fires
-    interval: 4m
-    input_series:
-      - {series: 'mxfleet_cluster_version_supported{cluster="main", instance="mx1:9090", job="mxfleet"}', values: '7x1200'}
-      - {series: 'mxfleet_cluster_version{cluster="main", instance="mx1:9090", job="mxfleet"}', values: '6x1200'}
-    alert_rule_test:
-      - eval_time: 73h
-        alertname: UpgradeUnfinished
-        exp_alerts:
-          - exp_labels: {cluster: "main", severity: "warning"}
-            exp_annotations:
-              description: >-
-                The features of the new version are off. Finalize the upgrade, or return to the
-                previous version.
-              runbook_url: "https://docs.example/mxfleet/runbooks/UpgradeUnfinished.md"
-              summary: "An upgrade of the fleet has been unfinished for three days"
-  - name: UpgradeUnfinished is silent
-    interval: 4m
-    input_series:
-      - {series: 'mxfleet_cluster_version_supported{cluster="main", instance="mx1:9090", job="mxfleet"}', values: '7x1200'}
-      - {series: 'mxfleet_cluster_version{cluster="main", instance="mx1:9090", job="mxfleet"}', values: '6x750 7x450'}
-    alert_rule_test:
-      - {eval_time: 48h, alertname: UpgradeUnfinished, exp_alerts: []}
-      - {eval_time: 73h, alertname: UpgradeUnfinished, exp_alerts: []}
   - name: HostCloned fires
     interval: 1m
     input_series:

@@ -399,7 +399,7 @@ impl Ledger {
                 Some(now) if *now == why => drop(at.released.remove(id)),
                 // It has ended meanwhile, which the host has yet to record.
                 Some(_) => {}
-                // A copy was stored there meanwhile, perhaps after the host has deleted none.
+                // A copy was stored there meanwhile, perhaps after this release: repeat it.
                 None if why == Release::Ended && at.held.contains(id) => at.release(*id, why),
                 // It was copied there again meanwhile, and that copy may be deleted, too.
                 None => drop(at.remove(*id)),

@@ -200,7 +200,7 @@ fn every_command_of_the_guide_works() {
         site.mail_passes(address);
     }
 
-    site.follow(UPGRADE, 0..1);
+    site.follow(UPGRADE, 0..2);
     site.mail_passes("192.0.2.2");
     site.await_voters("mx1", 3);
 

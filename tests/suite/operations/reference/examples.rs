@@ -46,7 +46,7 @@ fn commands(text: &str) -> Vec<String> {
         code.extend(part.lines().filter(|line| number % 2 == 1 || line.starts_with("    ")));
     }
     let command = |code: &str| {
-        let words = code.split(['#', '>', '|']).next().unwrap().split_whitespace();
+        let words = code.split(['#', '>', '|', '&']).next().unwrap().split_whitespace();
         words.collect::<Vec<_>>().join(" ")
     };
     code.into_iter().map(command).filter(|command| command.starts_with("mxfleet ")).collect()

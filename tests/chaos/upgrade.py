@@ -47,6 +47,8 @@ class Upgrader(Worker):
     def step(self):
         self.stopping.set()
         try:
+            # Letters about the outage would wait forever, since there is no DNS.
+            self.must(self.nodes[0], "settings", "set", "service.letters", "off")
             for domain in DOMAINS[:2]:
                 self.chaos.servers.set_mode(domain, "down")
             self.open_notice(self.nodes[0])

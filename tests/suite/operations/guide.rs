@@ -241,7 +241,7 @@ fn every_command_of_the_guide_works() {
     site.follow(LOST_QUORUM, 0..1);
     site.hosts.run("mx1", "mxfleet customer add third --contact a@b.test");
     site.mail_passes("192.0.2.1");
-    assert_eq!(site.blocks.len(), 41, "every block of the guide was run");
+    assert_eq!(site.blocks.len(), 42, "every block of the guide was run");
 }
 
 /// The link that the last block of the installation prints leads to the overview.

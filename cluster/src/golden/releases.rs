@@ -18,13 +18,13 @@ const NOW_MS: u64 = 1_700_000_000_000;
 const DAY_MS: u64 = 86_400_000;
 
 /// Values at the edge of what settings accept. A parser that grows accepts more of them.
-const SAMPLES: &str = "|0|1|-1|+1|1.5|1k|1e3|500ms|30s|2m|1h|2H|5d|1w|1y|1h30m|1.5h|5 d|off|on|yes|\
-    10/1h|10/h|a.test|A.test|a.test.|*.a.test|b\u{fc}cher.test|a_b.test|a.test,b.test|a.test b.test|\
-    a.test:25|a.test:0|192.0.2.1|192.0.2.1:53|192.0.2.0/24|[192.0.2.1]|[2001:db8::1]:53|2001:db8::1|\
-    inet:a.test:25|inet6:[::1]:25|inet:25@a.test|unix:/run/a|local:/run/a|/run/a|mx|mx:a.test|\
-    http://127.0.0.1:1|http://a.test|https://a.test|https://a.test/b?c|https://u:p@a.test|\
-    a@a.test|a@a.test,b@a.test|A <a@a.test>|\"a b\"@a.test|+|+-|a.test=127.0.0.2*2|\
-    a.test=127.0.0.[2..4]|a.test*-1|two\nlines";
+const SAMPLES: &str = "|0|1|-1|+1|1.5|1k|1e3|500ms|30s|2m|1h|2H|5d|1w|1y|1h30m|1.5h|5 d|off|on|\
+    yes|10/1h|10/h|a.test|A.test|a.test.|*.a.test|b\u{fc}cher.test|a_b.test|a.test,b.test|\
+    a.test b.test|a.test:25|a.test:0|192.0.2.1|192.0.2.1:53|192.0.2.0/24|[192.0.2.1]|\
+    [2001:db8::1]:53|2001:db8::1|inet:a.test:25|inet6:[::1]:25|inet:25@a.test|unix:/run/a|\
+    local:/run/a|/run/a|mx|mx:a.test|http://127.0.0.1:1|http://a.test|https://a.test|\
+    https://a.test/b?c|https://u:p@a.test|a@a.test|a@a.test,b@a.test|A <a@a.test>|\"a b\"@a.test|\
+    +|+-|a.test=127.0.0.2*2|a.test=127.0.0.[2..4]|a.test*-1|two\nlines";
 
 /// The folder of each release, with its cluster version.
 fn releases() -> Vec<(PathBuf, u16)> {

@@ -49,13 +49,7 @@ pub(super) fn of_lost_owner(found: Found) -> Orphan {
 }
 
 /// A copy at `holder` of a message that this host does not own. `here`: its entry in this spool.
-/// `has_answered`: whether a host has contributed to `found`.
-pub(super) fn of_this_host(
-    found: Found,
-    holder: HostId,
-    here: Option<Hold>,
-    has_answered: impl Fn(HostId) -> bool,
-) -> Orphan {
+pub(super) fn of_this_host(found: Found, holder: HostId, here: Option<Hold>) -> Orphan {
     match (found, here) {
         (Found::End, _) => Orphan::Release,
         (Found::Owner(host), _) | (_, Some(Hold::Outgoing { to: host, .. })) if host == holder => {
@@ -64,10 +58,9 @@ pub(super) fn of_this_host(
         (Found::Owner(host), _) | (_, Some(Hold::Outgoing { to: host, .. })) => {
             Orphan::Assign(host)
         }
-        // Its owner is down. If it is lost, the holders agree on one that delivers.
-        (_, Some(Hold::Copy { owner, .. })) if owner != holder && !has_answered(owner) => {
-            Orphan::Assign(owner)
-        }
+        // That owner decides: it may be down, or about to hand the message over to this host. If it
+        // is lost, the holders agree on one that delivers.
+        (_, Some(Hold::Copy { owner, .. })) if owner != holder => Orphan::Assign(owner),
         (Found::Doubt | Found::Nothing, _) => of_lost_owner(found),
     }
 }

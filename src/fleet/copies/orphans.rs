@@ -26,7 +26,6 @@ pub(super) async fn resolve(
     if let Some(why) = findings.failures.first() {
         return Err(why.clone());
     }
-    let has_answered = |host: HostId| others.contains(&host) && !findings.is_missing(host);
     let is_complete = findings.is_complete();
     let (mut assigned, mut lost) =
         (BTreeMap::<HostId, Vec<EntryId>>::new(), [Vec::new(), Vec::new()]);
@@ -34,7 +33,7 @@ pub(super) async fn resolve(
         if hold.is_some_and(Hold::is_ours) || inner.spool.owns(id) {
             continue;
         }
-        match evidence::of_this_host(findings.of(id), holder, hold, has_answered) {
+        match evidence::of_this_host(findings.of(id), holder, hold) {
             Orphan::Release => inner.ledger.lock().release(holder, id, Release::Ended),
             Orphan::Assign(owner) => assigned.entry(owner).or_default().push(id),
             Orphan::Deliver { is_possible } => {

@@ -2,6 +2,7 @@
 
 use super::super::evidence::Activity;
 use super::{Disk, HOSTS, Host, Link, World};
+use crate::spool::Hold;
 
 /// Crashes, partitions, drains and failed disks in one run.
 const FAULTS_MAX: u8 = 3;
@@ -12,6 +13,7 @@ const OUTAGES_MAX: u8 = 2;
 pub(super) fn all(world: &World) -> Vec<World> {
     let mut next = Vec::new();
     for id in HOSTS {
+        late_copies(world, id, &mut next);
         outages(world, id, &mut next);
         disks(world, id, &mut next);
         if !world.has_drained && world.host(id).disk.entry.is_some_and(|hold| hold.is_ours()) {
@@ -19,9 +21,26 @@ pub(super) fn all(world: &World) -> Vec<World> {
         }
     }
     next.retain(|w| {
-        w.outages + u8::from(w.has_drained) + u8::from(w.has_disk_failed) <= FAULTS_MAX
+        let failures = w.outages + u8::from(w.has_disk_failed);
+        // A late copy misses announcements until its owner has deleted it. If the owner and the
+        // real holder both fail before that, a duplicate is not marked: the guide names this limit.
+        failures + u8::from(w.has_drained) <= FAULTS_MAX && (!w.was_slow || failures <= 1)
     });
     next
+}
+
+/// A host stores a copy of a message at rest, and its owner does not receive the answer in time.
+fn late_copies(world: &World, owner: u16, next: &mut Vec<World>) {
+    let is_up = |host: &Host| host.link == Link::Up && !host.is_lost;
+    let host = world.host(owner);
+    if world.was_slow || !is_up(host) || host.is_sending || host.disk.entry != Some(Hold::No) {
+        return;
+    }
+    let is_free = |id: &u16| is_up(world.host(*id)) && world.host(*id).disk.entry.is_none();
+    for holder in HOSTS.into_iter().filter(is_free) {
+        let copy = Some(Hold::Copy { owner, held: false });
+        next.push(world.with(|w| (w.was_slow, w.at(holder).disk.entry) = (true, copy)));
+    }
 }
 
 /// The host after the end of its process.

@@ -1,7 +1,7 @@
 //! Explores every order of events for one message on three hosts: copies, announcements, takeovers
-//! and a transfer, while hosts crash or are cut off, and one disk is destroyed or rolled back. The
-//! functions of `protocol.rs` and `evidence.rs` decide. Bugs that are injected on purpose show that
-//! a violation would be found.
+//! and a transfer, while hosts are slow, crash or are cut off, and one disk is destroyed or rolled
+//! back. The functions of `protocol.rs` and `evidence.rs` decide. Bugs that are injected on purpose
+//! show that a violation would be found.
 //!
 //! A call is one step, and further hosts without copies provide the quorum.
 
@@ -36,6 +36,8 @@ enum Bug {
     SenderDeletes,
     /// The sender of a transfer waits for a receiver that is lost.
     SenderWaits,
+    /// The receiver of a transfer takes the message for lost until it is handed over.
+    ReceiverIsHasty,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
@@ -103,6 +105,8 @@ struct World {
     unwitnessed: Option<u16>,
     /// The crashes and partitions so far.
     outages: u8,
+    /// A holder has stored a copy after its owner had stopped waiting.
+    was_slow: bool,
     has_drained: bool,
     has_disk_failed: bool,
 }
@@ -144,11 +148,13 @@ impl World {
         let is_waiting = self.is_acknowledged && self.deliveries == 0;
         let is_healed = self.hosts.iter().all(|h| matches!(h.link, Link::Up | Link::Destroyed));
         let is_alone = self.is_acknowledged && !self.was_copied;
+        let has_failed = self.outages > 0 || self.has_disk_failed;
         let violations = [
             (is_waiting && self.was_copied && self.disks() == 0, "the message is lost"),
             (is_alone && !self.is_counted, "a message without a copy is not counted"),
             (is_alone && self.outages == 0 && !self.has_drained, "no host was asked for a copy"),
             (self.deliveries > 1 && !self.is_marked, "a duplicate is not marked"),
+            (self.is_marked && !has_failed, "a duplicate is possible although no host has failed"),
             (is_healed && !can_go_on && self.disks() > 0, "the message stays forever"),
         ];
         violations.into_iter().find_map(|(is_violated, what)| is_violated.then_some(what))
@@ -203,6 +209,7 @@ fn the_exploration_finds_each_known_bug() {
         (Bug::SurvivorsNotMarked, "a duplicate is not marked"),
         (Bug::SenderDeletes, "the message is lost"),
         (Bug::SenderWaits, "the message stays forever"),
+        (Bug::ReceiverIsHasty, "a duplicate is possible although no host has failed"),
     ] {
         assert_eq!(explore(Some(bug)).0.map(|(found, _)| found), Some(violation), "{bug:?}");
     }

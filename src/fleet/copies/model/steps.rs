@@ -213,12 +213,15 @@ impl Me<'_> {
         let (world, id) = (self.world, self.id);
         if self.owns() || !self.has_my_copy(holder) {
             let is_valid = self.is_sole_owner() && !world.host(id).is_sending;
+            let is_new = self.has_my_copy(holder) && !self.is_holder(holder);
             return (!world.host(id).is_unchecked && self.owns()).then(|| {
                 world.with(|w| {
                     w.at(id).is_unchecked = self.is_holder(holder) && !self.has_my_copy(holder);
                     w.at(id).holders[usize::from(holder)] = self.has_my_copy(holder);
                     if self.has_my_copy(holder) && is_valid {
                         w.at(holder).activity = None; // it is informed that the message waits
+                    } else if is_new && world.host(id).is_sending {
+                        w.at(holder).activity = Some(Activity::Active);
                     }
                 })
             });
@@ -230,7 +233,9 @@ impl Me<'_> {
         let has_answered = |host: u16| is_asked(host) && self.reached().any(|other| other == host);
         let is_complete = HOSTS.into_iter().filter(|host| is_asked(*host)).all(has_answered);
         let found = if world.has(Bug::AbsenceIsEvidence) { Found::End } else { self.find(id) };
-        let orphan = evidence::of_this_host(found, holder, self.entry(id), has_answered);
+        let is_hasty = world.has(Bug::ReceiverIsHasty) && is_complete;
+        let here = self.entry(id).filter(|hold| !is_hasty || !matches!(hold, Hold::Copy { .. }));
+        let orphan = evidence::of_this_host(found, holder, here);
         let is_refused = world.host(holder).is_lost && matches!(orphan, Orphan::Deliver { .. });
         (!is_refused).then(|| self.decide(holder, id, orphan, !is_complete))
     }

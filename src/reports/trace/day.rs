@@ -105,6 +105,13 @@ const REPLAYED: &str =
 /// write without disk space can kill the process. Only one process can open such a database.
 const VFS: &str = "unix-excl";
 
+/// Under load most pages change again soon, so a long write-ahead log saves writes.
+const LOG_BYTES_MAX: u64 = 64 << 20;
+/// The log counts toward the size of the trace, so it gets at most this part of it.
+const LOG_PART: u64 = 16;
+/// SQLite's default.
+const PAGE_BYTES: u64 = 4096;
+
 /// Connect to the database at `path`. All connections must be made here.
 pub(in crate::reports) fn connect(path: &Path, flags: OpenFlags) -> rusqlite::Result<Connection> {
     Connection::open_with_flags_and_vfs(path, flags, VFS)
@@ -129,8 +136,8 @@ pub(super) struct Day {
 }
 
 impl Day {
-    /// Open the database at `path`, or create it.
-    pub(super) fn open(path: &Path, start_us: u64) -> rusqlite::Result<Self> {
+    /// Open the database at `path`, or create it. `bytes_max`: the limit for all days together.
+    pub(super) fn open(path: &Path, start_us: u64, bytes_max: u64) -> rusqlite::Result<Self> {
         let db = connect(path, OpenFlags::default())?;
         db.pragma_update(None, "journal_mode", "wal")?;
         // Each commit is synced, and there is at most one in half a second.
@@ -138,8 +145,9 @@ impl Day {
         db.pragma_update(None, "cache_size", -16_000)?;
         // Otherwise an erased address could remain in unused parts of the file.
         db.pragma_update(None, "secure_delete", true)?;
-        // Under load most pages change again soon, so a longer log (64 MiB) saves writes.
-        db.pragma_update(None, "wal_autocheckpoint", 16_000)?;
+        let log_bytes = LOG_BYTES_MAX.min(bytes_max / LOG_PART);
+        db.pragma_update(None, "wal_autocheckpoint", log_bytes.div_ceil(PAGE_BYTES))?;
+        db.pragma_update(None, "journal_size_limit", log_bytes)?;
         db.set_prepared_statement_cache_capacity(32);
         let version: i64 = db.pragma_query_value(None, "user_version", |row| row.get(0))?;
         if version == 0 {

@@ -290,7 +290,7 @@ fn an_address_is_erased_from_all_days() {
 fn a_full_disk_and_a_full_day_drop_records_only() {
     let disk = TraceLimits { reserve_bytes: u64::MAX, ..LIMITS };
     let day = TraceLimits { bytes_max: 200_000, ..LIMITS };
-    for (limits, messages, at_least) in [(disk, 1, 0), (day, 1000, 100)] {
+    for (limits, messages, at_least) in [(disk, 1, 0), (day, 4000, 100)] {
         let dir = tempfile::tempdir().unwrap();
         let world = World {
             trace: Trace::start(dir.path(), &dir.path().join("history"), limits).unwrap(),
@@ -303,10 +303,23 @@ fn a_full_disk_and_a_full_day_drop_records_only() {
                 assert!(world.trace.flush(FLUSH_TIMEOUT));
             }
         }
-        let found = world.trace.search(&Filter { limit: 2000, ..Filter::default() });
+        let found = world.trace.search(&Filter { limit: 5000, ..Filter::default() });
         assert!((at_least..messages).contains(&(found.rows.len() as u64)), "{limits:?}");
         assert!(METRICS.trace_records_dropped_total.get() > before);
     }
+}
+
+#[test]
+fn the_write_ahead_log_does_not_fill_a_small_trace() {
+    let (dir, limits) =
+        (tempfile::tempdir().unwrap(), TraceLimits { bytes_max: 1 << 20, ..LIMITS });
+    let trace = Trace::start(dir.path(), &dir.path().join("history"), limits).unwrap();
+    let world = World { trace, dir };
+    for second in 0..80 {
+        world.accept(second, "carol@partner.test", &["info@acme.test"]);
+        assert!(world.trace.flush(FLUSH_TIMEOUT));
+    }
+    assert_eq!(world.trace.search(&Filter { limit: 100, ..Filter::default() }).rows.len(), 80);
 }
 
 #[test]

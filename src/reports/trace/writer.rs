@@ -193,7 +193,7 @@ impl Writer {
                 let path = days::path(&self.dir, start_us);
                 days::create(&path)
                     .map_err(|error| rusqlite::Error::ToSqlConversionFailure(error.into()))?;
-                Ok(new.insert(Day::open(&path, start_us)?))
+                Ok(new.insert(Day::open(&path, start_us, self.limits.bytes_max)?))
             }
         }
     }

@@ -68,7 +68,7 @@ impl Archive {
             false => io::Error::other(error),
         };
         days::create(&path)?;
-        let mut day = Day::open(&path, day_us).map_err(failed)?;
+        let mut day = Day::open(&path, day_us, self.limits.bytes_max).map_err(failed)?;
         for (stream, length) in lengths {
             let mut at = day.replayed(stream.number).map_err(failed)?;
             while at < *length {

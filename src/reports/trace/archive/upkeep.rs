@@ -48,7 +48,8 @@ impl Archive {
         }
         for origin in store.origins() {
             for (day_us, path) in days::all(&store.folder(origin))? {
-                match Day::open(&path, day_us).and_then(|mut day| day.erase(address)) {
+                let day = Day::open(&path, day_us, self.limits.bytes_max);
+                match day.and_then(|mut day| day.erase(address)) {
                     Ok(_) => {}
                     Err(error) if day::is_damage(&error) => {
                         unpacked.done.remove(&(origin, day_us));

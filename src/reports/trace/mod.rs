@@ -175,7 +175,7 @@ impl Trace {
         erased.recv().map_err(|_| stopped())?
     }
 
-    /// Delete the records of days before `first_day`, such as `2010-05-31`.
+    /// Delete the records of days before `first_day`, such as `2010-05-31`, and close past days.
     pub fn expire(&self, first_day: &str) {
         // If the thread is too busy, the next hour does it.
         let _ = self.requests.try_send(Request::Expire(first_day.to_owned()));

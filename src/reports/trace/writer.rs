@@ -218,6 +218,8 @@ impl Writer {
     }
 
     fn expire(&mut self, first_day: &str) -> io::Result<()> {
+        // An open day keeps its cache and its log. A retried message opens it again.
+        self.open.retain(|start_us, _| *start_us == days::day_start(wall_us()));
         days::remove_damaged(&self.dir, first_day)?;
         for (start_us, path) in days::all(&self.dir)? {
             if days::name(start_us).as_str() < first_day {

@@ -119,6 +119,19 @@ fn an_erased_address_leaves_all_files_and_does_not_come_back() {
 }
 
 #[test]
+fn past_days_are_closed_and_can_be_written_again() {
+    let world = World::new();
+    let message = world.accept(0, "carol@partner.test", &["info@acme.test"]);
+    let log = world.dir.path().join("2026-11-24.sqlite-wal");
+    assert!(world.trace.flush(FLUSH_TIMEOUT) && log.exists());
+    world.trace.expire("2026-11-01");
+    assert!(world.trace.flush(FLUSH_TIMEOUT) && !log.exists());
+    world.attempt(&message, 0, Status::Sent, "250 ok");
+    let rows = world.trace.search(&Filter { limit: 10, ..Filter::default() }).rows;
+    assert_eq!(rows.iter().map(|row| row.status).collect::<Vec<_>>(), [Status::Sent.into()]);
+}
+
+#[test]
 fn expired_days_are_deleted_and_not_accepted_again() {
     let (origin, keeper) = (World::new(), World::new());
     origin.share();

@@ -195,6 +195,9 @@ class Upgrader(Worker):
 
     def check_logs(self):
         """The leader replaces a state that differs, which would hide it from the last comparison."""
+        text = "the state of a host differs from the others"
+        for program in (self.old, self.new):
+            require(text.encode() in pathlib.Path(program).read_bytes(), "a check is outdated", text)
         for node in self.nodes:
             for line in pathlib.Path(node.home, "node.log").read_text(errors="replace").splitlines():
                 require("differs from" not in line, "states differ", f"{node.name}: {line}")

@@ -19,6 +19,7 @@ release build.
 """
 import argparse
 import collections
+import itertools
 import json
 import os
 import random
@@ -75,9 +76,9 @@ class Run:
     def set_up(self, random_):
         contacts = ["ops@acme.example"]
         calls = [{"call": "customer_add", "id": id_, "name": name, "contacts": contacts}
-                 for id_, name in (("acme", "Acme"), (Counter.ID, "0"))]
-        for name in [*DOMAINS, STRICT]:
-            calls.append({"call": "domain_add", "name": name, "customer": "acme",
+                 for id_, name in (("acme", "Acme"), ("bravo", "Bravo"), (Counter.ID, "0"))]
+        for name, customer in zip([*DOMAINS, STRICT], itertools.cycle(["acme", "bravo"])):
+            calls.append({"call": "domain_add", "name": name, "customer": customer,
                           "route": self.servers.route(name)})
         pauses = ("20s", "60s") if self.options.closed else ("1s", "4s")
         for name, value in (("queue.retry_min", pauses[0]), ("queue.retry_max", pauses[1]),

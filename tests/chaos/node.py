@@ -194,8 +194,12 @@ class Node:
         self.expected_exit = "terminated"
         self.process.terminate()
         try:
-            if self.process.wait(90) != 0 and not self.lacked_space():
-                self.record.violation("a failed stop", f"{self.name}: {self.last_output()}")
+            code = self.process.wait(90)
+            # A process that has just begun handles no signal yet, and has opened nothing.
+            is_early = code == -signal.SIGTERM and self.last_output().endswith(
+                f"--- start {self.starts} | ")
+            if code != 0 and not is_early and not self.lacked_space():
+                self.record.violation("a failed stop", f"{self.name} ({code}): {self.last_output()}")
         except subprocess.TimeoutExpired:
             self.record.violation("a node does not stop", f"{self.name}: {self.last_output()}")
             self.kill("killed after 90 s", None)

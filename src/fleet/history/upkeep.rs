@@ -14,7 +14,7 @@ use super::{EVERY, Inner};
 const PATIENCE: Duration = Duration::from_secs(20);
 /// The time for unpacking one journal in a round. Searches in journals wait meanwhile.
 const UNPACK_MAX: Duration = Duration::from_secs(1);
-/// Rounds after which the size of the journals is checked, and unused databases are deleted.
+/// Rounds after which unused databases are deleted.
 const TIDY_ROUNDS: u64 = 60;
 
 /// Write witnessed results into this host's trace, unless their owner confirms that they are safe.
@@ -57,8 +57,8 @@ pub(super) async fn tidy(inner: &Inner) {
             });
             results.push(work.await);
         }
+        results.push(inner.blocking(|trace| trace.archive().make_room()).await);
         if is_due {
-            results.push(inner.blocking(|trace| trace.archive().make_room()).await);
             // Each round tries again, so once a minute is enough.
             for why in results.into_iter().filter_map(Result::err) {
                 tracing::warn!("cannot maintain the trace of other hosts: {why}");

@@ -92,8 +92,8 @@ pub struct Archive {
 
 impl Archive {
     pub(super) fn open(dir: &Path, trace_dir: &Path, limits: TraceLimits) -> Self {
-        let (store, trace_dir) = (Mutex::new(Store::open(dir)), trace_dir.to_owned());
-        Self { trace_dir, limits, unpacked: Mutex::default(), store }
+        let store = Mutex::new(Store::open(dir, limits.bytes_max));
+        Self { trace_dir: trace_dir.to_owned(), limits, unpacked: Mutex::default(), store }
     }
 
     /// All journals by their origins, with that of this host.

@@ -41,15 +41,15 @@ pub(super) struct Store {
     pub(super) live: u64,
     /// Days before this one have expired.
     pub(super) expired_us: u64,
-    /// Today's files alone exceed the limit.
-    pub(super) is_full: bool,
+    /// The limit `trace_bytes_max`.
+    bytes_max: u64,
     /// The day that is being exported: its stream, and where that continues.
     pub(super) exporting: Option<(Stream, super::export::Cursor)>,
 }
 
 impl Store {
     /// What cannot be read is logged and left out: other hosts have it, too.
-    pub(super) fn open(dir: &Path) -> Self {
+    pub(super) fn open(dir: &Path, bytes_max: u64) -> Self {
         let facts = match std::fs::read(dir.join(FACTS)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Facts::default()),
             read => read.and_then(|json| Ok(serde_json::from_slice(&json)?)),
@@ -64,7 +64,7 @@ impl Store {
             lengths: BTreeMap::new(),
             live: wall_us(),
             expired_us: 0,
-            is_full: false,
+            bytes_max,
             exporting: None,
         };
         for (origin, day_us) in store.files() {
@@ -132,6 +132,27 @@ impl Store {
         self.folder(origin).join(days::name(day_us) + SUFFIX)
     }
 
+    /// The size of a journal, with the database that was made of it.
+    pub(super) fn size(&self, origin: HostId, day_us: u64) -> u64 {
+        let database = days::path(&self.folder(origin), day_us);
+        days::size(&self.path(origin, day_us)) + days::size(&database)
+    }
+
+    /// Fail if today's files alone exceed the limit, so that deleting earlier days does not help.
+    /// This is measured before each write: a whole day may arrive within seconds.
+    pub(super) fn check_size(&self) -> io::Result<()> {
+        let today = Stream { day_us: days::day_start(wall_us()), number: 0 };
+        let mut files = BTreeSet::new();
+        for (origin, lengths) in &self.lengths {
+            files.extend(lengths.range(today..).map(|(stream, _)| (*origin, stream.day_us)));
+        }
+        let total: u64 = files.into_iter().map(|(origin, day_us)| self.size(origin, day_us)).sum();
+        match total > self.bytes_max {
+            true => Err(io::Error::other("the journals have reached limits.trace_bytes_max")),
+            false => Ok(()),
+        }
+    }
+
     /// Use a journal. A damaged one is deleted, so that it is written or received again.
     pub(super) fn with<T>(
         &mut self,
@@ -174,9 +195,7 @@ impl Store {
         first: Option<u64>,
         lines: &[u8],
     ) -> io::Result<u64> {
-        if self.is_full {
-            return Err(io::Error::other("the journals have reached limits.trace_bytes_max"));
-        }
+        self.check_size()?;
         std::fs::create_dir_all(self.folder(origin))?;
         let append = |journal: &Journal| journal.append(stream.number, first, lines);
         let length = self.with(origin, stream.day_us, append)?;

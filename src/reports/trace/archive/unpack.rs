@@ -76,6 +76,7 @@ impl Archive {
                     return Ok(false);
                 }
                 days::check_space(&self.trace_dir, self.limits.reserve_bytes)?;
+                self.store.lock().check_size()?;
                 let (text, next) = self.lines(origin, *stream, at)?;
                 let records = lines::decode(&text).map_err(|_| io::ErrorKind::InvalidData)?;
                 day.replay(&records, stream.number, next).map_err(failed)?;

@@ -96,8 +96,7 @@ impl Archive {
         let (mut unpacked, mut store) = (self.unpacked.lock(), self.store.lock());
         let mut sizes: BTreeMap<u64, u64> = BTreeMap::new();
         for (origin, day_us) in store.files() {
-            let paths = [store.path(origin, day_us), days::path(&store.folder(origin), day_us)];
-            *sizes.entry(day_us).or_default() += paths.iter().map(|p| days::size(p)).sum::<u64>();
+            *sizes.entry(day_us).or_default() += store.size(origin, day_us);
         }
         let mut total: u64 = sizes.values().sum();
         for (day_us, size) in sizes.range(..days::day_start(wall_us())) {
@@ -118,7 +117,6 @@ impl Archive {
                 days::name(*day_us)
             );
         }
-        store.is_full = total > self.limits.bytes_max;
         Ok(())
     }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use super::rejections::rejection;
 use super::*;
+use crate::base::system::clock::wall_us;
 
 /// The ID of the host that accepts the messages.
 const ORIGIN: u16 = 7;
@@ -147,6 +148,31 @@ fn expired_days_are_deleted_and_not_accepted_again() {
         [text("new@acme.test")]
     );
     assert!(origin.journal().exists() && !keeper.journal().exists());
+}
+
+#[test]
+fn journals_stop_growing_at_their_limit_also_after_a_restart() {
+    let start = |dir: tempfile::TempDir, bytes_max| {
+        let limits = TraceLimits { bytes_max, ..LIMITS };
+        World { trace: Trace::start(dir.path(), &dir.path().join("history"), limits).unwrap(), dir }
+    };
+    // Tomorrow counts like today, and still does if the test runs at midnight.
+    let tomorrow = (wall_us() + DAY_US - START_US) / 1_000_000;
+    let (origin, keeper) = (World::new(), World::new());
+    origin.share();
+    origin.accept(tomorrow, "carol@partner.test", &["info@acme.test"]);
+    origin.send(&keeper).unwrap();
+    drop(keeper.trace);
+    let keeper = start(keeper.dir, 1000);
+    origin.accept(tomorrow + 1, "carol@partner.test", &["jane@acme.test"]);
+    let refusal = origin.send(&keeper).unwrap_err().to_string();
+    assert!(refusal.contains("trace_bytes_max"), "{refusal}");
+    let found = keeper.trace.search_of(ORIGIN, &Filter { limit: 100, ..Filter::default() });
+    assert!(found.rows.is_empty() && found.problems.concat().contains("trace_bytes_max"));
+    drop(keeper.trace);
+    let keeper = start(keeper.dir, LIMITS.bytes_max);
+    origin.send(&keeper).unwrap();
+    assert_eq!(keeper.kept().len(), 2);
 }
 
 #[test]

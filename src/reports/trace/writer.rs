@@ -1,6 +1,6 @@
 //! The thread that writes the trace.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -47,8 +47,8 @@ pub(super) struct Writer {
     rejections_us: u64,
     archive: Arc<Archive>,
     open: BTreeMap<u64, Day>,
-    /// Whether records are being dropped, which is logged once.
-    is_dropping: bool,
+    /// The days whose records are being dropped, which is logged once for each.
+    dropping: BTreeSet<u64>,
 }
 
 impl Writer {
@@ -66,7 +66,7 @@ impl Writer {
             rejections_us: 0,
             archive,
             open: BTreeMap::new(),
-            is_dropping: false,
+            dropping: BTreeSet::new(),
         }
     }
 
@@ -143,17 +143,16 @@ impl Writer {
             let result = self.write(start_us, &records);
             let records = records.changes.len() + records.notified.len() + records.rejections.len();
             match result {
-                Ok(()) if self.is_dropping => {
-                    self.is_dropping = false;
-                    tracing::info!("the trace is complete again");
+                Ok(()) if self.dropping.remove(&start_us) => {
+                    tracing::info!(day = days::name(start_us), "the trace is written again");
                 }
                 Ok(()) => {}
                 Err(error) => {
                     METRICS.trace_records_dropped_total.inc_by(records as u64);
-                    if !self.is_dropping {
-                        tracing::error!(%error, "cannot write the trace; records are dropped");
+                    if self.dropping.insert(start_us) {
+                        let day = days::name(start_us);
+                        tracing::error!(day, %error, "cannot write the trace; records are dropped");
                     }
-                    self.is_dropping = true;
                 }
             }
         }
@@ -231,6 +230,7 @@ impl Writer {
 
     fn remove(&mut self, start_us: u64, path: &Path) -> io::Result<()> {
         self.open.remove(&start_us);
+        self.dropping.remove(&start_us);
         days::remove(path)
     }
 

@@ -80,6 +80,9 @@ fn a_change_fails_within_five_seconds(node: &Node, customer: &str) {
     assert_fails(&done, "no quorum");
     assert_fails(&done, "nothing was changed");
     assert!(took < ANSWERED + COMMAND, "{took:?}");
+    // Other hosts may know the customer.
+    let done = node.try_admin(&["domain", "add", "new.test", "--customer", "new", "--route", "mx"]);
+    assert_fails(&done, "no quorum");
 }
 
 #[test]

@@ -284,9 +284,7 @@ async fn add(admin: &Admin, args: DomainArgs, options: &CallOptions) -> Answer<C
     let steps = match steps(admin, admin.view(), None, args, options).await {
         Ok(steps) => steps,
         // Its customer may just have been added on another host.
-        Err(error) => {
-            steps(admin, admin.current().await.map_err(|_| error)?, None, args, options).await?
-        }
+        Err(_) => steps(admin, admin.current().await?, None, args, options).await?,
     };
     let version = admin.view().domains().version(&domain_name(&args.name)?);
     let added = admin.take_steps(steps, version, options).await?;

@@ -131,7 +131,9 @@ async fn look(node: &Node, state: &State) -> (Option<String>, Vec<Member>, Vec<D
     let leader = metrics.current_leader.filter(|id| *id != node.id() || !is_silent);
     let progress = members_progress(node, leader).await;
     let membership = metrics.membership_config.membership();
-    let is_voter = |id: HostId| membership.voter_ids().any(|voter| voter == id);
+    // During joint consensus, the old voters are still needed for a quorum.
+    let voters = membership.get_joint_config().first();
+    let is_voter = |id: HostId| voters.is_some_and(|voters| voters.contains(&id));
     let named = |id: HostId| {
         let host = state.hosts().get(id).map(|host| host.name.clone());
         host.or_else(|| membership.get_node(&id).map(|peer| peer.name.clone()))

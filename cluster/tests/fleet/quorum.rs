@@ -134,9 +134,6 @@ async fn a_leader_that_starts_with_a_slow_clock_forgets_no_rejection() {
     fleet.eventually_voters(3).await;
     let leader = fleet.leader().await;
     let [behind, down] = fleet.others(leader)[..] else { panic!("three nodes") };
-    // A new voter counts from the first half of its promotion, during which the others are needed.
-    fleet.node(leader).propose(customer("acme")).await.unwrap().unwrap();
-    fleet.eventually_equal().await;
     // One host misses a change, so that the same leader is elected again.
     fleet.stop(behind).await;
     reject(&fleet, leader, 1, support::now_ms()).await;

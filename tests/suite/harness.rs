@@ -64,6 +64,15 @@ fn postfix_and_opensmtpd_store_messages_unchanged() {
 }
 
 #[test]
+fn a_parameter_of_postfix_is_overridden_without_a_warning() {
+    let postfix = Postfix::with("acme.test", &["user"], "myhostname =\n  other.test\n");
+    let greeting = Smtp::open(postfix.address()).unwrap().reply();
+    assert!(greeting.line().starts_with("220 other.test "), "{greeting:?}");
+    eventually("a connection in the log", SOON, || postfix.log().contains("connect from"));
+    assert!(!postfix.log().contains("overriding"), "{}", postfix.log());
+}
+
+#[test]
 fn both_name_servers_answer_for_their_zones() {
     for software in [Software::Bind, Software::Knot] {
         let server =

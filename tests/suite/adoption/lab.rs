@@ -10,6 +10,7 @@ use socket2::{Domain, Socket, Type};
 use crate::support::ca::Ca;
 use crate::support::dns::{NameServer, Software};
 use crate::support::node::{Node, PROGRAM, Setup};
+use crate::support::postfix::without_overridden;
 use crate::support::process::{attempt, output, stderr};
 use crate::support::sink::{Sink, SinkOptions};
 use crate::support::smtp::Smtp;
@@ -80,7 +81,7 @@ impl Lab {
             |text: &str| text.replace("$DIR", &format!("{path}/etc")).replace("$NET", &network);
         for (name, text) in files {
             let text = match name.as_str() {
-                "main.cf" => format!("{text}{}", own_parameters(&path)),
+                "main.cf" => without_overridden(&format!("{text}{}", own_parameters(&path))),
                 "master.cf" => format!("{postfix} inet n - n - - smtpd\n{text}{SERVICES}"),
                 _ => text.clone(),
             };

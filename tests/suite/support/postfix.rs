@@ -124,7 +124,8 @@ impl Postfix {
         output("chown", &["nobody", &path.join("mail").display().to_string()]);
         let table: String = users.iter().map(|user| format!("{user}@{domain} box/\n")).collect();
         std::fs::write(path.join("etc/users"), table).unwrap();
-        std::fs::write(path.join("etc/main.cf"), main_cf(path, domain) + settings).unwrap();
+        let main = without_overridden(&(main_cf(path, domain) + settings));
+        std::fs::write(path.join("etc/main.cf"), main).unwrap();
         std::fs::write(path.join("etc/master.cf"), services).unwrap();
         let server = Self { address, folder, _filters: filters };
         server.begin();
@@ -174,6 +175,25 @@ impl Drop for Postfix {
     fn drop(&mut self) {
         attempt("postfix", &["-c", &self.etc(), "abort"]);
     }
+}
+
+/// A `main.cf` with only the last value of each parameter.
+///
+/// Each daemon logs a warning about an overridden value, and `postlogd` sends that to its own
+/// socket. If the others have filled the socket by then, it blocks, and `postfix abort` hangs.
+pub fn without_overridden(main_cf: &str) -> String {
+    let mut parameters: Vec<(&str, String)> = Vec::new();
+    for line in main_cf.lines().filter(|line| !line.trim_start().starts_with('#')) {
+        match (line.split_once('='), parameters.last_mut()) {
+            (Some((name, _)), _) if !line.starts_with([' ', '\t']) => {
+                parameters.retain(|(known, _)| *known != name.trim());
+                parameters.push((name.trim(), format!("{line}\n")));
+            }
+            (_, Some((_, text))) => text.extend([line, "\n"]),
+            (_, None) => assert!(line.trim().is_empty(), "not a parameter: {line}"),
+        }
+    }
+    parameters.into_iter().map(|(_, text)| text).collect()
 }
 
 fn main_cf(folder: &Path, domain: &str) -> String {

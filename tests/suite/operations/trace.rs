@@ -1,16 +1,11 @@
 //! `mxfleet trace` finds mail on all hosts and explains what happened to it.
 
-use std::io::{BufRead as _, BufReader};
-use std::process::{Command, Stdio};
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
-
 use crate::support::fleet::Fleet;
 use crate::support::node::{Node, PROGRAM};
-use crate::support::process::stderr;
+use crate::support::process::{Process, stderr};
 use crate::support::sink::{Action, Sink, Step};
 use crate::support::smtp::Smtp;
-use crate::support::{SOON, eventually};
+use crate::support::{SOON, eventually, scratch};
 
 fn send(client: &mut Smtp, from: &str, to: &str) -> String {
     assert_eq!(client.command(&format!("MAIL FROM:<{from}>")).code, 250);
@@ -126,28 +121,14 @@ fn events_of_all_hosts_can_be_followed() {
     let server = Sink::start();
     let fleet = Fleet::start(2);
     fleet.nodes[0].serve("acme.test", &server.route());
-    let mut follow = Command::new(PROGRAM)
-        .arg("--admin")
-        .arg(fleet.nodes[0].socket())
-        .args(["trace", "--to", "acme.test", "--follow"])
-        .stdout(Stdio::piped())
-        .spawn()
-        .unwrap();
-    let mut lines = BufReader::new(follow.stdout.take().unwrap()).lines();
+    let (socket, folder) = (fleet.nodes[0].socket().display().to_string(), scratch());
+    let words = [PROGRAM, "--admin", &socket, "trace", "--to", "acme.test", "--follow"];
+    let follow = Process::start(&words.map(str::to_owned), &folder.path().join("events"));
     // Mail is sent until the command follows and the other host knows the domain.
-    let is_done = AtomicBool::new(false);
-    std::thread::scope(|scope| {
-        scope.spawn(|| {
-            while !is_done.load(Ordering::Relaxed) {
-                send(&mut fleet.nodes[1].client(), "carol@partner.test", "info@acme.test");
-                std::thread::sleep(Duration::from_millis(200));
-            }
-        });
-        let delivered = lines.find(|line| line.as_ref().unwrap().contains("delivered")).unwrap();
-        is_done.store(true, Ordering::Relaxed);
-        let line = delivered.unwrap();
-        assert!(line.contains(" mx2 ") && line.contains("to <info@acme.test>"), "{line}");
+    eventually("a delivery by the other host", SOON, || {
+        send(&mut fleet.nodes[1].client(), "carol@partner.test", "info@acme.test");
+        let is_expected =
+            |line: &str| line.contains(" mx2 ") && line.contains("to <info@acme.test> delivered");
+        follow.output().lines().any(is_expected)
     });
-    follow.kill().unwrap();
-    follow.wait().unwrap();
 }

@@ -250,6 +250,17 @@ fn ten_bounces_list_a_recipient_whose_server_accepts_all_mail() {
 /// Number of kills while bounces arrive.
 const KILLS: usize = 5;
 
+/// How often Postfix has sent the whole text of a bounce about a recipient, according to its log.
+fn bounces_sent(log: &str, address: &str) -> usize {
+    let entries = || log.lines().filter_map(|line| line.split_once("]: ")?.1.split_once(": "));
+    let of = |id| entries().filter(move |(found, _)| *found == id).map(|(_, text)| text);
+    let failed = entries().filter(|(_, text)| text.starts_with(&format!("to=<{address}>")));
+    let texts = failed.flat_map(|(id, _)| of(id));
+    let bounces = texts.filter_map(|text| text.strip_prefix("sender non-delivery notification: "));
+    let is_whole = |text: &&str| text.contains("status=sent") || text.contains("more than once");
+    bounces.flat_map(of).filter(is_whole).count()
+}
+
 #[test]
 fn kills_do_not_change_the_counts_of_bounces_from_a_real_postfix() {
     let mut node = Node::with(&Setup {
@@ -276,9 +287,9 @@ fn kills_do_not_change_the_counts_of_bounces_from_a_real_postfix() {
         node.kill();
         node.restart();
     }
+    let address = |number: usize| format!("r{}n{}@bravo.test", number / 5, number % 5);
     let counted = |number: usize| {
-        let address = format!("r{}n{}@bravo.test", number / 5, number % 5);
-        let shown = node.json(&["blacklist", "show", &address]);
+        let shown = node.json(&["blacklist", "show", &address(number)]);
         shown["rejections"].as_array().map_or(0, Vec::len)
     };
     let missing = || (0..KILLS * 5).filter(|number| counted(*number) == 0).collect::<Vec<_>>();
@@ -290,8 +301,10 @@ fn kills_do_not_change_the_counts_of_bounces_from_a_real_postfix() {
     assert!(missing.is_empty(), "no reports about {missing:?}\n{queue}\n{}", postfix.log());
     node.await_empty_queue(SOON);
     for number in 0..KILLS * 5 {
-        assert_eq!(counted(number), 1, "recipient {number}");
+        // A kill can make Postfix repeat a bounce. Each may count once, but none twice.
+        let (log, address) = (postfix.log(), address(number));
+        assert!(counted(number) <= bounces_sent(&log, &address).max(1), "{address}\n{log}");
     }
     assert!(postfix.mailbox().count() >= KILLS * 5, "good mail arrives");
-    assert!(postfix.log().contains("to=<rp-"), "it did report");
+    assert!(bounces_sent(&postfix.log(), &address(0)) > 0, "it did report:\n{}", postfix.log());
 }

@@ -39,18 +39,17 @@ fn host(node: &Node, name: &str) -> Value {
     node.json(&["host", "show", name])
 }
 
-/// A node of the fleet that runs, and is not the first.
-fn other(fleet: &mut Fleet) -> usize {
-    (1..fleet.nodes.len()).find(|index| fleet.nodes[*index].is_running()).unwrap()
+/// A node of the fleet that answers, and is not the first.
+fn other(fleet: &Fleet) -> &Node {
+    fleet.nodes[1..].iter().find(|node| node.is_ready()).unwrap()
 }
 
-fn left(fleet: &mut Fleet) -> Option<u64> {
-    let index = other(fleet);
-    host(&fleet.nodes[index], "mx1")["drain"]["mail_left"].as_u64()
+fn left(fleet: &Fleet) -> Option<u64> {
+    host(other(fleet), "mx1")["drain"]["mail_left"].as_u64()
 }
 
 /// Wait until this percentage of the queue is transferred.
-fn await_share(fleet: &mut Fleet, percent: u64) {
+fn await_share(fleet: &Fleet, percent: u64) {
     let mark = messages() - messages() * percent / 100;
     let start = Instant::now();
     while left(fleet).is_none_or(|left| left > mark) {
@@ -90,22 +89,19 @@ fn drain_with_crashes(copies: &str, check: impl Fn(&[u64])) {
     assert_eq!(fleet.nodes[0].queued(), messages());
     let start = Instant::now();
     fleet.nodes[1].admin(&["host", "drain", "mx1", "--deadline", "1h"]);
-    await_share(&mut fleet, 10);
+    await_share(&fleet, 10);
     let greeting = Smtp::open(fleet.nodes[0].smtp()).unwrap().reply();
     assert!(greeting.is(421, "4.3.2"), "{greeting:?}");
     fleet.nodes[0].kill();
     fleet.nodes[0].begin();
-    await_share(&mut fleet, 40);
+    await_share(&fleet, 40);
     let leader = fleet.await_leader();
     fleet.nodes[leader].kill();
     fleet.nodes[leader].begin();
-    await_share(&mut fleet, 60);
+    await_share(&fleet, 60);
     fleet.nodes[0].kill();
     fleet.nodes[0].begin();
-    eventually("the host is retired", DRAIN, || {
-        let index = other(&mut fleet);
-        host(&fleet.nodes[index], "mx1")["state"] == "retired"
-    });
+    eventually("the host is retired", DRAIN, || host(other(&fleet), "mx1")["state"] == "retired");
     println!("{} messages in {:?}", messages(), start.elapsed());
     assert_eq!(fleet.nodes[0].queued(), 0);
     let greeting = Smtp::open(fleet.nodes[0].smtp()).unwrap().reply();

@@ -113,9 +113,13 @@ class Upgrader(Worker):
         self.must(node, "notice", "open", "--title", "Upgrade", "--text", "Mail is not affected.")
 
     def must(self, node, *words):
-        """A leader may just have been lost."""
-        if not wait_for(lambda: node.run(*words).returncode == 0, READY_S, every=0.5):
+        """The output of a command. It is repeated, since a leader may just have been lost."""
+        def attempt():
+            done = node.run(*words)
+            return done.returncode == 0 and done
+        if not (done := wait_for(attempt, READY_S, every=0.5)):
             raise Failed("a command fails", f"{node.name}: {node.run(*words)}")
+        return done.stdout
 
     def compare_states(self):
         """Compare at one log index, sooner than the leader would find and replace a difference."""
@@ -190,7 +194,7 @@ class Upgrader(Worker):
         backup = os.path.join(self.chaos.folder, "backup")
         self.must(node, "cluster", "backup", backup)
         check(stranger.run_offline("cluster", "restore", backup), "a backup", not fingerprint(stranger.disk))
-        token = node.run("cluster", "token", stranger.name).stdout
+        token = self.must(node, "cluster", "token", stranger.name)
         check(stranger.run_offline("cluster", "join", "--peer", node.cluster, stdin=token), "a join")
 
     def check_logs(self):

@@ -262,7 +262,7 @@ fn bounces_sent(log: &str, address: &str) -> usize {
 }
 
 #[test]
-fn kills_do_not_change_the_counts_of_bounces_from_a_real_postfix() {
+fn kills_neither_lose_a_bounce_of_a_real_postfix_nor_count_it_twice() {
     let mut node = Node::with(&Setup {
         limits: vec![("segment_bytes", "1048576".into()), ("disk_reserve_bytes", "1".into())],
         ..Setup::default()
@@ -301,7 +301,8 @@ fn kills_do_not_change_the_counts_of_bounces_from_a_real_postfix() {
     assert!(missing.is_empty(), "no reports about {missing:?}\n{queue}\n{}", postfix.log());
     node.await_empty_queue(SOON);
     for number in 0..KILLS * 5 {
-        // A kill can make Postfix repeat a bounce. Each may count once, but none twice.
+        // A kill can make Postfix send a bounce again, and that one may count, too. Postfix may not
+        // have logged the first one yet.
         let (log, address) = (postfix.log(), address(number));
         assert!(counted(number) <= bounces_sent(&log, &address).max(1), "{address}\n{log}");
     }

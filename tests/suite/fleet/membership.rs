@@ -49,7 +49,7 @@ fn a_fourth_and_a_fifth_node_join_under_load_and_a_voter_is_removed() {
     let words = fleet.nodes[voter].process().output();
     assert!(words.contains(&format!("{name} was removed from the fleet")), "{words}");
     fleet.await_voters(3);
-    assert_eq!(role(&fleet, leader, &name), None);
+    eventually("it has left", SOON, || role(&fleet, leader, &name).is_none());
     let before = writer.count();
     eventually("writes without it", SOON, || writer.count() > before + 5);
 

@@ -3,7 +3,7 @@ FROM rust:1.95-bookworm AS build
 WORKDIR /src
 COPY . .
 ARG REVISION=unknown
-RUN MXFLEET_REVISION="$REVISION" CARGO_PROFILE_RELEASE_DEBUG=false CARGO_PROFILE_RELEASE_STRIP=true \
+RUN MXFLEET_REVISION="$REVISION" CARGO_PROFILE_RELEASE_STRIP=true \
     cargo build --release --locked --bin mxfleet
 
 FROM debian:bookworm-slim

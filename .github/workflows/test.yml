@@ -6,6 +6,8 @@ on:
     branches: [main]
     tags: ["v*"]
   pull_request:
+  schedule:
+    - cron: "17 2 * * *"
 
 permissions:
   contents: read
@@ -18,6 +20,8 @@ jobs:
   test:
     runs-on: ubuntu-24.04
     timeout-minutes: 120
+    env:
+      IS_THOROUGH: ${{ github.event_name == 'schedule' || github.ref_type == 'tag' }}
     container:
       image: rust:1.95-bookworm
       # Tests mount file systems, create networks and run containers. Loop devices appear in /dev
@@ -28,12 +32,14 @@ jobs:
         with:
           fetch-depth: 0 # the upgrade test builds the tag of the last release
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - run: rustup component add clippy rustfmt
+      - run: tests/run
       - uses: mamba-org/setup-micromamba@v2
+        if: env.IS_THOROUGH == 'true'
         with:
           micromamba-binary-path: /usr/local/bin/micromamba
           init-shell: none
-      - run: tests/run
+      - run: tests/run release
+        if: env.IS_THOROUGH == 'true'
 
   release:
     runs-on: ubuntu-24.04

@@ -8,10 +8,11 @@
 //! `version` is the cluster version that the body needs (`since.rs`). Magic, length and CRC have
 //! the same position in every format, to distinguish data of a newer version from damaged data.
 //!
-//! **Invariant:** only this file uses bincode, always with a limit: without one, nine bytes that
-//! claim a length of 2^40 abort the process. A body must be consumed to its last byte.
+//! **Invariant:** only this file uses bincode, and it decodes with a limit: without one, nine bytes
+//! that claim a length of 2^40 abort the process. The limit admits all that can be encoded. A body
+//! must be consumed to its last byte.
 
-use bincode::config::{Configuration, Limit, LittleEndian, Varint};
+use bincode::config::Configuration;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -22,13 +23,16 @@ use crate::since::{CLUSTER_VERSION, in_oldest_layout, with_layout};
 pub(crate) const HEAD_BYTES: usize = 16;
 /// The maximum size of a body. The largest are appends of many log entries.
 pub(crate) const BODY_BYTES_MAX: usize = 4 << 20;
+/// The same for a part of a snapshot. Parts are cut far below it, but a row is never cut.
+const PART_BYTES_MAX: usize = 128 << 20;
+/// bincode's limit counts decoded bytes, and one byte may be decoded to a `u128`.
+const EXPANSION_MAX: usize = size_of::<u128>();
 
 const MAGIC: [u8; 4] = *b"mxfl";
-const FORMAT: u8 = 1;
+const FORMAT: u8 = 2;
 const CRC_AT: usize = 12;
 
-type Config = Configuration<LittleEndian, Varint, Limit<BODY_BYTES_MAX>>;
-const CONFIG: Config = bincode::config::standard().with_limit::<BODY_BYTES_MAX>();
+const CONFIG: Configuration = bincode::config::standard();
 
 /// What an envelope holds. The numbers are the format: never reuse one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -75,6 +79,10 @@ impl Kind {
     const fn number(self) -> u8 {
         self as u8
     }
+
+    fn bytes_max(self) -> usize {
+        if self == Self::SnapshotPart { PART_BYTES_MAX } else { BODY_BYTES_MAX }
+    }
 }
 
 /// Why bytes cannot be decoded.
@@ -98,7 +106,7 @@ pub(crate) enum CodecError {
     Body(String),
     #[error("there is data after its content")]
     Trailing,
-    #[error("it is too large: at most {BODY_BYTES_MAX} bytes")]
+    #[error("it is too large for a record of its kind")]
     TooLarge,
 }
 
@@ -149,7 +157,7 @@ pub(crate) fn encode<T: Serialize>(kind: Kind, value: &T) -> Result<Vec<u8>, Cod
     });
     let mut bytes = bytes.map_err(|error| CodecError::Body(error.to_string()))?;
     let length = bytes.len() - HEAD_BYTES;
-    if length > BODY_BYTES_MAX {
+    if length > kind.bytes_max() {
         return Err(CodecError::TooLarge);
     }
     let length = u32::try_from(length).map_err(|_| CodecError::TooLarge)?;
@@ -219,6 +227,18 @@ fn sealed(format: u8, kind: Kind, body: &[u8]) -> Vec<u8> {
 
 /// The value in an envelope, which must be all of `bytes`.
 pub(crate) fn decode<T: DeserializeOwned>(kind: Kind, bytes: &[u8]) -> Result<T, CodecError> {
+    decode_within::<T, { BODY_BYTES_MAX * EXPANSION_MAX }>(kind, bytes)
+}
+
+/// [`decode`] for a part of a snapshot.
+pub(crate) fn decode_part<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
+    decode_within::<T, { PART_BYTES_MAX * EXPANSION_MAX }>(Kind::SnapshotPart, bytes)
+}
+
+fn decode_within<T: DeserializeOwned, const LIMIT: usize>(
+    kind: Kind,
+    bytes: &[u8],
+) -> Result<T, CodecError> {
     let (head, body) = bytes.split_first_chunk::<HEAD_BYTES>().ok_or(CodecError::Short)?;
     let length = read_length(head)?;
     if length != body.len() {
@@ -236,7 +256,8 @@ pub(crate) fn decode<T: DeserializeOwned>(kind: Kind, bytes: &[u8]) -> Result<T,
     if version > CLUSTER_VERSION {
         return Err(CodecError::Version(version));
     }
-    let decoded = with_layout(version, || bincode::serde::decode_from_slice::<T, _>(body, CONFIG));
+    let config = CONFIG.with_limit::<LIMIT>();
+    let decoded = with_layout(version, || bincode::serde::decode_from_slice::<T, _>(body, config));
     let (value, consumed) = decoded.map_err(|error| CodecError::Body(error.to_string()))?;
     if consumed != body.len() {
         return Err(CodecError::Trailing);
@@ -252,6 +273,9 @@ pub(crate) fn read_head(head: &[u8; HEAD_BYTES]) -> Result<(Kind, usize), CodecE
     }
     let kind = Kind::ALL.into_iter().find(|kind| kind.number() == head[5]);
     let kind = kind.ok_or(CodecError::Kind(head[5]))?;
+    if length > kind.bytes_max() {
+        return Err(CodecError::TooLarge);
+    }
     Ok((kind, length))
 }
 
@@ -260,10 +284,7 @@ fn read_length(head: &[u8; HEAD_BYTES]) -> Result<usize, CodecError> {
         return Err(CodecError::Magic);
     }
     let length = u32::from_be_bytes([head[8], head[9], head[10], head[11]]);
-    match usize::try_from(length) {
-        Ok(length) if length <= BODY_BYTES_MAX => Ok(length),
-        _ => Err(CodecError::TooLarge),
-    }
+    usize::try_from(length).map_err(|_| CodecError::TooLarge)
 }
 
 fn checksum(head: &[u8], body: &[u8]) -> u32 {
@@ -288,6 +309,14 @@ mod tests {
     #[test]
     fn an_encoded_value_is_decoded() {
         assert_eq!(read(&sample()), Ok(("mx1".to_owned(), 7, Some(true))));
+    }
+
+    #[test]
+    fn the_largest_body_of_the_shortest_values_is_decoded() {
+        let values = vec![0_u128; BODY_BYTES_MAX - 5];
+        let bytes = encode(Kind::Batch, &values).unwrap();
+        assert_eq!(bytes.len(), HEAD_BYTES + BODY_BYTES_MAX);
+        assert!(decode(Kind::Batch, &bytes) == Ok(values));
     }
 
     #[test]

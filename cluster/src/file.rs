@@ -19,7 +19,8 @@ pub fn replace_file(
     {
         return Err(error);
     }
-    let mut file = File::options().write(true).create_new(true).mode(mode).open(&partial)?;
+    let mut file =
+        File::options().read(true).write(true).create_new(true).mode(mode).open(&partial)?;
     let written = write(&mut file).and_then(|()| file.sync_all());
     if let Err(error) = written.and_then(|()| fs::rename(&partial, path)) {
         let _ = fs::remove_file(&partial); // the first error is reported

@@ -77,7 +77,7 @@ fn apply(requests: &[Request]) {
     let mut copy = State::default();
     for part in state.parts() {
         assert!(codec::encode(Kind::SnapshotPart, &part).is_ok(), "a part is too large");
-        copy.absorb(part);
+        copy.restore(part);
     }
     assert!(snapshot::digest(&copy).ok() == snapshot::digest(&state).ok());
 }
@@ -91,7 +91,7 @@ pub fn snapshot(data: &[u8]) {
     let kind = Kind::SnapshotPart;
     let Ok(part) = codec::decode::<Part>(kind, &codec::seal(kind, data)) else { return };
     let mut state = State::default();
-    state.absorb(part);
+    state.restore(part);
     assert!(snapshot::digest(&state).is_ok());
     let tick = Request {
         id: 1,
@@ -168,8 +168,8 @@ mod tests {
         for (index, request) in (1..).zip(requests.flatten()) {
             let _ = state.apply(index, &request); // refusals are part of the state as well
         }
-        let file = std::fs::File::create(&path).unwrap();
-        snapshot::write_to(file, 7, &Default::default(), &state).unwrap();
+        let file = std::fs::File::create_new(&path).unwrap();
+        snapshot::write_to(&file, 7, &Default::default(), &state).unwrap();
         let good = std::fs::read(path).unwrap();
         assert!(snapshot::read_from(good.as_slice(), None).is_ok());
         for seed in 0..2000 {

@@ -5,15 +5,16 @@
 //!
 //! The modules form layers. Each uses only the ones before it:
 //!
-//! - `hex`, `blob`, `clocks`, `since`, `codec`, `duration`, `file`, `random`, `events`: formats and
-//!   small tools.
+//! - `hex`, `blob`, `clocks`, `since`, `codec`, `duration`, `file`, `random`, `events`, `panics`:
+//!   formats and small tools.
 //! - `state`: the tables, and the commands that change them. Pure.
 //! - `raft`: what openraft needs on this host: log, state machine, snapshots.
 //! - `identity`: the keys and certificates of this host and of the fleet.
 //! - `transport`: calls between hosts, over QUIC.
 //! - `node`: a running node, with what it asks and answers.
 //! - `handle`: [`Cluster`].
-//! - `membership`, `upkeep`, `recovery`: who votes, periodic work, backup and disaster recovery.
+//! - `membership`, `housekeeping`, `recovery`: who votes, periodic work, backup and disaster
+//!   recovery.
 //! - `start`: puts a node together.
 
 mod blob;
@@ -28,9 +29,11 @@ pub mod fuzzing;
 mod golden;
 mod handle;
 mod hex;
+mod housekeeping;
 mod identity;
 mod membership;
 mod node;
+pub mod panics;
 #[cfg(test)]
 #[path = "../tests/support/port.rs"]
 mod port;
@@ -44,7 +47,6 @@ mod start;
 mod state;
 mod tasks;
 mod transport;
-mod upkeep;
 
 pub use clocks::{AgreedTime, FleetClock};
 pub use duration::{
@@ -65,43 +67,43 @@ pub use membership::votes_missing;
 pub use node::ClusterConfig;
 pub use node::peers::{PeerHandler, PeerTail};
 pub use node::propose::ProposeError;
+pub use raft::apply::OnFailure;
 pub use raft::replica::Difference;
 pub use raft::time::Clock;
 pub use random::random_id;
 pub use recovery::{Recovered, RecoveryError};
 pub use since::{Added, Since};
 pub use start::StartError;
-pub use state::{AUDIT_EVENTS_SINCE, AuditEntry, AuditEvent, AuditKind};
+pub use state::{AuditEntry, AuditEvent, AuditKind};
 pub use state::{
     AuditRecord, BlacklistCommand, BlacklistCounts, BlacklistEntry, BlacklistView, CLUSTER_VERSION,
     CONNECTION_REPORTS_MAX, CachedHost, Cause, Certificate, CertificateCommand, CertificatesView,
-    ClusterCommand, Command, CommandError, ConnectionReport, ConnectionShare, ConnectionsView,
-    Customer, CustomerCommand, CustomerStatus, Customers, Domain, DomainChange, DomainCommand,
-    Domains, Drain, Edit, Exemption, Extension, Extensions, FailoverCommand, FailoverWait,
-    FailoversView, Fault, FilterChange, FilterPolicy, Finding, Fleet, FleetHost, FleetName,
+    Claim, ClusterCommand, Command, CommandError, ConnectionReport, ConnectionShare,
+    ConnectionsView, Customer, CustomerCommand, CustomerStatus, Customers, Domain, DomainChange,
+    DomainCommand, DomainOptions, Domains, Drain, Edit, Exemption, Extension, Extensions,
+    FailoverCommand, FailoverWait, FailoversView, Fault, Finding, Fleet, FleetHost, FleetName,
     FrozenDomain, Health, Host, HostCommand, HostId, HostShare, HostState, Hosts, Incident,
-    IncidentCommand, IncidentLetters, IncidentsView, LinkCommand, LinkRequest, LinksView,
+    IncidentCommand, IncidentNotifications, IncidentsView, LinkCommand, LinkRequest, LinksView,
     LossCommand, Losses, MaintenanceWindow, MessageKey, Migration, MigrationCommand,
     MigrationStage, MigrationStep, MigrationsView, Move, MovedName, MxName, NameCommand, NameStage,
     NameStatus, NamesView, NewHost, NextCertificate, NoExtension, NodeAddress, NodeAddressError,
     Notice, NoticeCommand, NoticeStatus, NoticeUpdate, Notices, Notified, OUTAGE_DAYS, Operator,
-    OperatorCommand, OperatorRole, Operators, Outage, OutageRecipients, OutagesView, Outbound,
-    Outcome, OwnReport, PendingMove, Plan, Presence, ProblemKind, RecipientAnswer, RecipientChange,
-    RecipientEvent, RecipientList, RecipientObservation, RecipientPolicy, RecipientsCommand,
-    RecipientsView, RejectedRecipient, RejectionNote, Request, Resealed, ReturnKey,
-    ReturnPathCommand, ReturnPaths, Route, RouteError, SealedSecret, SenderRule, Server,
-    ServerProblem, ServerReport, SettingCommand, Settings, SmtpChange, SmtpOptions, State, Survey,
-    SurveyRow, TRAFFIC_COUNTS_MAX, TlsPolicy, TrafficCount, Ttl, Verification, Verify, WaitedMail,
-    WaitingChange, WaitingRules, address_of_key, domain_of, recipient_key, settings, some_of,
-    wildcard_parent,
+    OperatorCommand, OperatorRole, Operators, OptionValue, Outage, OutageRecipients, OutagesView,
+    Outbound, Outcome, OwnReport, OwnerId, PendingMove, Person, Plan, Presence, ProblemKind, Proof,
+    RecipientAnswer, RecipientEvent, RecipientList, RecipientObservation, RecipientsCommand,
+    RecipientsView, RejectedRecipient, RejectionNote, Request, Resealed, ReturnKey, ReturnPath,
+    ReturnPathCommand, ReturnPaths, Route, RouteError, Score, SealedSecret, SenderRule,
+    SenderRules, Server, ServerProblem, ServerReport, SettingCommand, Settings, SmtpOptions, State,
+    Survey, SurveyRow, TRAFFIC_COUNTS_MAX, TlsPolicy, TrafficCount, Ttl, Verification, Verify,
+    WaitedMail, address_of_key, domain_of, recipient_key, settings, some_of, wildcard_parent,
 };
 pub use state::{Availability, Downtime};
-pub use state::{HistoryCommand, HistoryView, Tenure};
-pub use state::{
-    LetterCommand, LetterTemplates, Need, TEMPLATE_BYTES_MAX, USED_NAMES_MAX, UsedNames,
-};
 pub use state::{MtaStsCommand, MtaStsMode, MtaStsPolicy, MtaStsView, MtaStsWait, is_host_name};
+pub use state::{
+    Need, NotificationCommand, NotificationTemplates, TEMPLATE_BYTES_MAX, USED_NAMES_MAX, UsedNames,
+};
 pub use state::{PatternError, RuleTable, SenderCommand, Senders, sender_pattern};
-pub use tasks::results_of;
+pub use state::{Tenure, TraceLogCommand, TraceLogView};
+pub use tasks::{block_in_place, results_of};
 pub use transport::wire::Topic;
 pub use transport::{Resolver, no_resolver};

@@ -16,9 +16,9 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 /// The newest cluster version that this program understands. It grows with every release that
 /// changes what is stored or sent, or what a command does.
-///
-/// 1 to 5: development builds. 6: mxfleet 1.0.0.
-pub const CLUSTER_VERSION: u16 = 6;
+pub const CLUSTER_VERSION: u16 = 7;
+/// The cluster version of mxfleet 1.0.0. Data of a lower one is refused.
+pub(crate) const OLDEST_VERSION: u16 = 7;
 
 /// A value that needs the cluster version `VERSION`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]

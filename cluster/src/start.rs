@@ -5,29 +5,32 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use openraft::error::Fatal;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use crate::handle::gauges::follow_leader;
-use crate::handle::{Cluster, Mode, Shared, contact, expelled};
+use crate::handle::{Cluster, Mode, Shared, contact, expelled, too_old};
 use crate::identity::hosts::HostList;
 use crate::identity::keyring::Keyring;
-use crate::identity::{Home, Identity, StoredIdentity, authority};
+use crate::identity::{DataDir, Identity, StoredIdentity, authority};
 use crate::node::admission::Admission;
 use crate::node::network::Network;
 use crate::node::peers::Peers;
 use crate::node::propose::{Forwarder, ProposeError, Proposer};
 use crate::node::service::Service;
 use crate::node::{ClusterConfig, Node};
+use crate::raft::halt::{Halt, HaltReason};
 use crate::raft::log::{self, Claim, FileDisk, Guard, LogDisk, LogStore};
 use crate::raft::machine::Machine;
+use crate::raft::runtime::HALT;
 use crate::raft::snapshot::SnapshotDir;
-use crate::raft::stamp::{Stamp, Stamper};
+use crate::raft::version_file::{VersionFile, VersionWriter};
 use crate::raft::{self, Peer, Raft};
 use crate::random::random_id;
 use crate::state::{ClusterCommand, Command, NewHost, Request};
 use crate::transport::{Credentials, EndpointConfig, EndpointError, Expulsion, QuicEndpoint};
-use crate::{codec, upkeep};
+use crate::{codec, housekeeping};
 
 /// Why a node did not start.
 #[derive(Debug, thiserror::Error)]
@@ -94,7 +97,7 @@ impl From<EndpointError> for StartError {
 
 /// A node's files, opened and checked.
 struct Files {
-    home: Home,
+    data_dir: DataDir,
     stored: StoredIdentity,
     /// The hosts of the fleet when this node joined.
     joined: HostList,
@@ -106,30 +109,31 @@ struct Files {
 impl Cluster {
     /// Check that this program is new enough for the folder in `config`. Changes nothing.
     pub fn check_folder(config: &ClusterConfig) -> Result<(), StartError> {
-        checked_stamp(config).map(drop)
+        read_version(config).map(drop)
     }
 
     /// Start the node whose folder is in `config`. The last applied state is available at once,
     /// also without a quorum.
     pub async fn start(config: ClusterConfig) -> Result<Self, StartError> {
-        let stamper = Stamper::new(&config.dir, config.program(), &checked_stamp(&config)?);
-        let home = Home::new(config.dir.clone());
-        let files = tokio::task::spawn_blocking(move || open(home))
+        let versions = VersionWriter::new(&config.dir, config.program(), &read_version(&config)?);
+        let data_dir = DataDir::new(config.dir.clone());
+        let files = tokio::task::spawn_blocking(move || open(data_dir))
             .await
             .map_err(|error| StartError::Raft(error.to_string()))??;
-        let Files { home, stored, joined, keyring, log, machine } = files;
+        let Files { data_dir, stored, joined, keyring, log, machine } = files;
         let (log, machine) = (log.observed(&config.observer), machine.observed(&config.observer));
         let (fleet, mut identity) = (stored.fleet, stored.identity.clone());
 
         let (view, space) = (machine.view(), log.space());
-        let machine = machine.waits_for(Arc::clone(&space)).stamped(stamper);
+        let machine =
+            machine.waits_for(Arc::clone(&space)).stamped(versions).on_failure(config.on_failure);
         let admission = Admission::new(Arc::clone(&view), joined);
         let (credentials, endpoint) = open_port(&config, stored, Arc::clone(&admission))?;
         let transport = Arc::clone(&endpoint) as Arc<dyn crate::transport::Transport>;
         let network = Network::new(fleet, identity.node, transport, Arc::clone(&view), admission);
         let raft = start_raft(&config, &identity, network.clone(), log, machine).await?;
         tokio::spawn(follow_leader(raft.metrics(), Arc::clone(&config.observer)));
-        view.time.start(home.saved_time().unwrap_or_else(|| view.state().time().0));
+        view.time.start(data_dir.saved_time().unwrap_or_else(|| view.state().time().0));
         let clock = Arc::clone(&config.clock);
         let proposer =
             Proposer::start(raft.clone(), identity.node, Arc::clone(&view), clock, space);
@@ -159,9 +163,9 @@ impl Cluster {
             tokio::join!(service.ask_for_hosts(), serving.serve(fleet, service.clone()));
         });
 
-        first_start(&raft, &home, &mut identity, endpoint.advertised().to_string()).await?;
+        first_start(&raft, &data_dir, &mut identity, endpoint.advertised().to_string()).await?;
         let node = Box::new(Node {
-            home,
+            data_dir,
             certified_ms: Mutex::new(identity.certified_ms),
             credentials,
             identity,
@@ -178,17 +182,17 @@ impl Cluster {
         let cluster = Self { shared: Arc::new(Shared { view, mode: Mode::Node(node) }) };
         refuse_clone(&cluster).await?;
         add_first_host(&cluster).await?;
-        upkeep::start(&cluster);
+        housekeeping::start(&cluster);
         Ok(cluster)
     }
 }
 
-fn checked_stamp(config: &ClusterConfig) -> Result<Stamp, StartError> {
+fn read_version(config: &ClusterConfig) -> Result<VersionFile, StartError> {
     let io = |source| StartError::Io { path: config.dir.clone(), source };
-    let stamp = Stamp::read(&config.dir).map_err(io)?;
-    stamp
+    let version_file = VersionFile::read(&config.dir).map_err(io)?;
+    version_file
         .refusal(&config.dir, &config.program())
-        .map_or(Ok(stamp), |why| Err(StartError::TooOld(why)))
+        .map_or(Ok(version_file), |why| Err(StartError::TooOld(why)))
 }
 
 /// Add the first host of a new fleet to the hosts table.
@@ -197,8 +201,8 @@ async fn add_first_host(cluster: &Cluster) -> Result<(), StartError> {
     if !node.identity.founder || cluster.view().hosts().iter().next().is_some() {
         return Ok(());
     }
-    let io = |source| StartError::Io { path: node.home.dir().to_owned(), source };
-    let pem = node.home.node_key_pem().map_err(io)?;
+    let io = |source| StartError::Io { path: node.data_dir.dir().to_owned(), source };
+    let pem = node.data_dir.node_key_pem().map_err(io)?;
     let key = authority::public_hash(&pem).map_err(|e| StartError::Raft(e.to_string()))?;
     let host = NewHost {
         name: node.identity.name.clone(),
@@ -267,14 +271,16 @@ async fn start_raft(
     let view = machine.view();
     let timings = raft::config(&identity.fleet).map_err(|error| raft_error(&error))?;
     let log = log.without_leadership_of(identity.node);
-    let raft = Raft::new(identity.node, timings, network, log, machine).await;
-    let raft = raft.map_err(|error| match view.halted() {
-        Some(why) => StartError::TooOld(why),
-        None => raft_error(&error),
-    })?;
-    if let Some(why) = view.state().hosts().too_old(&config.version, config.protocol_version) {
+    let starting = Raft::new(identity.node, timings, network, log, machine);
+    let raft = HALT.scope(Arc::clone(&view.halt), starting).await;
+    let raft = raft.map_err(|error| raft_error(&error))?;
+    if let Some(why) = too_old(&view, config) {
         let _ = raft.shutdown().await; // nothing was sent yet
         return Err(StartError::TooOld(why));
+    }
+    tokio::spawn(stop_when_halted(raft.clone(), Arc::clone(&view.halt)));
+    if view.halt.is_set() {
+        return Ok(raft);
     }
     // The only voter need not wait for the timeout of an election.
     let me = identity.node;
@@ -286,10 +292,25 @@ async fn start_raft(
     Ok(raft)
 }
 
+/// Halt if Raft fails, and stop Raft if something else halts: the node must neither vote nor lead.
+async fn stop_when_halted(raft: Raft, halt: Arc<Halt>) {
+    let mut metrics = raft.metrics();
+    tokio::select! {
+        _ = halt.wait() => {}
+        _ = metrics.wait_for(|now| now.running_state.is_err()) => {}
+    }
+    let ended = metrics.borrow().running_state.clone();
+    match ended {
+        Err(Fatal::Stopped) => {} // the node stops
+        Err(fatal) => halt.set(HaltReason::Raft(fatal.to_string())),
+        Ok(()) => drop(raft.shutdown().await), // the reason is known already
+    }
+}
+
 /// On the first start, write the first log entry of a new fleet, and record that the log is in use.
 async fn first_start(
     raft: &Raft,
-    home: &Home,
+    data_dir: &DataDir,
     identity: &mut Identity,
     address: String,
 ) -> Result<(), StartError> {
@@ -298,29 +319,30 @@ async fn first_start(
     }
     let raft_error = |error: &dyn std::fmt::Display| StartError::Raft(error.to_string());
     if identity.founder && !raft.is_initialized().await.map_err(|e| raft_error(&e))? {
-        let pem = home.node_key_pem().map_err(|error| raft_error(&error))?;
+        let pem = data_dir.node_key_pem().map_err(|error| raft_error(&error))?;
         let key = authority::public_hash(&pem).map_err(|error| raft_error(&error))?;
         let me = Peer { name: identity.name.clone(), address, key };
         let members = BTreeMap::from([(identity.node, me)]);
         raft.initialize(members).await.map_err(|e| raft_error(&e))?;
     }
     identity.begun = true;
-    home.set_identity(identity)
-        .map_err(|source| StartError::Io { path: home.dir().to_owned(), source })
+    data_dir
+        .set_identity(identity)
+        .map_err(|source| StartError::Io { path: data_dir.dir().to_owned(), source })
 }
 
-fn open(home: Home) -> Result<Files, StartError> {
-    let dir = home.dir().to_owned();
-    if home.has_unfinished_recovery() {
+fn open(data_dir: DataDir) -> Result<Files, StartError> {
+    let dir = data_dir.dir().to_owned();
+    if data_dir.has_unfinished_recovery() {
         return Err(StartError::Unfinished(dir));
     }
-    if !home.is_member() {
+    if !data_dir.is_member() {
         return Err(StartError::NoFleet(dir));
     }
     let io = |source| StartError::Io { path: dir.clone(), source };
-    let (stored, joined) = (home.load().map_err(io)?, home.joined_hosts().map_err(io)?);
-    let keys = home.authority_keys().map_err(io)?;
-    let keyring = Arc::new(Keyring::new(home.clone(), stored.authority.clone(), keys));
+    let (stored, joined) = (data_dir.load().map_err(io)?, data_dir.joined_hosts().map_err(io)?);
+    let keys = data_dir.authority_keys().map_err(io)?;
+    let keyring = Arc::new(Keyring::new(data_dir.clone(), stored.authority.clone(), keys));
     let name = stored.identity.name.clone();
     let damaged = |what: String| StartError::Damaged { what, dir: dir.clone(), name: name.clone() };
     let newer = |what: &dyn std::fmt::Display| {
@@ -328,44 +350,44 @@ fn open(home: Home) -> Result<Files, StartError> {
             "{what}: a newer mxfleet wrote it, install the version that ran here or on other hosts"
         ))
     };
-    let disk = FileDisk::open(&home.log()).map_err(|error| match error {
+    let disk = FileDisk::open(&data_dir.log()).map_err(|error| match error {
         log::OpenError::Busy(path) => StartError::Busy(path),
         log::OpenError::Io { path, source } => StartError::Io { path, source },
         error @ log::OpenError::Damaged { .. } => damaged(error.to_string()),
     })?;
     let of_log = |source: io::Error| match source.kind() {
         _ if codec::is_newer(&source) => {
-            newer(&format!("the Raft log in {}, {source}", home.log().display()))
+            newer(&format!("the Raft log in {}, {source}", data_dir.log().display()))
         }
         io::ErrorKind::InvalidData => {
-            damaged(format!("the Raft log in {} is damaged: {source}", home.log().display()))
+            damaged(format!("the Raft log in {} is damaged: {source}", data_dir.log().display()))
         }
-        _ => StartError::Io { path: home.log(), source },
+        _ => StartError::Io { path: data_dir.log(), source },
     };
     let claim = log::claim(&disk, stored.fleet, stored.identity.node).map_err(of_log)?;
     if claim == Claim::New && stored.identity.begun {
-        return Err(damaged(format!("the Raft log in {} is gone", home.log().display())));
+        return Err(damaged(format!("the Raft log in {} is gone", data_dir.log().display())));
     }
     let disk: Arc<dyn LogDisk> = Arc::new(disk);
-    let guard = Guard::open(&home.guard()).map_err(of_log)?;
+    let guard = Guard::open(&data_dir.guard()).map_err(of_log)?;
     let log = LogStore::open(disk, Some(guard)).map_err(of_log)?;
     let of_snapshot = |source: io::Error| match source.kind() {
         _ if codec::is_newer(&source) => {
-            newer(&format!("the newest snapshot in {}, {source}", home.snapshots().display()))
+            newer(&format!("the newest snapshot in {}, {source}", data_dir.snapshots().display()))
         }
         io::ErrorKind::InvalidData => {
-            let place = home.snapshots();
+            let place = data_dir.snapshots();
             damaged(format!("the newest snapshot in {} is damaged: {source}", place.display()))
         }
-        _ => StartError::Io { path: home.snapshots(), source },
+        _ => StartError::Io { path: data_dir.snapshots(), source },
     };
     let purged = log.purged().map_err(of_log)?;
-    let snapshots = SnapshotDir::open(home.snapshots(), stored.fleet, purged);
+    let snapshots = SnapshotDir::open(data_dir.snapshots(), stored.fleet, purged);
     let snapshots = snapshots.map_err(of_snapshot)?;
     let machine = Machine::open(snapshots).map_err(of_snapshot)?;
     if log.first_kept() > machine.next_index() {
-        let place = home.snapshots();
+        let place = data_dir.snapshots();
         return Err(damaged(format!("the newest snapshot in {} is gone", place.display())));
     }
-    Ok(Files { home, stored, joined, keyring, log, machine })
+    Ok(Files { data_dir, stored, joined, keyring, log, machine })
 }

@@ -1,6 +1,16 @@
 //! Tasks that work at the same time.
 
+use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::task::JoinSet;
+
+/// Run work that may take long, while another thread runs the other tasks. Unlike tokio's function,
+/// this also works on a runtime with one thread, as in simulations.
+pub fn block_in_place<T>(work: impl FnOnce() -> T) -> T {
+    match Handle::try_current().map(|runtime| runtime.runtime_flavor()) {
+        Ok(RuntimeFlavor::MultiThread) => tokio::task::block_in_place(work),
+        Ok(_) | Err(_) => work(),
+    }
+}
 
 /// Wait for all tasks, and return their results. When the process ends, tasks are cancelled and
 /// have no result: `JoinSet::join_all` would panic then.

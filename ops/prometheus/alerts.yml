@@ -184,6 +184,16 @@ groups:
             No other host could store a copy before the reply 250, or queued messages have had no
             copy for ten minutes. They would be lost with the disk of their host.
           runbook_url: https://docs.example/mxfleet/runbooks/MessagesWithoutCopy.md
+      - alert: PoisonMessage
+        expr: |
+          mxfleet_spool_poison_message == 1
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} holds the poison message {{ $labels.id }}"
+          description: >-
+            A node has ended three times while it was processing this message. It stays on hold
+            until an operator releases or deletes it. Other mail is delivered.
+          runbook_url: https://docs.example/mxfleet/runbooks/PoisonMessage.md
   - name: mxfleet_delivery
     rules:
       - alert: ManyServersFailing
@@ -268,6 +278,17 @@ groups:
           description: >-
             If the mail server of a domain cannot be looked up, its mail stays in the queue.
           runbook_url: https://docs.example/mxfleet/runbooks/DnsFailures.md
+      - alert: DeliveryPaused
+        expr: |
+          mxfleet_delivery_paused == 1
+        for: 15m
+        labels: {severity: critical}
+        annotations:
+          summary: "Delivery is paused on {{ $labels.instance }}"
+          description: >-
+            The node was started with the option delivery.paused. It accepts mail, but delivers
+            none.
+          runbook_url: https://docs.example/mxfleet/runbooks/DeliveryPaused.md
   - name: mxfleet_cluster
     rules:
       - alert: ClusterNoQuorum
@@ -346,6 +367,26 @@ groups:
             These hosts still have MX names, queued mail, or a vote that the fleet needs. Do not
             switch them off.
           runbook_url: https://docs.example/mxfleet/runbooks/DrainOverdue.md
+      - alert: RaftStopped
+        expr: |
+          mxfleet_raft_stopped == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "Raft has stopped on {{ $labels.instance }}"
+          description: >-
+            The node relays mail from its last state, but receives no changes and does not vote.
+            `mxfleet cluster status` on that host shows the reason.
+          runbook_url: https://docs.example/mxfleet/runbooks/RaftStopped.md
+      - alert: SnapshotFailing
+        expr: |
+          mxfleet_raft_snapshot_failing == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot save a snapshot of the replicated state"
+          description: >-
+            The node keeps trying. Meanwhile its Raft log grows, and a restart takes longer.
+          runbook_url: https://docs.example/mxfleet/runbooks/SnapshotFailing.md
   - name: mxfleet_names
     rules:
       - alert: MxNamesOrphaned

@@ -22,9 +22,9 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tokio::sync::{mpsc, oneshot};
 
-use crate::base::config::Limits;
-use crate::base::system::clock::millis;
-use crate::base::system::random;
+use crate::config::Limits;
+use crate::system::clock::millis;
+use crate::system::random;
 
 /// sled's cache. Its default is 1 GiB.
 const CACHE_BYTES: u64 = 8 << 20;
@@ -125,8 +125,9 @@ impl Store {
     }
 
     /// An empty store within this process, since a test program cannot be the child process.
-    #[cfg(test)]
-    pub(crate) fn temporary(clock: Clock, limits: &Limits) -> Self {
+    #[cfg(any(test, feature = "testing"))]
+    #[allow(clippy::unwrap_used, reason = "only tests use this")]
+    pub fn temporary(clock: Clock, limits: &Limits) -> Self {
         let (requests, mut pending) = mpsc::channel::<Pending>(WAITING_MAX);
         std::thread::spawn(move || {
             let (dir, mut opened) = (tempfile::tempdir().unwrap(), None);

@@ -1,14 +1,15 @@
 //! `mxfleet blacklist`.
 
-use super::Output;
-use super::output::{clean, exactly_when, or_dash, when, write_json, write_out};
-use crate::interface::admin::blacklist::{
+use mxfleet_admin::blacklist::{
     AllowedRecipientRow, BlacklistCall, BlacklistEntryRow, BlacklistRow, BlacklistStats,
     CalloutRow, FrozenRow, RejectionRow,
 };
-use crate::interface::admin::call::Call;
-use crate::interface::admin::client::AdminClient;
-use crate::interface::admin::protocol::Changed;
+use mxfleet_admin::call::Call;
+use mxfleet_admin::client::AdminClient;
+use mxfleet_admin::protocol::Changed;
+
+use super::Output;
+use super::output::{clean, exactly_when, or_dash, when, write_json, write_out};
 
 pub(super) fn run(call: BlacklistCall, client: &AdminClient, output: Output) -> anyhow::Result<()> {
     let (done, unchanged) = match &call {

@@ -1,15 +1,16 @@
 //! `mxfleet name cert`.
 
-use super::Output;
-use super::output::{clean, or_dash, when, write_out};
-use crate::inbound::connection::{CertificatePair, Pem};
-use crate::interface::admin::call::Call;
-use crate::interface::admin::client::AdminClient;
-use crate::interface::admin::names::certificates::{
+use mxfleet_admin::call::Call;
+use mxfleet_admin::client::AdminClient;
+use mxfleet_admin::names::certificates::{
     CertificateAdded, CertificateCall, CertificateRow, KeyPem,
 };
-use crate::interface::admin::names::{NameCall, NameRow};
-use crate::interface::admin::protocol::Changed;
+use mxfleet_admin::names::{NameCall, NameRow};
+use mxfleet_admin::protocol::Changed;
+use mxfleet_inbound::connection::{CertificatePair, Pem};
+
+use super::Output;
+use super::output::{clean, or_dash, when, write_out};
 
 pub(super) fn run(
     call: CertificateCall,

@@ -5,11 +5,11 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 use clap::Args;
+use mxfleet_base::smtp::Stage;
+use mxfleet_delivery::verdict::{classify_dsn, classify_text};
 use serde::{Deserialize, Serialize};
 
 use super::output::write_out;
-use crate::base::smtp::Stage;
-use crate::delivery::verdict::{classify_dsn, classify_text};
 
 /// Arguments of `mxfleet classify`.
 #[derive(Debug, Args)]

@@ -6,6 +6,12 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::Subcommand;
+use mxfleet_admin::audit::{AuditCall, AuditRow, RECORDS_MAX};
+use mxfleet_admin::call::Call;
+use mxfleet_admin::client::AdminClient;
+use mxfleet_admin::cluster::{BackupRow, ClusterCall, TokenRow};
+use mxfleet_admin::protocol::{Changed, word};
+use mxfleet_base::config::Config;
 use mxfleet_cluster::{
     Cluster, Difference, DifferingHost, Member, Status, Token, Upgrade, render_duration, some_of,
 };
@@ -13,13 +19,6 @@ use mxfleet_cluster::{
 use super::output::{brief, exactly_when, or_dash, write_json, write_out};
 use super::run::{in_runtime, load};
 use super::{Output, input};
-use crate::base::config::Config;
-use crate::fleet;
-use crate::interface::admin::audit::{AuditCall, AuditRow, RECORDS_MAX};
-use crate::interface::admin::call::Call;
-use crate::interface::admin::client::AdminClient;
-use crate::interface::admin::cluster::{BackupRow, ClusterCall, TokenRow};
-use crate::interface::admin::protocol::{Changed, word};
 
 /// The most characters of a change or an error in the audit log; JSON has the whole text.
 const AUDIT_TEXT_CHARS_MAX: usize = 100;
@@ -92,7 +91,7 @@ pub(super) fn run_offline(verb: &OfflineVerb) -> ExitCode {
 }
 
 async fn offline(verb: &OfflineVerb, config: &Config) -> anyhow::Result<()> {
-    let (place, name) = (fleet::config(config), &config.node.name);
+    let (place, name) = (mxfleet_fleet::config(config), &config.node.name);
     anyhow::ensure!(
         config.cluster.listen.is_some(),
         "cluster.listen is missing in the configuration; other nodes connect to this address"
@@ -217,13 +216,25 @@ fn status(status: &Status, output: Output) -> anyhow::Result<()> {
     if output == Output::Json {
         return write_json(status);
     }
-    let Status { term, applied_index, .. } = status;
-    let leader = status.leader.as_deref().unwrap_or("none (changes are impossible)");
+    let Status { node, term, applied_index, .. } = status;
+    let leader = status.leader.as_deref().unwrap_or(match status.raft_failure {
+        Some(_) => "unknown (ask another host)",
+        None => "none (changes are impossible)",
+    });
     let version = status.cluster_version.map_or("-".to_owned(), |version| version.to_string());
     write_out(&format!(
         "leader {leader}, term {term}, applied index {applied_index}, cluster version {version}\n"
     ))?;
     members(&status.members, output)?;
+    if let Some(why) = &status.raft_failure {
+        write_out(&format!(
+            "Raft has stopped on {node}: {why}\n\
+             {node} relays mail from its last state; follow the runbook RaftStopped\n"
+        ))?;
+    }
+    if let Some(why) = &status.snapshot_failure {
+        write_out(&format!("{node} cannot save a snapshot, and keeps trying: {why}\n"))?;
+    }
     if let Some(Upgrade { to, waits_for }) = &status.upgrade {
         let next = match waits_for.as_slice() {
             [] => "run `mxfleet cluster finalize`".to_owned(),

@@ -1,13 +1,12 @@
 //! `mxfleet customer`.
 
+use mxfleet_admin::call::Call;
+use mxfleet_admin::client::AdminClient;
+use mxfleet_admin::customers::{CustomerArgs, CustomerCall, CustomerFilter, CustomerRow, LinkRow};
+use mxfleet_admin::protocol::{Changed, word};
+
 use super::output::{print_one, when, write_json, write_out};
 use super::{Output, pages};
-use crate::interface::admin::call::Call;
-use crate::interface::admin::client::AdminClient;
-use crate::interface::admin::customers::{
-    CustomerArgs, CustomerCall, CustomerFilter, CustomerRow, LinkRow,
-};
-use crate::interface::admin::protocol::{Changed, word};
 
 pub(super) fn run(call: CustomerCall, client: &AdminClient, output: Output) -> anyhow::Result<()> {
     let message = match &call {

@@ -1,22 +1,22 @@
 //! `mxfleet domain`.
 
+use mxfleet_admin::call::Call;
+use mxfleet_admin::client::AdminClient;
+use mxfleet_admin::domains::{
+    DEFAULTS, DomainCall, DomainFilter, DomainRow, DomainValues, Observed, RecipientFile,
+    WorkaroundRow,
+};
+use mxfleet_admin::own::own;
+use mxfleet_admin::protocol::Changed;
+use mxfleet_admin::queue::QueueCall;
 use mxfleet_cluster::{Cause, ProblemKind};
+use mxfleet_delivery::queue::EntryView;
+use mxfleet_service::mx::mta_sts::MtaStsRow;
 use serde_json::Value;
 
 use super::confirm::confirm;
 use super::output::{brief, counted, or_dash, print_one, when, write_out};
 use super::{Output, input, onboarding, pages};
-use crate::delivery::queue::EntryView;
-use crate::interface::admin::call::Call;
-use crate::interface::admin::client::AdminClient;
-use crate::interface::admin::domains::{
-    DEFAULTS, DomainCall, DomainFilter, DomainRow, DomainValues, Observed, RecipientFile,
-    WorkaroundRow,
-};
-use crate::interface::admin::own::own;
-use crate::interface::admin::protocol::Changed;
-use crate::interface::admin::queue::QueueCall;
-use crate::service::mx::mta_sts::MtaStsRow;
 
 /// Allowed and blocked senders that are listed by name.
 const SENDERS_SHOWN: usize = 5;
@@ -63,6 +63,7 @@ pub(super) fn run(
         DomainCall::Maintenance { name, .. } => {
             format!("maintenance of {name} announced: its mail waits until it ends")
         }
+        DomainCall::HandOver { name } => format!("{name} gets the queued mail of earlier owners"),
         DomainCall::Remove { name, yes } => {
             confirm_removal(name, *yes, client)?;
             format!("domain {name} removed")

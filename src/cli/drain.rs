@@ -3,17 +3,17 @@
 use std::time::{Duration, Instant};
 
 use anyhow::bail;
+use mxfleet_admin::call::Call;
+use mxfleet_admin::client::AdminClient;
+use mxfleet_admin::hosts::{DrainRow, DrainStep, HostCall, HostRow, ServiceState};
+use mxfleet_admin::protocol::word;
 
 use super::Output;
 use super::output::{StatusLine, clean, counted, when, write_out};
-use crate::interface::admin::call::Call;
-use crate::interface::admin::client::AdminClient;
-use crate::interface::admin::hosts::{DrainRow, DrainStep, HostCall, HostRow, ServiceState};
-use crate::interface::admin::protocol::word;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The node may be away for this long, for example during a restart.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// The width of the bar.
 const BAR_CELLS: usize = 20;
 
@@ -36,7 +36,7 @@ pub(super) fn watch(name: &str, client: &AdminClient, output: Output) -> anyhow:
                 line.show(&progress(name, drain));
                 last = Some(row);
             }
-            Err(error) if answered.elapsed() > PATIENCE => return Err(error),
+            Err(error) if answered.elapsed() > TIMEOUT => return Err(error),
             Err(error) => line.show(&format!("no answer: {error}")),
         }
         std::thread::sleep(POLL_INTERVAL);

@@ -1,11 +1,12 @@
 //! `mxfleet explain`.
 
+use mxfleet_admin::call::Call;
+use mxfleet_admin::client::AdminClient;
+use mxfleet_admin::explain::{ExplainCall, Explanation};
+
 use super::Output;
 use super::blacklist::callout_text;
 use super::output::write_out;
-use crate::interface::admin::call::Call;
-use crate::interface::admin::client::AdminClient;
-use crate::interface::admin::explain::{ExplainCall, Explanation};
 
 pub(super) fn run(call: ExplainCall, client: &AdminClient, output: Output) -> anyhow::Result<()> {
     let explanation: Explanation = client.call(&Call::Explain(call))?;

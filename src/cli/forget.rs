@@ -1,11 +1,12 @@
 //! `mxfleet forget`.
 
+use mxfleet_admin::call::Call;
+use mxfleet_admin::client::AdminClient;
+use mxfleet_admin::forget::{ForgetCall, ForgetNodeRow, ForgetRow, NOT_ERASED};
+
 use super::Output;
 use super::confirm::confirm;
 use super::output::{clean, counted};
-use crate::interface::admin::call::Call;
-use crate::interface::admin::client::AdminClient;
-use crate::interface::admin::forget::{ForgetCall, ForgetNodeRow, ForgetRow, NOT_ERASED};
 
 pub(super) fn run(call: ForgetCall, client: &AdminClient, output: Output) -> anyhow::Result<()> {
     confirm(

@@ -13,7 +13,7 @@ use super::run::load;
 use super::{EXIT_FAILED, output};
 
 /// A node that takes longer is not healthy.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 /// The response is one line.
 const ANSWER_BYTES_MAX: u64 = 4096;
 
@@ -50,10 +50,10 @@ pub(super) fn health(args: &HealthArgs) -> ExitCode {
 /// The node's response, if it is healthy.
 fn ask(listener: SocketAddr, path: &str) -> anyhow::Result<String> {
     let address = reachable(listener);
-    let mut stream = TcpStream::connect_timeout(&address, PATIENCE)
+    let mut stream = TcpStream::connect_timeout(&address, TIMEOUT)
         .with_context(|| format!("the node does not listen on {address}"))?;
-    stream.set_read_timeout(Some(PATIENCE))?;
-    stream.set_write_timeout(Some(PATIENCE))?;
+    stream.set_read_timeout(Some(TIMEOUT))?;
+    stream.set_write_timeout(Some(TIMEOUT))?;
     let mut answer = String::new();
     write!(stream, "GET {path} HTTP/1.0\r\n\r\n")?;
     let mut bounded = stream.take(ANSWER_BYTES_MAX);

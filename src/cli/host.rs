@@ -4,17 +4,17 @@ use std::io::IsTerminal as _;
 use std::time::{Duration, Instant};
 
 use anyhow::bail;
+use mxfleet_admin::call::Call;
+use mxfleet_admin::client::AdminClient;
+use mxfleet_admin::hosts::{HostCall, HostRow, ServiceState, StopRow, TakeoverRow};
+use mxfleet_admin::names::{NameCall, NameRow};
+use mxfleet_admin::protocol::{Changed, word};
 use mxfleet_cluster::MemberState;
 
 use super::name::warn_of_shared_hosts;
 use super::output::{clean, counted, exactly_when, or_dash, print_one, when, write_out};
 use super::survey::warn_of_tied_domains;
 use super::{Output, drain};
-use crate::interface::admin::call::Call;
-use crate::interface::admin::client::AdminClient;
-use crate::interface::admin::hosts::{HostCall, HostRow, ServiceState, StopRow, TakeoverRow};
-use crate::interface::admin::names::{NameCall, NameRow};
-use crate::interface::admin::protocol::{Changed, word};
 
 /// The pause between two checks of `ok-to-stop --wait`.
 const CHECK_EVERY: Duration = Duration::from_secs(1);

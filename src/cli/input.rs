@@ -4,9 +4,9 @@ use std::io::Read as _;
 use std::path::Path;
 
 use anyhow::Context as _;
+use mxfleet_base::system::text_file::{Encoding, decode};
 
 use super::output::clean;
-use crate::base::system::text_file::{Encoding, decode};
 
 /// The text of a file in any common encoding; `-` is standard input.
 pub(super) fn read(path: &Path) -> anyhow::Result<String> {

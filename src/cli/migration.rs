@@ -1,18 +1,18 @@
 //! `mxfleet migration`.
 
+use mxfleet_admin::call::Call;
+use mxfleet_admin::client::AdminClient;
+use mxfleet_admin::migrations::{
+    FinishRow, MigrationCall, MigrationCustomerRow, MigrationRow, MigrationState, MxRecords,
+    NotificationState,
+};
+use mxfleet_admin::protocol::{Changed, word};
 use mxfleet_cluster::some_of;
 
 use super::Output;
 use super::name::print_loads;
 use super::output::{clean, counted, when, write_json, write_out};
 use super::survey::with_progress;
-use crate::interface::admin::call::Call;
-use crate::interface::admin::client::AdminClient;
-use crate::interface::admin::migrations::{
-    FinishRow, LetterState, MigrationCall, MigrationCustomerRow, MigrationRow, MigrationState,
-    MxRecords,
-};
-use crate::interface::admin::protocol::{Changed, word};
 
 /// The most customers in a table, unless all are requested.
 const SHOWN_MAX: usize = 10;
@@ -107,7 +107,9 @@ fn show(row: &MigrationRow, all: bool, output: Output) -> anyhow::Result<()> {
         print_customers(&customers, all, output)?;
     }
     if row.state == MigrationState::Planned {
-        write_out("\nnext: `mxfleet letter preview migration`, then `mxfleet migration announce`")?;
+        write_out(
+            "\nnext: `mxfleet notification preview migration`, then `mxfleet migration announce`",
+        )?;
     }
     Ok(())
 }
@@ -138,9 +140,9 @@ fn summary(row: &MigrationRow) -> String {
     }
     lines.push(format!(
         "emails: {} sent, {} not sent yet, {} customers without a contact",
-        notified(LetterState::Sent),
-        notified(LetterState::NotYet),
-        notified(LetterState::NoContact),
+        notified(NotificationState::Sent),
+        notified(NotificationState::NotYet),
+        notified(NotificationState::NoContact),
     ));
     lines.push(format!(
         "MX records: {} without old names, {} with old names, {} without our names, {} unknown",

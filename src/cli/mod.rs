@@ -1,5 +1,5 @@
 //! The command line. Subjects such as `customer` have a file each, which prints the answers of the
-//! admin API; their arguments are the calls of [`crate::interface::admin`].
+//! admin API; their arguments are the calls of [`mxfleet_admin`].
 
 mod blacklist;
 mod certificate;
@@ -19,10 +19,10 @@ mod health;
 mod host;
 
 mod input;
-mod letter;
 mod migration;
 mod name;
 mod notice;
+mod notification;
 mod onboarding;
 mod operator;
 mod output;
@@ -44,13 +44,13 @@ use std::process::ExitCode;
 
 use clap::builder::{OsStringValueParser, TypedValueParser};
 use clap::{CommandFactory as _, Parser, Subcommand};
-
-use crate::base::store;
-use crate::base::system::private;
-use crate::interface::admin::call::Call;
-use crate::interface::admin::client::{AdminClient, ClientError};
-use crate::interface::admin::protocol::{ApiError, CallOptions};
-use crate::interface::admin::queue::QueuesCall;
+use mxfleet_admin::call::Call;
+use mxfleet_admin::client::{AdminClient, ClientError};
+use mxfleet_admin::protocol::{ApiError, CallOptions};
+use mxfleet_admin::queue::QueuesCall;
+use mxfleet_base::store;
+use mxfleet_base::system::private;
+use mxfleet_service::customers::mail::sandbox;
 
 pub use output::Output;
 
@@ -138,6 +138,9 @@ enum Subject {
     /// Serve the local store in a folder; a node starts this as its child process
     #[command(hide = true)]
     LocalStore { folder: PathBuf },
+    /// Fill the template of a notification; a node starts this as its child process
+    #[command(hide = true)]
+    FillTemplate,
 }
 
 /// All commands with their options and help texts.
@@ -150,6 +153,7 @@ pub fn main() -> ExitCode {
     private::restrict_new_files();
     let cli = Cli::parse();
     let options = CallOptions {
+        is_restricted: false,
         // With sudo the audit log names the operator, not root.
         actor: std::env::var("SUDO_USER")
             .ok()
@@ -172,6 +176,7 @@ pub fn main() -> ExitCode {
         Subject::Completions(args) => return finish(generate::completions(command(), &args)),
         Subject::Man(args) => return finish(generate::man(command(), &args)),
         Subject::LocalStore { folder } => return finish(store::serve(&folder).map_err(Into::into)),
+        Subject::FillTemplate => return finish(sandbox::serve().map_err(Into::into)),
         Subject::Export => return finish(client().and_then(|client| desired::export(&client))),
         Subject::Apply(args) => {
             let applied = client().and_then(|client| desired::apply(&args, &client, cli.output));
@@ -205,7 +210,7 @@ fn run_call(call: Call, client: &AdminClient, output: Output) -> anyhow::Result<
         Call::Migration(call) => migration::run(call, client, output),
         Call::Stats(call) => stats::run(call, client, output),
         Call::Survey(call) => survey::run(call, client, output),
-        Call::Letter(call) => letter::run(call, client, output),
+        Call::Notification(call) => notification::run(call, client, output),
         Call::Notice(call) => notice::run(call, client, output),
         Call::Operator(call) => operator::run(call, client, output),
         Call::Settings(call) => settings::run(call, client, output),
@@ -256,8 +261,9 @@ fn request_id(text: &str) -> Result<u128, String> {
 
 #[cfg(test)]
 mod tests {
+    use mxfleet_admin::protocol::ErrorKind;
+
     use super::*;
-    use crate::interface::admin::protocol::ErrorKind;
 
     #[test]
     fn examples_have_no_dates_that_pass() {

@@ -2,13 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use mxfleet_admin::call::Call;
+use mxfleet_admin::client::AdminClient;
+use mxfleet_admin::names::{LoadRow, MoveRow, NameCall, NameRow, RebalanceRow};
+use mxfleet_admin::protocol::{Changed, word};
+
 use super::output::{clean, counted, or_dash, print_one, when, write_json, write_out};
 use super::survey::with_progress;
 use super::{Output, certificate};
-use crate::interface::admin::call::Call;
-use crate::interface::admin::client::AdminClient;
-use crate::interface::admin::names::{LoadRow, MoveRow, NameCall, NameRow, RebalanceRow};
-use crate::interface::admin::protocol::{Changed, word};
 
 /// The most DNS faults below a list; `name show` has those of each name.
 const FAULTS_SHOWN_MAX: usize = 5;

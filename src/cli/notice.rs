@@ -1,11 +1,12 @@
 //! `mxfleet notice`.
 
+use mxfleet_admin::call::Call;
+use mxfleet_admin::client::AdminClient;
+use mxfleet_admin::notices::{NoticeCall, NoticeRow};
+use mxfleet_admin::protocol::{Changed, word};
+
 use super::Output;
 use super::output::{or_dash, when};
-use crate::interface::admin::call::Call;
-use crate::interface::admin::client::AdminClient;
-use crate::interface::admin::notices::{NoticeCall, NoticeRow};
-use crate::interface::admin::protocol::{Changed, word};
 
 pub(super) fn run(call: NoticeCall, client: &AdminClient, output: Output) -> anyhow::Result<()> {
     let message = match &call {

@@ -1,13 +1,14 @@
 //! `mxfleet domain onboarding`.
 
+use mxfleet_admin::call::Call;
+use mxfleet_admin::client::AdminClient;
+use mxfleet_admin::domains::{DomainCall, OnboardingRow};
+use mxfleet_service::customers::onboarding::{conclusion, render, render_guides};
+use mxfleet_service::probe::TestResult;
+
 use super::Output;
 use super::confirm::ask_on_a_terminal;
 use super::output::{clean, write_json, write_out};
-use crate::interface::admin::call::Call;
-use crate::interface::admin::client::AdminClient;
-use crate::interface::admin::domains::{DomainCall, OnboardingRow};
-use crate::service::customers::onboarding::{conclusion, render, render_guides};
-use crate::service::probe::TestResult;
 
 pub(super) fn run(call: DomainCall, client: &AdminClient, output: Output) -> anyhow::Result<()> {
     if let DomainCall::Onboarding { name, test: Some(recipient), .. } = &call {

@@ -2,14 +2,15 @@
 
 use std::net::SocketAddr;
 
-use super::Output;
-use super::output::{or_dash, when, write_json, write_out};
-use crate::interface::admin::call::Call;
-use crate::interface::admin::client::AdminClient;
-use crate::interface::admin::operators::{
+use mxfleet_admin::call::Call;
+use mxfleet_admin::client::AdminClient;
+use mxfleet_admin::operators::{
     ApiTokenRow, LoginLinkRow, NewOperatorRow, OperatorCall, OperatorRow,
 };
-use crate::interface::admin::protocol::Changed;
+use mxfleet_admin::protocol::Changed;
+
+use super::Output;
+use super::output::{or_dash, when, write_json, write_out};
 
 /// Only a secret goes to standard output, so that scripts can use it.
 pub(super) fn run(call: OperatorCall, client: &AdminClient, output: Output) -> anyhow::Result<()> {

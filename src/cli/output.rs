@@ -4,11 +4,10 @@ use std::io::{IsTerminal, Write as _};
 use std::os::fd::AsFd;
 
 use clap::ValueEnum;
+use mxfleet_admin::protocol::Changed;
+use mxfleet_base::smtp::is_unprintable;
+use mxfleet_base::system::clock::{exact_moment, moment, reformat};
 use serde::Serialize;
-
-use crate::base::smtp::is_unprintable;
-use crate::base::system::clock::{exact_moment, moment, reformat};
-use crate::interface::admin::protocol::Changed;
 
 /// The output format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum)]

@@ -1,10 +1,9 @@
 //! Reads long lists from a node page by page.
 
+use mxfleet_admin::call::Call;
+use mxfleet_admin::client::AdminClient;
+use mxfleet_admin::page::Page;
 use serde::de::DeserializeOwned;
-
-use crate::interface::admin::call::Call;
-use crate::interface::admin::client::AdminClient;
-use crate::interface::admin::page::Page;
 
 /// Rows in one call. The node answers it in a few milliseconds.
 const PAGE_ROWS: usize = 1000;

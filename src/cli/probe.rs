@@ -2,13 +2,14 @@
 
 use std::collections::HashMap;
 
+use mxfleet_admin::call::Call;
+use mxfleet_admin::client::AdminClient;
+use mxfleet_admin::probe::{ProbeCall, ProbeRow};
+use mxfleet_admin::protocol::word;
+use mxfleet_delivery::client::Grade;
+use mxfleet_service::probe::{Details, Finding, SideBySide, Tool};
+
 use super::Output;
-use crate::delivery::client::Grade;
-use crate::interface::admin::call::Call;
-use crate::interface::admin::client::AdminClient;
-use crate::interface::admin::probe::{ProbeCall, ProbeRow};
-use crate::interface::admin::protocol::word;
-use crate::service::probe::{Details, Finding, SideBySide, Tool};
 
 pub(super) fn run(call: ProbeCall, client: &AdminClient, output: Output) -> anyhow::Result<()> {
     let tool = call.tool;

@@ -1,20 +1,20 @@
 //! `mxfleet queue`.
 
+use mxfleet_admin::call::Call;
+use mxfleet_admin::client::AdminClient;
+use mxfleet_admin::domain_name;
+use mxfleet_admin::protocol::OnHost;
+use mxfleet_admin::queue::{
+    FromHosts, QueueCall, QueueChanged, QueuesCall, QueuesSummary, Selection,
+};
 use mxfleet_cluster::abbreviate_seconds;
+use mxfleet_delivery::queue::{DestinationView, EntryView};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::Output;
 use super::confirm::confirm;
 use super::output::{brief, clean, counted, or_dash, write_json, write_out};
-use crate::delivery::queue::{DestinationView, EntryView};
-use crate::interface::admin::call::Call;
-use crate::interface::admin::client::AdminClient;
-use crate::interface::admin::domain_name;
-use crate::interface::admin::protocol::OnHost;
-use crate::interface::admin::queue::{
-    FromHosts, QueueCall, QueueChanged, QueuesCall, QueuesSummary, Selection,
-};
 
 /// The most characters of a reply in a list; `queue show` and JSON have the whole reply.
 const REPLY_CHARS_MAX: usize = 100;

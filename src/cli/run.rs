@@ -4,15 +4,15 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::Args;
+use mxfleet_base::config::{self, Config};
+use mxfleet_base::system::supervisor::Inherited;
+use mxfleet_base::system::text_file;
+use mxfleet_base::telemetry::tracing as log;
+use mxfleet_fleet::FleetError;
 
 use super::output::counted;
 use super::{EXIT_CONFIG, EXIT_FAILED};
-use crate::base::config::{self, Config};
-use crate::base::system::supervisor::Inherited;
-use crate::base::system::text_file;
-use crate::base::telemetry::tracing as log;
 use crate::cli::dev;
-use crate::fleet::FleetError;
 use crate::node;
 
 /// Arguments of `mxfleet run`.
@@ -64,7 +64,7 @@ pub(super) fn run(args: &RunArgs) -> ExitCode {
             return ExitCode::from(EXIT_FAILED);
         }
     };
-    let ended = complete(node::run(config, &args.config, inherited));
+    let ended = node::run(config, &args.config, inherited);
     if let Err(error) = &ended {
         // Not directly to standard error, which may block or fail.
         log.line(&format!("mxfleet: {}", super::output::error_text(error)));

@@ -1,10 +1,11 @@
 //! `mxfleet sender`.
 
+use mxfleet_admin::call::Call;
+use mxfleet_admin::client::AdminClient;
+use mxfleet_admin::protocol::{Changed, word};
+use mxfleet_admin::senders::{SenderCall, SenderRow};
+
 use super::{Output, pages};
-use crate::interface::admin::call::Call;
-use crate::interface::admin::client::AdminClient;
-use crate::interface::admin::protocol::{Changed, word};
-use crate::interface::admin::senders::{SenderCall, SenderRow};
 
 pub(super) fn run(call: SenderCall, client: &AdminClient, output: Output) -> anyhow::Result<()> {
     let (done, unchanged) = match &call {

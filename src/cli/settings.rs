@@ -1,15 +1,15 @@
 //! `mxfleet settings`.
 
 use anyhow::Context as _;
+use mxfleet_admin::call::Call;
+use mxfleet_admin::client::AdminClient;
+use mxfleet_admin::protocol::Changed;
+use mxfleet_admin::settings::{SettingRow, SettingsCall};
 use mxfleet_cluster::{parse_duration_ms, settings};
 
 use super::Output;
 use super::confirm::ask_on_a_terminal;
 use super::output::{write_json, write_out};
-use crate::interface::admin::call::Call;
-use crate::interface::admin::client::AdminClient;
-use crate::interface::admin::protocol::Changed;
-use crate::interface::admin::settings::{SettingRow, SettingsCall};
 
 pub(super) fn run(
     mut call: SettingsCall,

@@ -1,11 +1,12 @@
 //! `mxfleet stats`.
 
+use mxfleet_admin::call::Call;
+use mxfleet_admin::client::AdminClient;
+use mxfleet_admin::stats::{Counts, FleetStats, StatsCall};
+use mxfleet_web::{interval, stats_gaps};
+
 use super::Output;
 use super::output::clean;
-use crate::interface::admin::call::Call;
-use crate::interface::admin::client::AdminClient;
-use crate::interface::admin::stats::{Counts, FleetStats, StatsCall};
-use crate::interface::web::{interval, stats_gaps};
 
 pub(super) fn run(call: StatsCall, client: &AdminClient, output: Output) -> anyhow::Result<()> {
     let stats: FleetStats = client.call(&Call::Stats(call))?;

@@ -4,15 +4,15 @@ use std::io::IsTerminal as _;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
+use mxfleet_admin::call::Call;
+use mxfleet_admin::client::AdminClient;
+use mxfleet_admin::survey::{SurveyCall, SurveyReport};
 use mxfleet_cluster::some_of;
 use serde::de::DeserializeOwned;
 
 use super::Output;
 use super::confirm::ask_on_a_terminal;
 use super::output::{StatusLine, clean, counted, write_json, write_out};
-use crate::interface::admin::call::Call;
-use crate::interface::admin::client::AdminClient;
-use crate::interface::admin::survey::{SurveyCall, SurveyReport};
 
 /// How often the progress is shown on a terminal.
 const REFRESH: Duration = Duration::from_millis(250);

@@ -5,15 +5,15 @@ use std::fmt::Write as _;
 use std::io::IsTerminal as _;
 use std::time::{Duration, Instant};
 
+use mxfleet_admin::call::Call;
+use mxfleet_admin::client::AdminClient;
+use mxfleet_admin::protocol::OnHost;
+use mxfleet_admin::top::{FleetLoad, HostLoad};
 use mxfleet_cluster::abbreviate_seconds;
+use mxfleet_delivery::queue::DestinationState;
 
 use super::Output;
 use super::output::{brief, clean, or_dash, screen, write_json, write_out};
-use crate::delivery::queue::DestinationState;
-use crate::interface::admin::call::Call;
-use crate::interface::admin::client::AdminClient;
-use crate::interface::admin::protocol::OnHost;
-use crate::interface::admin::top::{FleetLoad, HostLoad};
 
 /// Time between two answers. Rates are counted between them.
 const EVERY: Duration = Duration::from_secs(2);
@@ -142,8 +142,9 @@ fn lists(text: &mut String, now: &FleetLoad, rejected: &BTreeMap<&str, u64>, ela
 
 #[cfg(test)]
 mod tests {
+    use mxfleet_admin::top::CustomerLoad;
+
     use super::*;
-    use crate::interface::admin::top::CustomerLoad;
 
     #[test]
     fn rates_are_counted_between_two_answers() {

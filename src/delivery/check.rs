@@ -3,14 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use mxfleet_base::smtp::{Cause, Destination, Failure, Stage};
+use mxfleet_base::system::clock::wall_ms;
 use mxfleet_cluster::{Finding, ServerProblem};
 use tokio::time::timeout;
 
-use crate::base::smtp::{Cause, Destination, Failure, Stage};
-use crate::base::system::clock::wall_ms;
-use crate::delivery::client::Client;
-use crate::delivery::memory::problem_kind;
-use crate::delivery::route::{RouteFailure, Router};
+use crate::client::Client;
+use crate::health::problem_kind;
+use crate::route::{RouteFailure, Router};
 
 /// Time for the connection, the greeting and EHLO. A delivery waits longer.
 const TIMEOUT: Duration = Duration::from_secs(30);

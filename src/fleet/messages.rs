@@ -3,19 +3,18 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use mxfleet_base::smtp::Envelope;
 use mxfleet_cluster::PeerTail;
+use mxfleet_spool::{Draft, EntryId, Hold, Message, MessageCopy, Queued, RecipientState, Spool};
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 
-use crate::base::smtp::Envelope;
-use crate::spool::{Draft, EntryId, Hold, Message, MessageCopy, Queued, RecipientState, Spool};
-
 /// Pieces of text that wait for the network.
-pub const PIECES: usize = 4;
+pub(crate) const PIECES: usize = 4;
 
 /// A message without its text.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct SentMessage {
+pub(crate) struct SentMessage {
     /// Its queue ID, which it keeps.
     pub id: EntryId,
     /// Size of the text.
@@ -53,7 +52,7 @@ impl From<&Queued> for SentMessage {
 
 impl SentMessage {
     /// Store the message. `text`: a draft with its text.
-    pub async fn store(self, text: Draft, hold: Hold) -> Result<(), String> {
+    pub(crate) async fn store(self, text: Draft, hold: Hold) -> Result<(), String> {
         let envelope = Arc::unwrap_or_clone(self.envelope);
         let copied = MessageCopy { envelope, states: self.states, hold };
         text.commit_copy(copied).await.map(drop).map_err(|error| error.to_string())
@@ -61,7 +60,10 @@ impl SentMessage {
 }
 
 /// Send the text of a message as it is in the spool.
-pub async fn send_text(message: &Message, pieces: &mpsc::Sender<Bytes>) -> Result<(), String> {
+pub(crate) async fn send_text(
+    message: &Message,
+    pieces: &mpsc::Sender<Bytes>,
+) -> Result<(), String> {
     let mut text = message.text();
     while let Some(piece) = text.next_chunk().await.map_err(|error| error.to_string())? {
         if pieces.send(piece).await.is_err() {
@@ -72,7 +74,7 @@ pub async fn send_text(message: &Message, pieces: &mpsc::Sender<Bytes>) -> Resul
 }
 
 /// The texts after a call.
-pub struct Texts {
+pub(crate) struct Texts {
     tail: PeerTail,
     /// The part of the last piece that belongs to the next text.
     rest: Bytes,
@@ -80,13 +82,13 @@ pub struct Texts {
 
 impl Texts {
     /// The texts in the data after a call.
-    pub fn new(tail: PeerTail) -> Self {
+    pub(crate) fn new(tail: PeerTail) -> Self {
         Self { tail, rest: Bytes::new() }
     }
 
     /// Write the next text, of this many bytes, to the spool. An error of the spool leaves the
     /// texts after it intact.
-    pub async fn receive(
+    pub(crate) async fn receive(
         &mut self,
         spool: &Spool,
         id: EntryId,
@@ -109,7 +111,7 @@ impl Texts {
     }
 
     /// The next piece, of at most this many bytes; `None` at the end.
-    pub async fn next(&mut self, bytes_max: u64) -> Result<Option<Bytes>, String> {
+    pub(crate) async fn next(&mut self, bytes_max: u64) -> Result<Option<Bytes>, String> {
         if self.rest.is_empty() {
             let next = self.tail.next().await.map_err(|error| error.to_string())?;
             let Some(piece) = next else { return Ok(None) };
@@ -120,12 +122,12 @@ impl Texts {
     }
 
     /// Read to the end without using it.
-    pub async fn skip(mut self) {
+    pub(crate) async fn skip(mut self) {
         while let Ok(Some(_)) = self.next(u64::MAX).await {}
     }
 
     /// Check that nothing follows.
-    pub async fn end(mut self) -> Result<(), String> {
+    pub(crate) async fn end(mut self) -> Result<(), String> {
         match self.next(u64::MAX).await? {
             None => Ok(()),
             Some(_) => Err("there is more text than announced".to_owned()),

@@ -4,14 +4,13 @@
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
+use mxfleet_base::config::Config;
+use mxfleet_base::system::clock::wall_ms;
+use mxfleet_base::system::public_address::is_public;
+use mxfleet_base::system::source_address::{routed_from, source_for};
 use mxfleet_cluster::{Cluster, Command, HostCommand};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
-
-use crate::base::config::Config;
-use crate::base::system::clock::wall_ms;
-use crate::base::system::public_address::is_public;
-use crate::base::system::source_address::{routed_from, source_for};
 
 /// How often this host checks its addresses.
 const CHECK_EVERY: Duration = Duration::from_mins(1);

@@ -10,11 +10,10 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
+use mxfleet_base::system::clock::{millis, ticks, wall_ms};
 use mxfleet_cluster::{Cluster, Command, settings};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
-
-use crate::base::system::clock::{millis, ticks, wall_ms};
 
 /// Shorter than any leadership.
 const CHECK_EVERY: Duration = Duration::from_millis(250);

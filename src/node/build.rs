@@ -5,50 +5,52 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use anyhow::Context as _;
+use mxfleet_admin::Admin;
+use mxfleet_admin::audit::Recorder;
+use mxfleet_admin::desired::Drafts;
+use mxfleet_admin::queue::{QueueHandler, retry_for_clients};
+use mxfleet_admin::quotas::Quotas;
+use mxfleet_admin::top::LoadHandler;
+use mxfleet_admin::trace::{SEARCHES_MAX, TraceHandler};
+use mxfleet_admin::turns::Turns;
+use mxfleet_base::authentication::Authenticator;
+use mxfleet_base::config::{Config, ConsoleAccess, Limits, LogFormat};
+use mxfleet_base::resolver::Dns;
+use mxfleet_base::store::Store;
+use mxfleet_base::system::clock::wall_ms;
+use mxfleet_base::system::public_address::AllowedAddresses;
+use mxfleet_base::system::queue_clock::QueueClock;
+use mxfleet_base::telemetry::delivery_log::{DeliveryLog, Format, Target};
 use mxfleet_cluster::{AgreedTime, Clock, Cluster, HostId};
+use mxfleet_delivery::client::{self, Client, Roots};
+use mxfleet_delivery::route::{Aliases, HostIdentity, Router, interface_addresses};
+use mxfleet_delivery::worker::{Crashes, QueueManager};
+use mxfleet_fleet::JoinedCluster;
+use mxfleet_fleet::copies::{self, Copies};
+use mxfleet_fleet::peers::QueryAll;
+use mxfleet_fleet::stats::StatsHandler;
+use mxfleet_fleet::trace_log::TraceReplicator;
+use mxfleet_inbound::callout::{self, Callout};
+use mxfleet_inbound::connection::{self, Accepted, Inbound, Serving, TlsIdentity};
+use mxfleet_inbound::filter::Filters;
+use mxfleet_inbound::policy::{Policy, RejectionMonitor, SpoolShares};
+use mxfleet_reports::blacklist::EventRecorder;
+use mxfleet_reports::bounce::verp::VerpRecords;
+use mxfleet_reports::stats::Stats;
+use mxfleet_reports::trace::{Trace, TraceLimits};
+use mxfleet_service::customers::mail::Mailer;
+use mxfleet_service::customers::portal::Portal;
+use mxfleet_service::incidents::{self, Incidents};
+use mxfleet_service::mx::{self, Acme, MxControllers, TrafficMeter};
+use mxfleet_service::operators::Webhook;
+use mxfleet_service::probe::{self, Prober, Probes};
+use mxfleet_service::retention::Retention;
+use mxfleet_spool::{OsFs, Queued, Recovered, Spool, SpoolConfig};
+use mxfleet_web::site::{self, Site};
 
 use super::delivery::{self, Delivery};
+use super::last_exit;
 use super::reload::load_certificates;
-use crate::base::authentication::Authenticator;
-use crate::base::config::{Config, ConsoleAccess, Limits, LogFormat};
-use crate::base::resolver::Dns;
-use crate::base::store::Store;
-use crate::base::system::clock::wall_ms;
-use crate::base::system::public_address::AllowedAddresses;
-use crate::base::system::queue_clock::QueueClock;
-use crate::base::telemetry::delivery_log::{DeliveryLog, Format, Target};
-use crate::delivery::client::{self, Client, Roots};
-use crate::delivery::route::{Aliases, HostIdentity, Router, interface_addresses};
-use crate::delivery::worker::QueueManager;
-use crate::fleet::JoinedCluster;
-use crate::fleet::copies::{self, Copies};
-use crate::fleet::history::History;
-use crate::fleet::peers::QueryAll;
-use crate::fleet::stats::StatsHandler;
-use crate::inbound::callout::{self, Callout};
-use crate::inbound::connection::{self, Accepted, Inbound, Serving, TlsIdentity};
-use crate::inbound::filter::Filters;
-use crate::inbound::policy::{Policy, RejectionMonitor, SpoolShares};
-use crate::interface::admin::Admin;
-use crate::interface::admin::audit::Recorder;
-use crate::interface::admin::desired::Drafts;
-use crate::interface::admin::queue::{QueueHandler, retry_for_clients};
-use crate::interface::admin::quotas::Quotas;
-use crate::interface::admin::top::LoadHandler;
-use crate::interface::admin::trace::{TraceHandler, Turns};
-use crate::interface::site::{self, Site};
-use crate::reports::blacklist::EventRecorder;
-use crate::reports::bounce::verp::VerpRecords;
-use crate::reports::stats::Stats;
-use crate::reports::trace::{Trace, TraceLimits};
-use crate::service::customers::mail::Mailer;
-use crate::service::customers::portal::Portal;
-use crate::service::incidents::{self, Incidents};
-use crate::service::mx::{self, Acme, MxControllers, TrafficMeter};
-use crate::service::operators::Webhook;
-use crate::service::probe::{self, Prober, Probes};
-use crate::service::retention::Retention;
-use crate::spool::{OsFs, Queued, Recovered, Spool, SpoolConfig};
 
 /// A node whose stages are built but not started.
 pub(super) struct Node {
@@ -56,8 +58,9 @@ pub(super) struct Node {
     pub(super) spool: Spool,
     pub(super) inbound: Arc<Inbound<Spool>>,
     pub(super) copies: Copies,
-    pub(super) history: History,
+    pub(super) trace_log: TraceReplicator,
     pub(super) delivery: Delivery,
+    pub(super) is_paused: bool,
     pub(super) blacklist: EventRecorder,
     pub(super) admin: Arc<Admin>,
     pub(super) tls: Arc<TlsIdentity>,
@@ -105,7 +108,6 @@ impl Stores {
         let blacklist = EventRecorder::open(&outbox, node_id, &spool.ids(), limits)?;
         let trace = trace(data_dir, limits).context("cannot write the trace")?;
         let store = Store::new(data_dir.join("store"), Arc::clone(&clock), limits);
-        remove_former_file(&data_dir.join("answered"));
         let verp_records = VerpRecords::open(&data_dir.join("returns"), clock);
         let queue_clock = Arc::new(queue_clock);
         Ok(Self { spool, recovered, queue_clock, blacklist, trace, verp_records, store })
@@ -143,7 +145,8 @@ impl Node {
             ended_bytes_max: limits.ended_bytes_max,
         };
         let copies = Copies::new(parts, &recovered);
-        let history = History::new(cluster.clone(), trace.clone(), stats.clone(), node_id);
+        let trace_log =
+            TraceReplicator::new(cluster.clone(), trace.clone(), stats.clone(), node_id);
         let log = delivery_log(config)?
             .with_observer(Arc::new(trace.clone()))
             .with_observer(stats.observer());
@@ -173,6 +176,7 @@ impl Node {
             webhook: webhook.clone(),
             store,
             holders: Arc::new(copies.clone()),
+            crashes: crashes(config),
             clock: queue_clock,
             trace: trace.clone(),
             log: log.clone(),
@@ -217,7 +221,7 @@ impl Node {
             allowed: allowed_addresses(config),
             tls: Arc::clone(&tls),
             copies: copies.clone(),
-            history: history.clone(),
+            trace_log: trace_log.clone(),
         });
         let filters = Filters::new(
             cluster.clone(),
@@ -250,8 +254,8 @@ impl Node {
             trace: trace.clone(),
             queue: queue.clone(),
             copies: copies.clone(),
-            history: history.clone(),
-            turns: Turns::default(),
+            trace_log: trace_log.clone(),
+            turns: Turns::new(SEARCHES_MAX),
         };
         let traces = QueryAll::new(cluster.clone(), name, traces);
         let stats = StatsHandler { cluster: cluster.clone(), stats, queue: queue.clone() };
@@ -303,8 +307,9 @@ impl Node {
             spool,
             inbound: Arc::new(inbound),
             copies,
-            history,
+            trace_log,
             delivery,
+            is_paused: config.delivery.paused,
             blacklist,
             admin: Arc::new(admin),
             tls,
@@ -326,15 +331,6 @@ impl Node {
     }
 }
 
-/// Delete a file of addresses that the local store has replaced, since `forget` does not see it.
-fn remove_former_file(path: &Path) {
-    if let Err(error) = std::fs::remove_file(path)
-        && path.exists()
-    {
-        tracing::warn!(%error, "cannot delete {}, which is no longer used", path.display());
-    }
-}
-
 /// The trace may use this part of the disk, so that it does not displace mail.
 const TRACE_PART: u64 = 10;
 
@@ -347,7 +343,7 @@ fn trace(data_dir: &Path, limits: &Limits) -> std::io::Result<Trace> {
         // The spool stops accepting mail at this reserve, so the trace has to stop before.
         reserve_bytes: limits.disk_reserve_bytes.saturating_mul(2),
     };
-    Trace::start(&data_dir.join("trace"), &data_dir.join("history"), limits)
+    Trace::start(&data_dir.join("trace"), &data_dir.join("trace-log"), limits)
 }
 
 /// The statistics. Like the trace, they stop before the spool does.
@@ -384,7 +380,7 @@ fn callout(
         router,
         client,
         observations: blacklist.observations(),
-        is_failing: Arc::new(move |domain| queue.is_failing(&domain.into())),
+        is_failing: Arc::new(move |to| queue.is_failing(to)),
         limits: Arc::clone(limits),
     })
 }
@@ -460,4 +456,9 @@ fn delivery_log(config: &Config) -> anyhow::Result<DeliveryLog> {
         Some(path) => Target::File(path.clone()),
     };
     Ok(DeliveryLog::start(format, &config.node.name, target, config.limits.log_lines_max)?)
+}
+
+fn crashes(config: &Config) -> Crashes {
+    let dir = &config.node.data_dir;
+    Crashes::open(&dir.join("crashes"), last_exit::replace(&dir.join("last-exit")))
 }

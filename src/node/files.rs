@@ -4,13 +4,13 @@ use std::fs::Metadata;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;
 
-use crate::base::config::Config;
-use crate::inbound::connection::TlsIdentity;
-use crate::service::mx;
+use mxfleet_base::config::Config;
+use mxfleet_delivery::client::read_password;
+use mxfleet_inbound::connection::TlsIdentity;
+use mxfleet_service::mx;
 
 use super::build::acme_account_file;
 use super::reload::certificate_files;
-use crate::delivery::client::read_password;
 
 /// The problems of all certificates, and of the key and the program that change DNS. Files with
 /// secrets must not be readable by others.

@@ -4,18 +4,19 @@ use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use anyhow::Context as _;
+use mxfleet_admin::http::public::Networks;
+use mxfleet_base::config::Config;
+use mxfleet_base::system::supervisor::Inherited;
+use mxfleet_inbound::connection;
 use rustix::io::Errno;
 use tokio::net::{TcpListener, UnixListener};
-
-use crate::base::config::Config;
-use crate::base::system::supervisor::Inherited;
-use crate::inbound::connection;
-use crate::interface::admin;
-use crate::interface::http::public::Networks;
+use tokio::runtime::Handle;
 
 /// The open listeners.
 pub(super) struct Listeners {
     pub(super) smtp: Vec<TcpListener>,
+    /// The runtime that those for SMTP belong to.
+    pub(super) inbound: Handle,
     pub(super) admin: UnixListener,
     pub(super) http: Option<TcpListener>,
     pub(super) http_networks: Networks,
@@ -25,7 +26,12 @@ pub(super) struct Listeners {
 
 /// Open the listeners of the configuration. Sockets that a supervisor passes under the names
 /// `smtp`, `http`, `console` and `metrics` replace the configured addresses.
-pub(super) fn listen(config: &Config, mut inherited: Inherited) -> anyhow::Result<Listeners> {
+pub(super) fn listen(
+    config: &Config,
+    mut inherited: Inherited,
+    inbound: &Handle,
+) -> anyhow::Result<Listeners> {
+    let entered = inbound.enter();
     let mut smtp = Vec::new();
     for listener in inherited.named("smtp") {
         smtp.push(connection::inherit(listener).context("cannot use the passed socket for SMTP")?);
@@ -36,8 +42,9 @@ pub(super) fn listen(config: &Config, mut inherited: Inherited) -> anyhow::Resul
         let listener = listener.with_context(|| format!("cannot listen for SMTP on {address}"))?;
         smtp.extend(listener);
     }
+    drop(entered);
     let socket = &config.admin_socket;
-    let admin = admin::bind(socket)
+    let admin = mxfleet_admin::bind(socket)
         .with_context(|| format!("cannot listen for admin calls on {}", socket.display()))?;
     let http = bind(inherited.named("http"), config.http, "HTTP")?;
     let console = config.console.as_ref().map(|console| console.listen);
@@ -52,7 +59,7 @@ pub(super) fn listen(config: &Config, mut inherited: Inherited) -> anyhow::Resul
         proxies: config.http_proxies.clone(),
         exempt: config.smtp.exempt_networks.clone(),
     };
-    Ok(Listeners { smtp, admin, http, http_networks, console, metrics })
+    Ok(Listeners { smtp, inbound: inbound.clone(), admin, http, http_networks, console, metrics })
 }
 
 fn bind(

@@ -3,6 +3,7 @@
 mod build;
 pub(crate) mod delivery;
 pub mod files;
+mod last_exit;
 mod listen;
 mod reload;
 mod renewal;
@@ -13,40 +14,58 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use axum::Router;
+use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
+use mxfleet_admin::http::metrics::{self, Sources};
+use mxfleet_admin::http::public::{self, Endpoint, Health};
+use mxfleet_base::config::{Config, Limits};
+use mxfleet_base::system::supervisor::{Inherited, Supervisor};
+use mxfleet_base::system::{pid_file, private};
 use mxfleet_cluster::Cluster;
+use mxfleet_fleet::outbound::OutboundReporter;
+use mxfleet_inbound::connection;
+use mxfleet_reports::bounce::verp;
+use mxfleet_spool::SpoolError;
+use mxfleet_web::console::Console;
+use tokio::runtime::{Builder, Handle};
 use tokio::signal::unix::{Signal, SignalKind, signal};
-use tokio::task::JoinSet;
+use tokio::task::{JoinError, JoinSet};
 use tokio::time::interval;
 use tokio_util::sync::CancellationToken;
 
-use crate::base::config::{Config, Limits};
-use crate::base::system::supervisor::{Inherited, Supervisor};
-use crate::base::system::{pid_file, private};
-use crate::fleet;
-use crate::fleet::outbound::OutboundReporter;
-use crate::inbound::connection;
-use crate::interface::admin;
-use crate::interface::console::Console;
-use crate::interface::http::metrics::{self, Sources};
-use crate::interface::http::public::{self, Endpoint, Health};
-use crate::reports::bounce::verp;
 use build::Node;
 use listen::{Listeners, listen};
 use reload::{ConfigFile, certificate_files};
 use renewal::Renewal;
 
-/// Interval of the keep-alive without a supervisor, which nobody receives.
-const NO_KEEP_ALIVE: Duration = Duration::from_hours(1);
+/// How often the disk is tested after Raft has stopped.
+const DISK_TEST_EVERY: Duration = Duration::from_secs(2);
+/// The number of these tests that must fail in a row. Network storage returns errors for a few
+/// seconds when it changes its path.
+const DISK_TESTS_MAX: u32 = 5;
 
 type Tasks = JoinSet<anyhow::Result<()>>;
 
 /// Run a node until SIGTERM or SIGINT, then shut it down. `file`: the configuration file.
 /// `inherited`: sockets that a supervisor has opened.
-pub async fn run(config: Config, file: &Path, inherited: Inherited) -> anyhow::Result<()> {
+///
+/// Inbound SMTP sessions have a runtime of their own. So the kernel gives Raft, deliveries and
+/// operators their share of the processors, however many sessions are ready to run.
+pub fn run(config: Config, file: &Path, inherited: Inherited) -> anyhow::Result<()> {
+    let runtime = |name| Builder::new_multi_thread().thread_name(name).enable_all().build();
+    let (main, inbound) = (runtime("main")?, runtime("inbound")?);
+    main.block_on(serve(config, file, inherited, inbound.handle()))
+}
+
+async fn serve(
+    config: Config,
+    file: &Path,
+    inherited: Inherited,
+    inbound: &Handle,
+) -> anyhow::Result<()> {
     let supervisor = Supervisor::from_environment().context("cannot reach the supervisor")?;
     let mut file = ConfigFile::new(file)?;
-    fleet::check_folder(&config)?;
+    mxfleet_fleet::check_folder(&config)?;
     let data_dir = &config.node.data_dir;
     std::fs::create_dir_all(data_dir)
         .with_context(|| format!("cannot create {}", data_dir.display()))?;
@@ -55,8 +74,8 @@ pub async fn run(config: Config, file: &Path, inherited: Inherited) -> anyhow::R
         tracing::warn!(%error, "other users may read files in {data_dir}; check their permissions");
     }
     let mut signals = Signals::new()?;
-    let listeners = listen(&config, inherited)?;
-    let joined = fleet::start_cluster(&config).await?;
+    let listeners = listen(&config, inherited, inbound)?;
+    let joined = mxfleet_fleet::start_cluster(&config).await?;
     // Without the replicated state every recipient would be rejected.
     tokio::select! {
         // First, so that a program which is too old for that state does not open the spool.
@@ -86,8 +105,12 @@ pub async fn run(config: Config, file: &Path, inherited: Inherited) -> anyhow::R
     );
     warn_of_gaps(&config, &node.cluster);
     supervisor.ready("accepting mail");
-    let mut outcome =
-        wait_for_signal(&node, &mut signals, &mut tasks, &supervisor, &mut file, &renewal).await;
+    let running =
+        wait_for_signal(&node, &mut signals, &mut tasks, &supervisor, &mut file, &renewal);
+    let mut outcome = tokio::select! {
+        outcome = running => outcome,
+        Err(error) = keep_alive(&supervisor, inbound) => Err(error.into()),
+    };
     supervisor.stopping();
     tracing::info!("shutting down: no new mail is accepted, running transactions finish");
     stop.cancel();
@@ -169,28 +192,31 @@ impl Node {
                 Ok(())
             });
         };
-        spawn(Box::pin(self.delivery.clone().run(stop.clone())));
+        spawn(match self.is_paused {
+            true => Box::pin(self.delivery.clone().pause(stop.clone())),
+            false => Box::pin(self.delivery.clone().run(stop.clone())),
+        });
         let (cluster, spool) = (self.cluster.clone(), self.spool.clone());
         spawn(Box::pin(self.blacklist.clone().run(cluster.clone(), spool.clone(), stop.clone())));
         spawn(Box::pin(self.mx.clone().run(stop.clone())));
         let (queue, serving) = (self.delivery.queue.clone(), self.serving.clone());
         let is_leaving = move || !serving.is_serving();
         spawn(Box::pin(self.copies.clone().run(queue, is_leaving, stop.clone())));
-        spawn(Box::pin(self.history.clone().run(stop.clone())));
-        spawn(Box::pin(fleet::stats::run(self.admin.stats.clone(), self.node_id, stop.clone())));
+        spawn(Box::pin(self.trace_log.clone().run(stop.clone())));
+        spawn(Box::pin(mxfleet_fleet::stats::run(
+            self.admin.stats.clone(),
+            self.node_id,
+            stop.clone(),
+        )));
         let last_quorum = self.data_dir.join("last-quorum");
-        spawn(Box::pin(fleet::quorum::watch(cluster.clone(), last_quorum, stop.clone())));
+        spawn(Box::pin(mxfleet_fleet::quorum::watch(cluster.clone(), last_quorum, stop.clone())));
         spawn(Box::pin(verp::rotate(cluster.clone(), stop.clone())));
         spawn(Box::pin(self.site.clone().run(stop.clone())));
         spawn(Box::pin(self.admin.audit.clone().run(stop.clone())));
         spawn(Box::pin(self.retention.clone().run(stop.clone())));
         spawn(Box::pin(self.incidents.clone().run(stop.clone())));
-        for listener in listeners.smtp {
-            let inbound = Arc::clone(&self.inbound);
-            spawn(Box::pin(connection::serve(listener, inbound, stop.clone())));
-        }
         let (serving, draining) = (self.serving.clone(), stop.clone());
-        let health = Health { spool, draining, serving, cluster };
+        let health = Health { spool, draining, serving, cluster, is_paused: self.is_paused };
         if let Some(listener) = listeners.http {
             let pages = self.site.clone().router();
             let networks = listeners.http_networks.clone();
@@ -213,14 +239,19 @@ impl Node {
                 deliveries: self.delivery.queue.clone(),
                 policy: Arc::clone(&self.admin.policy),
                 tls: Arc::clone(&self.tls),
+                inbound: listeners.inbound.clone(),
             };
             let exempt = listeners.http_networks.exempt;
             spawn(Box::pin(async move {
                 metrics::serve(listener, sources, exempt, &limits, token).await;
             }));
         }
+        for listener in listeners.smtp {
+            let serving = connection::serve(listener, Arc::clone(&self.inbound), stop.clone());
+            tasks.spawn_on(serving.map(Ok), &listeners.inbound);
+        }
         let (admin, token) = (Arc::clone(&self.admin), stop.clone());
-        tasks.spawn(async move { Ok(admin::serve(listeners.admin, admin, token).await?) });
+        tasks.spawn(async move { Ok(mxfleet_admin::serve(listeners.admin, admin, token).await?) });
     }
 
     fn serve_pages(
@@ -260,6 +291,16 @@ impl Node {
     }
 }
 
+/// Reset the supervisor's watchdog, if it has one, for as long as both runtimes run tasks.
+async fn keep_alive(supervisor: &Supervisor, inbound: &Handle) -> Result<(), JoinError> {
+    let Some(mut ticks) = supervisor.pulse().map(interval) else { return Ok(()) };
+    loop {
+        ticks.tick().await;
+        inbound.spawn(async {}).await?;
+        supervisor.alive();
+    }
+}
+
 /// Wait for SIGTERM or SIGINT. SIGHUP reloads files. A task that ends by itself ends the node.
 async fn wait_for_signal(
     node: &Node,
@@ -269,7 +310,7 @@ async fn wait_for_signal(
     file: &mut ConfigFile,
     renewal: &Renewal,
 ) -> anyhow::Result<()> {
-    let mut keep_alive = interval(supervisor.pulse().unwrap_or(NO_KEEP_ALIVE));
+    let mut disk_failure = std::pin::pin!(disk_failure(node));
     loop {
         tokio::select! {
             _ = signals.terminate.recv() => return Ok(()),
@@ -279,12 +320,32 @@ async fn wait_for_signal(
                 file.reload(renewal, &node.dns, &node.dns_command, &node.log);
                 supervisor.ready("accepting mail");
             }
-            _ = keep_alive.tick(), if supervisor.pulse().is_some() => supervisor.alive(),
             error = node.cluster.failed() => anyhow::bail!(error),
+            error = &mut disk_failure => anyhow::bail!("Raft and the spool have failed: {error}"),
             Some(ended) = tasks.join_next() => {
                 ended.context("a task panicked")??;
                 anyhow::bail!("a task exited unexpectedly");
             }
+        }
+    }
+}
+
+/// Waits until Raft has stopped and the spool's disk keeps failing, too. Such a node can do nothing
+/// for its mail, and other hosts take that over only if it ends.
+async fn disk_failure(node: &Node) -> SpoolError {
+    let mut failures = 0;
+    loop {
+        tokio::time::sleep(DISK_TEST_EVERY).await;
+        if node.cluster.raft_failure().is_some()
+            && node.spool.test_disk().await.is_err()
+            && let Err(error @ SpoolError::Disk(_)) = node.spool.flush().await
+        {
+            failures += 1;
+            if failures == DISK_TESTS_MAX {
+                return error;
+            }
+        } else {
+            failures = 0;
         }
     }
 }

@@ -2,16 +2,17 @@
 
 use std::path::{Path, PathBuf};
 
+use mxfleet_base::config::reload::changes;
+use mxfleet_base::config::{self, Config};
+use mxfleet_base::resolver::Dns;
+use mxfleet_base::system::clock::wall_ms;
+use mxfleet_base::system::text_file;
+use mxfleet_base::telemetry::delivery_log::{DeliveryLog, Target};
+use mxfleet_base::telemetry::metrics::METRICS;
+use mxfleet_inbound::connection::{CertificateFiles, TlsIdentity};
+use mxfleet_service::mx::DnsCommand;
+
 use super::renewal::Renewal;
-use crate::base::config::reload::changes;
-use crate::base::config::{self, Config};
-use crate::base::resolver::Dns;
-use crate::base::system::clock::wall_ms;
-use crate::base::system::text_file;
-use crate::base::telemetry::delivery_log::{DeliveryLog, Target};
-use crate::base::telemetry::metrics::METRICS;
-use crate::inbound::connection::{CertificateFiles, TlsIdentity};
-use crate::service::mx::DnsCommand;
 
 /// The configuration file and its contents when it was last applied.
 pub(super) struct ConfigFile {

@@ -5,11 +5,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use mxfleet_inbound::connection::{CertificateFiles, TlsError, TlsIdentity};
 use parking_lot::Mutex;
 use ring::digest::{Context, SHA256};
 use tokio_util::sync::CancellationToken;
-
-use crate::inbound::connection::{CertificateFiles, TlsError, TlsIdentity};
 
 /// How often the files are read. A change is used when they have been the same twice, so that a
 /// certificate is not loaded before its key and its chain are written.

@@ -3,16 +3,15 @@
 use std::io;
 use std::time::Duration;
 
-use mxfleet_cluster::{Clock, Cluster, Topic, settings};
+use mxfleet_base::store::{Store, Table};
+use mxfleet_base::system::clock::{millis, timestamp};
+use mxfleet_cluster::{Clock, Cluster, Person, Topic, settings};
+use mxfleet_fleet::peers::QueryHandler;
+use mxfleet_reports::bounce::verp::VerpRecords;
+use mxfleet_reports::trace::{ErasedRecords, Trace};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
-
-use crate::base::store::{Store, Table};
-use crate::base::system::clock::{millis, timestamp};
-use crate::fleet::peers::QueryHandler;
-use crate::reports::bounce::verp::VerpRecords;
-use crate::reports::trace::{ErasedRecords, Trace};
 
 /// Interval between two deletions of old records.
 const EVERY: Duration = Duration::from_hours(1);
@@ -36,9 +35,10 @@ pub struct Retention {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Forget {
     pub address: String,
-    /// The number of this erasure in the replicated state, if the cluster version has them.
-    #[serde(default)]
-    pub number: Option<u64>,
+    /// All its spellings.
+    pub person: Person,
+    /// The number of this erasure in the replicated state.
+    pub number: u64,
 }
 
 /// Number of records that a node has deleted.
@@ -48,7 +48,6 @@ pub struct Erased {
     pub trace: u64,
     /// Days of the trace that were deleted with all their records, because they were damaged and
     /// might have named the address.
-    #[serde(default)]
     pub damaged_days: u64,
     /// In the records of return paths.
     pub returns: u64,
@@ -79,9 +78,9 @@ impl Retention {
     }
 
     fn erase(&self, request: &Forget, answered: u64) -> io::Result<Erased> {
-        let Forget { address, number } = request;
-        let ErasedRecords { records, damaged_days } = self.trace.erase(address, *number)?;
-        Ok(Erased { trace: records, damaged_days, returns: self.returns.erase(address)?, answered })
+        let Forget { person, number, .. } = request;
+        let ErasedRecords { records, damaged_days } = self.trace.erase(person, Some(*number))?;
+        Ok(Erased { trace: records, damaged_days, returns: self.returns.erase(person)?, answered })
     }
 }
 

@@ -4,14 +4,14 @@ use std::io;
 use std::sync::Arc;
 use std::time::Instant;
 
+use mxfleet_base::system::random::random_u64;
+use mxfleet_base::telemetry::metrics::METRICS;
 use mxfleet_cluster::HostId;
 
 use super::format::{Location, RecordHeader, SEGMENT_HEADER_BYTES, SegmentHeader};
 use super::fs::SpoolFile;
 use super::segments::Segment;
 use super::shared::Shared;
-use crate::base::system::random::random_u64;
-use crate::base::telemetry::metrics::METRICS;
 
 /// Memory of the buffer that is kept between rounds.
 const BUFFER_KEPT_BYTES: usize = 1024 * 1024;
@@ -174,7 +174,7 @@ impl Active {
             segment.sealed = true;
             segment.suspect = suspect;
         }
-        shared.upkeep.ring();
+        shared.housekeeping.ring();
     }
 }
 

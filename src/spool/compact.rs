@@ -13,7 +13,7 @@ use super::item::UpdateItem;
 use super::queue::{Copy, CopyOf, Request};
 use super::read::{Care, Fault, Reader, Snapshot};
 use super::record::{self, Part};
-use super::scan::{Depth, Found, Scan};
+use super::scan::{Depth, Scan, ScannedPart};
 use super::shared::Shared;
 use super::{EntryId, quarantine};
 
@@ -30,14 +30,14 @@ pub(super) fn compact(shared: &Arc<Shared>, number: u32) -> io::Result<bool> {
     let mut scan = Scan::new(file, segment.salt, u64::from(segment.end), Depth::Meta);
     let mut run = Run::new(shared, number);
     while let Some(found) = scan.next()? {
-        if shared.upkeep.is_stopped() {
+        if shared.housekeeping.is_stopped() {
             return Ok(false);
         }
         match found {
-            Found::Record { at, header, meta } => run.record(at, &header, meta)?,
+            ScannedPart::Record { at, header, meta } => run.record(at, &header, meta)?,
             // With its header it is either an entry, which can be set aside by its id, or an
             // update, whose content memory still has. Without, nobody knows what it was.
-            Found::Bad(bad) => match bad.header {
+            ScannedPart::Bad(bad) => match bad.header {
                 Some(header) => {
                     run.damaged(Location { segment: number, offset: bad.at }, &header)?
                 }
@@ -226,7 +226,7 @@ impl<'a> Run<'a> {
         let ahead = due.saturating_sub(self.start.elapsed());
         // Short pauses are combined, so that the writer is woken less often.
         if ahead > Duration::from_millis(20) {
-            self.shared.upkeep.pause(ahead);
+            self.shared.housekeeping.pause(ahead);
         }
     }
 }

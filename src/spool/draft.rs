@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use mxfleet_base::smtp::Envelope;
 use tokio::sync::oneshot;
 
 use super::error::SpoolError;
@@ -16,7 +17,6 @@ use super::replica::{Replica, TextStream};
 use super::shared::Shared;
 use super::state::{MessageCopy, Queued, RecipientState, updates_for};
 use super::{EntryId, Hold};
-use crate::base::smtp::Envelope;
 
 /// Smaller chunks would be mostly headers.
 const CHUNK_BYTES_MIN: usize = 4 * 1024;

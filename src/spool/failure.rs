@@ -8,13 +8,14 @@
 use std::io;
 use std::time::Instant;
 
+use mxfleet_base::telemetry::metrics::METRICS;
+
 use super::active::Active;
 use super::error::SpoolError;
 use super::format::{CUTS_MAX, Cut};
 use super::item::UpdateItem;
 use super::record::{self, EntryChange};
 use super::writer::{RETRY_AFTER, Redo, Unsynced, Writer, discard_draft};
-use crate::base::telemetry::metrics::METRICS;
 
 impl Writer {
     /// The active segment failed.

@@ -75,9 +75,8 @@ impl Hold {
             1 => Self::Operator,
             4 => Self::Outgoing { to: input.u16()?, held: false },
             5 => Self::Outgoing { to: input.u16()?, held: true },
-            // Earlier builds wrote 2 and 3 for the copy at the receiver of a transfer.
-            2 | 6 => Self::Copy { owner: input.u16()?, held: false },
-            3 | 7 => Self::Copy { owner: input.u16()?, held: true },
+            6 => Self::Copy { owner: input.u16()?, held: false },
+            7 => Self::Copy { owner: input.u16()?, held: true },
             _ => return None,
         })
     }

@@ -3,12 +3,11 @@
 //! They look like long queue IDs of Postfix, with 52 digits that are not vowels, so that no ID is a
 //! word. The length is fixed, so alphabetical order is time order.
 
-use crate::base::system::queue_clock::QueueTime;
-
 use std::fmt;
 use std::str::FromStr;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use mxfleet_base::system::queue_clock::QueueTime;
 use mxfleet_cluster::HostId;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 

@@ -396,7 +396,7 @@ fn record_bytes(entry: &IndexEntry) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::spool::segments::Segment;
+    use crate::segments::Segment;
 
     fn id(micros: u64) -> EntryId {
         EntryId::new(micros, 1).unwrap()

@@ -2,12 +2,13 @@
 
 use std::collections::HashSet;
 
+use mxfleet_base::smtp::{Destination, Envelope, Generated};
+
 use super::codec::{Input, count, put_counted};
 use super::format::{Kind, RecordHeader};
 use super::record::{self, EntryMeta, Part};
 use super::state::{Outcome, StatusUpdate};
 use super::{EntryId, Hold};
-use crate::base::smtp::{Destination, Envelope, Generated};
 
 /// A record without its text.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -255,8 +256,9 @@ impl EntryItem {
 
 #[cfg(test)]
 mod tests {
+    use mxfleet_base::smtp::{DsnKind, GeneratedKind};
+
     use super::*;
-    use crate::base::smtp::{DsnKind, GeneratedKind};
 
     #[test]
     fn items_can_be_decoded_unless_they_are_cut() {

@@ -4,6 +4,7 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use mxfleet_base::smtp::Envelope;
 
 use super::error::ReadError;
 use super::format::CHUNK_BYTES;
@@ -12,7 +13,6 @@ use super::record::{self, Part};
 use super::shared::Shared;
 use super::state::{RecipientState, RecoveredDestination, RecoveredEntry};
 use super::{EntryId, Hold, quarantine};
-use crate::base::smtp::Envelope;
 
 /// Compaction can move an entry while it is read. Then it is read again.
 const TRIES: usize = 4;

@@ -5,13 +5,14 @@ use std::io;
 use std::path::Path;
 use std::sync::atomic::Ordering;
 
+use mxfleet_base::telemetry::metrics::METRICS;
+
 use super::EntryId;
 use super::format::{Location, RECORD_HEADER_BYTES, RecordHeader};
 use super::fs::SpoolFs;
 use super::queue::Request;
 use super::record::{EntryChange, RemovalReason};
 use super::shared::{Shared, write_file};
-use crate::base::telemetry::metrics::METRICS;
 
 /// Bytes that are kept of a damaged record of unknown size.
 pub(super) const PLACE_BYTES_MAX: u32 = 1024 * 1024;

@@ -5,6 +5,7 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use mxfleet_base::smtp::Enhanced;
 
 use super::EntryId;
 use super::format::{Kind, Location, RECORD_HEADER_BYTES, RecordHeader};
@@ -13,7 +14,6 @@ use super::index::{IndexEntry, Slot};
 use super::record::{self, EntryMeta, Part};
 use super::shared::Shared;
 use super::state::StatusUpdate;
-use crate::base::smtp::Enhanced;
 
 /// Bytes read in addition to the expected text. Nearly all envelopes are smaller.
 const META_GUESS_BYTES: u64 = 2048;

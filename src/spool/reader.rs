@@ -1,11 +1,12 @@
 //! Reads a whole segment from memory, for tests.
 
+use mxfleet_base::smtp::Envelope;
+
 use super::EntryId;
 use super::format::{Kind, RECORD_HEADER_BYTES, SEGMENT_HEADER_BYTES, SegmentHeader};
 use super::item;
 use super::record::EntryMeta;
-use super::scan::{Depth, Found, Scan};
-use crate::base::smtp::Envelope;
+use super::scan::{Depth, Scan, ScannedPart};
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct SegmentContent {
@@ -28,7 +29,7 @@ pub fn read_segment(bytes: &[u8]) -> Option<SegmentContent> {
     let mut content = SegmentContent::default();
     // Reading from memory does not fail.
     while let Ok(Some(found)) = scan.next() {
-        let Found::Record { at, header, meta } = found else {
+        let ScannedPart::Record { at, header, meta } = found else {
             content.damaged += 1;
             continue;
         };

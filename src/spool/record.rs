@@ -3,11 +3,12 @@
 //! The envelope is JSON, which operators can read and later versions can extend. The rest is
 //! binary, since there are several updates for each message.
 
+use mxfleet_base::smtp::{Cause, Enhanced, FailureKind, Stage};
+
 use super::codec::{Input, put_counted};
 use super::format::{Kind, RECORD_HEADER_BYTES, RecordHeader};
 use super::state::{Outcome, RecipientState, StatusUpdate};
 use super::{EntryId, Hold, codec};
-use crate::base::smtp::{Cause, Enhanced, FailureKind, Stage};
 
 /// Longest reply text in an update. Longer ones are cut.
 const REPLY_BYTES_MAX: usize = 4096;

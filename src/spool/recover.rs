@@ -14,6 +14,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use mxfleet_base::telemetry::metrics::METRICS;
 use mxfleet_cluster::HostId;
 
 use super::EntryId;
@@ -23,11 +24,10 @@ use super::fs::{SpoolFile, SpoolFs};
 use super::index::{Index, IndexEntry};
 use super::item::{self, EntryItem, Item, What};
 use super::quarantine;
-use super::scan::{Bad, Depth, Found, Scan, Tail};
+use super::scan::{Bad, Depth, Scan, ScannedPart, Tail};
 use super::segments::Segment;
 use super::shared::{read_file, segment_path, sidecar_path, write_file};
 use super::sidecar::Sidecar;
-use crate::base::telemetry::metrics::METRICS;
 
 /// The last segments, whose ends the process may not have passed on.
 const SEGMENTS_WITH_NEW_ENDS: usize = 2;
@@ -267,7 +267,7 @@ impl Recovery<'_> {
         let mut chunks = HashSet::new();
         while let Some(found) = scan.next().map_err(io_error("read", &path))? {
             match found {
-                Found::Record { at, header, meta } => {
+                ScannedPart::Record { at, header, meta } => {
                     sidecar.id_max = sidecar.id_max.max(header.id.micros());
                     match item::read(at, &header, &meta) {
                         Ok(None) => drop(chunks.insert(at)),
@@ -283,7 +283,7 @@ impl Recovery<'_> {
                         }
                     }
                 }
-                Found::Bad(bad) => self.bad(&file, number, bad, &mut sidecar)?,
+                ScannedPart::Bad(bad) => self.bad(&file, number, bad, &mut sidecar)?,
             }
         }
         // Some chunks may belong to an incomplete message.

@@ -4,6 +4,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use mxfleet_base::smtp::Destination;
 use mxfleet_cluster::HostId;
 
 use super::EntryId;
@@ -16,7 +17,6 @@ use super::recover::{RecoveryReport, stored_sidecar};
 use super::shared::Shared;
 use super::sidecar::Sidecar;
 use super::state::{RecoveredDestination, RecoveredEntry};
-use crate::base::smtp::Destination;
 
 /// Iterator over the recovered entries, oldest segment first. Compaction starts after it is
 /// dropped.
@@ -129,7 +129,7 @@ impl Iterator for Recovered {
 impl Drop for Recovered {
     fn drop(&mut self) {
         self.shared.handing_out.store(false, Ordering::Release);
-        self.shared.upkeep.ring();
+        self.shared.housekeeping.ring();
     }
 }
 

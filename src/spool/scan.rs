@@ -44,7 +44,7 @@ pub(super) enum Depth {
 
 /// A part of a segment.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Found {
+pub(super) enum ScannedPart {
     /// A valid record.
     Record { at: u32, header: RecordHeader, meta: Vec<u8> },
     /// A damaged part.
@@ -88,7 +88,7 @@ pub(super) struct Scan<R> {
     end: u64,
     /// Damaged parts without a valid record after them so far.
     doubtful: VecDeque<Bad>,
-    ready: VecDeque<Found>,
+    ready: VecDeque<ScannedPart>,
     tail: Tail,
 }
 
@@ -109,7 +109,7 @@ impl<R: ReadAt> Scan<R> {
     }
 
     /// The next record or bad place; `None` at the end, when [`Scan::tail`] is known.
-    pub(super) fn next(&mut self) -> io::Result<Option<Found>> {
+    pub(super) fn next(&mut self) -> io::Result<Option<ScannedPart>> {
         loop {
             if let Some(found) = self.ready.pop_front() {
                 return Ok(Some(found));
@@ -131,8 +131,8 @@ impl<R: ReadAt> Scan<R> {
             match meta {
                 Some(meta) => {
                     self.tail.end = narrow(self.offset);
-                    self.ready.extend(self.doubtful.drain(..).map(Found::Bad));
-                    self.ready.push_back(Found::Record { at, header, meta });
+                    self.ready.extend(self.doubtful.drain(..).map(ScannedPart::Bad));
+                    self.ready.push_back(ScannedPart::Record { at, header, meta });
                 }
                 None => self.doubtful.push_back(Bad {
                     at,
@@ -210,7 +210,7 @@ impl<R: ReadAt> Scan<R> {
         Ok(None)
     }
 
-    fn finish(&mut self) -> io::Result<Option<Found>> {
+    fn finish(&mut self) -> io::Result<Option<ScannedPart>> {
         self.tail.unfinished.extend(self.doubtful.drain(..));
         let mut offset = self.offset;
         while offset < self.end && !self.tail.garbage {

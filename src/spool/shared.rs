@@ -8,6 +8,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
+use mxfleet_base::config::Limits;
+use mxfleet_base::telemetry::metrics::METRICS;
 use mxfleet_cluster::HostId;
 use parking_lot::{Condvar, Mutex};
 
@@ -19,8 +21,6 @@ use super::queue::Queue;
 use super::replica::Replica;
 use super::space::Space;
 use super::{EntryId, SpoolConfig};
-use crate::base::config::Limits;
-use crate::base::telemetry::metrics::METRICS;
 
 /// Offsets have 32 bits, and the last record may exceed the size.
 const SEGMENT_BYTES_MAX: u64 = 2 << 30;
@@ -42,7 +42,7 @@ pub(super) struct Shared {
     pub(super) replica: OnceLock<Weak<dyn Replica>>,
     /// Messages that are being stored here and copied at the same time.
     storing: Mutex<HashSet<EntryId>>,
-    pub(super) upkeep: Bell,
+    pub(super) housekeeping: Bell,
     /// An iterator over the recovered entries exists, so they must not be moved.
     pub(super) handing_out: AtomicBool,
     pub(super) index: Mutex<Index>,
@@ -70,7 +70,7 @@ impl Shared {
             damaged: Mutex::new(quarantined.iter().filter_map(|id| id.parse().ok()).collect()),
             replica: OnceLock::new(),
             storing: Mutex::default(),
-            upkeep: Bell::default(),
+            housekeeping: Bell::default(),
             handing_out: AtomicBool::new(true),
             index: Mutex::new(index),
             writable: AtomicBool::new(false),

@@ -6,9 +6,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
+use mxfleet_base::telemetry::metrics::METRICS;
+
 use super::error::Full;
 use super::fs::SpoolFs;
-use crate::base::telemetry::metrics::METRICS;
 
 /// How long a value is used. At a gigabyte per second it is wrong by 100 MB, which the reserve
 /// covers.

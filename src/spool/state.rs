@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use mxfleet_base::smtp::{Destination, Enhanced, Envelope, FailureKind, Generated};
+use mxfleet_base::system::queue_clock::QueueTime;
 use serde::{Deserialize, Serialize};
 
 use super::{EntryId, Hold};
-use crate::base::smtp::{Destination, Enhanced, Envelope, FailureKind, Generated};
-use crate::base::system::queue_clock::QueueTime;
 
 /// The final outcome of a recipient. Each accepted recipient gets exactly one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]

@@ -3,6 +3,7 @@
 //! A copy keeps its ID, its envelope and the state of each recipient. It stays on hold until this
 //! host becomes its owner.
 
+use mxfleet_base::system::clock::wall_us;
 use mxfleet_cluster::HostId;
 
 use super::index::IndexEntry;
@@ -10,7 +11,6 @@ use super::queue::Request;
 use super::record::{EntryChange, RemovalReason};
 use super::state::{RecipientState, StatusUpdate, updates_for};
 use super::{Draft, EntryId, Full, Hold, Spool, SpoolError};
-use crate::base::system::clock::wall_us;
 
 impl Spool {
     /// Begin a copy with `bytes` of text from another host.

@@ -13,6 +13,9 @@ that leave and join, backups. Every acknowledged message and change is recorded;
 faults are healed, and the fleet is compared with the record. The exit code is 0 if no guarantee was
 violated. A seed determines which faults there are, not their exact timing.
 
+A run goes on beyond its minutes until a host was declared lost, its mail was taken over, it has
+returned, a disk was rolled back and a drain was completed (GOALS in faults.py), or else it fails.
+
 Needs root, nft, mkfs.ext4 and libfaketime (`tests/run tools` installs them). Everything runs in
 namespaces of its own; only the logs in --dir remain. MXFLEET is the binary to test, by default the
 release build.
@@ -82,7 +85,7 @@ class Run:
                           "route": self.servers.route(name)})
         pauses = ("20s", "60s") if self.options.closed else ("1s", "4s")
         for name, value in (("queue.retry_min", pauses[0]), ("queue.retry_max", pauses[1]),
-                            ("mx.ttl_during_move", "1s"), ("mx.ttl", "1s"),
+                            ("mx.ttl_during_move", "1s"), ("mx.ttl", "1s"), ("host.lost_after", "10s"),
                             *(soak.SETTINGS if self.options.soak else [])):
             calls.append({"call": "settings_set", "name": name, "value": value})
         for call in calls:

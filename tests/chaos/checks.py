@@ -136,8 +136,13 @@ class Checks:
         if any(lost - 60 < at < found + 60 and lost < second["t"]
                for _, lost, found in self.record.lost_hosts):
             return "a host was given up for lost, and found"
-        if any(at - UNSYNCED_S < damaged < second["t"] for _, damaged in self.record.damaged_disks):
+        # After these faults, two hosts may each deliver a message that was queued then.
+        queued = min(at, self.record.mail[first["m"]][2] if first["m"] in self.record.mail else 0)
+        if any(queued - UNSYNCED_S < damaged < second["t"] for _, damaged in self.record.damaged_disks):
             return "a disk lost data"
+        if node != second["by"] and any(queued - UNSYNCED_S < lost < second["t"] + UNSYNCED_S
+                                        for _, lost in self.record.declared_lost):
+            return "a host was declared lost"
         return None
 
     def blacklist(self):
@@ -167,11 +172,13 @@ class Checks:
         self.record.counts["of them listed"] = sum(len(certain[r]) >= 10 for r in recipients)
 
     def logs(self):
-        """No node has panicked."""
+        """No node has panicked, or has blamed a message for a fault."""
         for node in self.fleet.nodes:
             with open(os.path.join(node.home, "node.log"), errors="replace") as log:
                 for line in log:
                     if re.search(r"panicked at|stack backtrace|stack overflow", line):
                         self.record.violation("a panic", f"{node.name}: {line.strip()[:400]}")
+                    elif "held as a poison message" in line:
+                        self.record.violation("an innocent message is held", line.strip())
                     elif " ERROR " in line:
                         self.record.counts["errors in logs"] += 1

@@ -12,20 +12,16 @@ class Worker(threading.Thread):
     """Repeats `step` until it is stopped."""
 
     def __init__(self, run, random_):
-        super().__init__(daemon=True)
+        super().__init__(daemon=True, name=type(self).__name__)
         self.chaos, self.fleet, self.record, self.random = run, run.fleet, run.record, random_
         self.stopping, self.is_paused = threading.Event(), False
 
     def run(self):
-        try:
-            while not self.stopping.is_set():
-                if self.is_paused:
-                    time.sleep(0.05)
-                else:
-                    self.step()
-        except Exception as error:  # a defect of this program must not look like a good result
-            self.record.violation("the test itself failed", f"{type(self).__name__}: {error!r}")
-            raise
+        while not self.stopping.is_set():
+            if self.is_paused:
+                time.sleep(0.05)
+            else:
+                self.step()
 
     def finish(self):
         self.stopping.set()

@@ -5,15 +5,21 @@ import random
 import shutil
 import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 from clients import Worker
 from fleet import READY_S, Fleet
-from node import Node, NoAnswer, wait_for
+from node import SKIPPED, Node, NoAnswer, wait_for
 from operators import Operator
 from servers import DOMAINS, STRICT, CustomerServers
 
-# Returned by a fault that was not made, because another one like it was active.
-SKIPPED = object()
+# What must have happened in a run, and the fault that brings it about.
+GOALS = {"hosts declared lost": "outage", "takeovers": "outage", "returns": "outage",
+         "roll_back": "roll_back", "drain_fully": "drain_fully"}
+# Without other faults, only the operators of the queue can spoil an attempt.
+ATTEMPTS_MAX = 3
+# How long an outage waits for each of its effects. Other faults may prevent them.
+EFFECT_S = 40
 
 
 class FaultInjector(Worker):
@@ -25,35 +31,57 @@ class FaultInjector(Worker):
             self.kill: 5, self.kill_two: 2, self.kill_all: 1, self.pause: 4, self.pause_all: 1,
             self.power: 2, self.power_all: 1, self.stop: 2, self.fill: 2, self.partition: 4,
             self.turn_clock: 1, self.drain: 3, self.replace: 1, self.lose_and_find: 1,
-            self.backup: 1, self.mood: 6, self.roll_back: 2, self.truncate: 2, self.upgrade: 1}
-        without = [*without, *(["mood"] if run.options.closed else [])]
+            self.backup: 1, self.mood: 6, self.roll_back: 2, self.truncate: 2, self.upgrade: 1,
+            self.outage: 2, self.drain_fully: 1}
+        without = [*without, *(["mood", "outage"] if run.options.closed else [])]
         names = only or {fault.__name__ for fault in weights} - set(without)
         self.weights = {f: weight for f, weight in weights.items() if f.__name__ in names}
-        if not self.weights:
-            raise SystemExit(f"there are no such faults: {names}")
+        if unknown := {*names, *without} - {fault.__name__ for fault in weights}:
+            raise SystemExit(f"there are no such faults: {unknown}")
+        self.goals = {goal: name for goal, name in GOALS.items() if name in names}
+        self.goals |= {name: name for name in only or []}
         self.threads, self.network = [], threading.Lock()
         self.restoring = threading.Lock()
 
     def step(self):
         fault = self.random.choices(list(self.weights), self.weights.values())[0]
-        random_ = random.Random(self.random.getrandbits(64))
-        thread = threading.Thread(target=self.inject, args=(fault, random_), daemon=True)
-        thread.start()
-        self.threads.append(thread)
+        self.begin(fault)
         self.stopping.wait(self.random.random() * 2 * self.chaos.options.fault_every)
 
+    def begin(self, fault):
+        random_ = random.Random(self.random.getrandbits(64))
+        thread = threading.Thread(target=self.inject, args=(fault, random_), daemon=True,
+                                  name=fault.__name__)
+        thread.start()
+        self.threads.append(thread)
+
     def inject(self, fault, random_):
-        try:
-            if fault(random_) is not SKIPPED:
-                self.record.count(fault.__name__)
-        except Exception as error:
-            self.record.violation("a fault could not be made", f"{fault.__name__}: {error!r}")
-            raise
+        is_skipped = fault(random_) is SKIPPED
+        self.record.count(f"skipped: {fault.__name__}" if is_skipped else fault.__name__)
 
     def finish(self):
+        """End the random faults. Then make those whose goals are missing, one at a time.
+        A fault that was drawn but always skipped is a goal, too."""
         super().finish()
-        for thread in self.threads:
+        self.await_faults()
+        drawn = (fault.__name__ for fault in self.weights)
+        self.goals |= {name: name for name in drawn if self.record.counts[f"skipped: {name}"]}
+        for goal, name in self.goals.items():
+            for _ in range(ATTEMPTS_MAX):
+                if not self.record.counts[goal] and not self.record.violations:
+                    self.record.log(f"still missing: {goal}")
+                    wait_for(lambda: all(map(Node.is_ready, self.fleet.nodes)), READY_S)
+                    self.begin(getattr(self, name))
+                    self.await_faults()
+            if not self.record.counts[goal] and not self.record.violations:
+                self.record.violation("it never happened", goal)
+
+    def await_faults(self):
+        while self.threads:
+            thread = self.threads.pop()
             thread.join(400)
+            if thread.is_alive():
+                self.record.violation("a fault does not end", thread.name)
 
     def mortal(self):
         """The nodes whose processes may end."""
@@ -72,56 +100,112 @@ class FaultInjector(Worker):
         self.record.log(f"{name} {' '.join(node.name for node in nodes)}")
 
         def one(node):
-            if node.busy.acquire(timeout=patience):
-                try:
-                    action(node)
-                finally:
-                    node.busy.release()
-        threads = [threading.Thread(target=one, args=(node,)) for node in nodes]
-        for thread in threads:
-            thread.start()
-        for thread in threads:
-            thread.join()
+            if not node.busy.acquire(timeout=patience):
+                return SKIPPED
+            try:
+                return action(node)
+            finally:
+                node.busy.release()
+        with ThreadPoolExecutor(len(nodes)) as threads:
+            return SKIPPED if set(threads.map(one, nodes)) == {SKIPPED} else None
 
     # Processes, machines and networks.
 
     def kill(self, random_, count=1):
         delay = {node: random_.random() * 8 for node in self.fleet.nodes}
-        self.each(self.pick(random_, count), "kill", lambda node: node.kill("kill", delay[node]))
+        return self.each(self.pick(random_, count), "kill", lambda node: node.kill("kill", delay[node]))
 
     def kill_two(self, random_):
-        self.kill(random_, 2)
+        return self.kill(random_, 2)
 
     def kill_all(self, random_):
-        self.kill(random_, len(self.fleet.nodes))
+        return self.kill(random_, len(self.fleet.nodes))
 
     def power(self, random_, count=1):
         delay = random_.random() * 5
-        self.each(self.pick(random_, count), "power loss", lambda node: node.lose_power(delay))
+        return self.each(self.pick(random_, count), "power loss", lambda node: node.lose_power(delay))
 
     def power_all(self, random_):
-        self.power(random_, len(self.fleet.nodes))
+        return self.power(random_, len(self.fleet.nodes))
 
     def pause(self, random_):
         seconds = random_.choice([1, 2, 4, 8, 15, 30]) * (0.7 + random_.random() * 0.3)
         nodes = self.pick(random_, among=self.fleet.nodes)
-        self.each(nodes, f"pause {seconds:.1f} s", lambda node: node.pause(seconds))
+        return self.each(nodes, f"pause {seconds:.1f} s", lambda node: node.pause(seconds))
 
     def pause_all(self, random_):
         """As when virtual machines are migrated."""
         seconds = random_.uniform(1, 12)
-        self.each(self.fleet.nodes, f"pause {seconds:.1f} s", lambda node: node.pause(seconds))
+        return self.each(self.fleet.nodes, f"pause {seconds:.1f} s", lambda node: node.pause(seconds))
 
     def stop(self, random_):
         delay = random_.random() * 3
-        self.each(self.pick(random_), "terminate", lambda node: node.terminate(delay))
+        return self.each(self.pick(random_), "terminate", lambda node: node.terminate(delay))
+
+    def outage(self, random_):
+        """A host with queued mail stays down until others deliver that mail, and then returns."""
+        node, domain = self.pick(random_)[0], random_.choice(DOMAINS)
+        if not self.fleet.membership.acquire(timeout=20):
+            return SKIPPED
+        try:
+            with node.busy:
+                with self.server_in_mode(domain, "down"):
+                    queue = wait_for(lambda: self.backlog(node), 20, every=0.5)
+                    if not queue or node.kill("outage", None) is SKIPPED:
+                        return SKIPPED
+                    ids = {row["id"] for row in queue} - self.ids_elsewhere(node)
+                self.record.log(f"outage {node.name} with {len(queue)} messages")
+                is_lost = self.effect("hosts declared lost",
+                                      lambda: self.fleet.host_state(node) == "lost")
+                if is_lost:
+                    self.effect("takeovers", lambda: self.is_taken_over(node, ids))
+                node.start()
+            if is_lost:
+                self.effect("returns", lambda: node.is_ready()
+                            and self.fleet.host_state(node) not in ("lost", None))
+        finally:
+            self.fleet.membership.release()
+
+    def backlog(self, node):
+        """Its acknowledged messages that wait, once they are too many for operators to remove."""
+        rows = [row for row in node.queue()
+                if not row["held"] and row["mail_from"].partition("@")[0] in self.record.mail]
+        return rows if len(rows) >= 5 else None
+
+    def effect(self, name, has_happened):
+        """Wait for it, and count it."""
+        if found := wait_for(has_happened, EFFECT_S, every=1):
+            self.record.count(name)
+        self.record.log(f"{name}: {bool(found)}")
+        return found
+
+    def ids_elsewhere(self, node):
+        """The messages that other hosts have or had, as after a drain. They prove no takeover."""
+        ids = set()
+        for other in self.fleet.nodes:
+            with contextlib.suppress(NoAnswer):
+                ids |= {row["id"] for row in other.queue()}
+        return ids | self.delivered_by_others(node)
+
+    def delivered_by_others(self, node):
+        return {event["id"] for event in self.chaos.servers.read()
+                if event["e"] == "accepted" and event["by"] != node.name}
+
+    def is_taken_over(self, node, ids):
+        """Whether a customer's server has one of these messages from another host."""
+        for other in self.fleet.nodes:  # an operator may have held them meanwhile
+            with contextlib.suppress(NoAnswer):
+                for domain in DOMAINS:
+                    other.call({"call": "queue_release", "domain": domain})
+        return ids & self.delivered_by_others(node)
 
     def fill(self, random_):
         """Fill a disk. The supervisor restarts the node meanwhile."""
         node, seconds, begun = self.pick(random_)[0], random_.uniform(3, 15), time.time()
         if node.is_full:
             return SKIPPED
-        self.each([node], f"disk full {seconds:.1f} s", Node.fill_disk)
+        if self.each([node], f"disk full {seconds:.1f} s", Node.fill_disk) is SKIPPED:
+            return SKIPPED
         time.sleep(seconds)
         self.each([node], "disk freed", Node.free_disk, patience=-1)
         self.record.pauses.append((node.name, begun, time.time()))
@@ -187,6 +271,9 @@ class FaultInjector(Worker):
     def damage(self, node, cause, action):
         """Change the disk of a host whose mail is all on others, too: a second fault may lose it.
         Other faults go on, but the next disk is damaged only after new copies were made."""
+        # The others must decide without this host. One that was just resumed has no vote yet.
+        if not wait_for(self.fleet.has_voters, READY_S):
+            return SKIPPED
         with contextlib.ExitStack() as stack:
             with self.fleet.requiring_copies(node) as is_required:
                 if not is_required or not wait_for(lambda: self.fleet.is_redundant(node), 30):
@@ -208,8 +295,9 @@ class FaultInjector(Worker):
         for node in random_.sample(self.mortal(), len(self.mortal())):
             if not wait_for(lambda: self.fleet.check_stop(node)["ok"], 20):
                 return SKIPPED
-            self.each([node], "upgrade", lambda node: node.terminate(0))
-            wait_for(node.is_ready, READY_S)
+            is_skipped = self.each([node], "upgrade", lambda node: node.terminate(0)) is SKIPPED
+            if is_skipped or not wait_for(node.is_ready, READY_S):
+                return SKIPPED
 
     def mood(self, random_):
         """A customer's server misbehaves."""
@@ -217,9 +305,14 @@ class FaultInjector(Worker):
         mode = random_.choice(CustomerServers.MODES)
         if domain == STRICT:
             mode = random_.choice(["down", "silent", "slow"])
+        with self.server_in_mode(domain, mode):
+            time.sleep(random_.uniform(3, 20))
+
+    @contextlib.contextmanager
+    def server_in_mode(self, domain, mode):
         self.record.log(f"server of {domain}: {mode}")
         self.chaos.servers.set_mode(domain, mode)
-        time.sleep(random_.uniform(3, 20))
+        yield
         self.chaos.servers.set_mode(domain, "normal")
 
     # What operators do to hosts.
@@ -238,11 +331,37 @@ class FaultInjector(Worker):
                 is_done, answer = self.host(random_, "drain", node, deadline_ms=None)
                 self.record.log(f"drain {node.name}: {is_done or answer['error']}")
                 drained += [node] if is_done else []
+            if not drained:
+                return SKIPPED
             time.sleep(random_.choice([0.5, 3, 8, 20, 40]) * random_.random())
             for node in drained:
                 self.resume(random_, node)
         finally:
             self.fleet.membership.release()
+
+    def drain_fully(self, random_):
+        """Drain a host until it is retired, and resume it."""
+        if not self.fleet.membership.acquire(blocking=False):
+            return SKIPPED
+        try:
+            node = self.pick(random_, among=self.fleet.nodes)[0]
+            return self.resume(random_, node) if self.retire(random_, node) else SKIPPED
+        finally:
+            self.fleet.membership.release()
+
+    def retire(self, random_, node):
+        """Whether a drain has emptied the host. If not, it stays in service."""
+        is_done, answer = self.host(random_, "drain", node, deadline_ms=None)
+        self.record.log(f"retire {node.name}: {is_done or answer['error']}")
+        if not is_done:
+            return False
+        if not wait_for(lambda: self.fleet.host_state(node) == "retired", 90, every=0.5):
+            self.resume(random_, node)
+            return False
+        with contextlib.suppress(NoAnswer):
+            if left := node.queue():
+                self.record.violation("a retired host has mail", f"{node.name}: {left[:3]}")
+        return True
 
     def resume(self, random_, node):
         """This is refused while the host is down, so it may take a while."""
@@ -258,17 +377,8 @@ class FaultInjector(Worker):
             return SKIPPED
         try:
             node = self.pick(random_)[0]
-            is_done, answer = self.host(random_, "drain", node, deadline_ms=None)
-            self.record.log(f"replace {node.name}: {is_done or answer['error']}")
-            if not is_done:
-                return
-            if not wait_for(lambda: self.fleet.host_state(node) == "retired", 90, every=0.5):
-                self.record.log(f"replace {node.name}: not retired in 90 s")
-                self.resume(random_, node)
-                return
-            with contextlib.suppress(NoAnswer):
-                if left := node.queue():
-                    self.record.violation("a retired host has mail", f"{node.name}: {left[:3]}")
+            if not self.retire(random_, node):
+                return SKIPPED
             wait_for(lambda: not node.is_full, READY_S)
             with node.busy:
                 self.fleet.remove(random_, node, force=False)
@@ -309,6 +419,7 @@ class FaultInjector(Worker):
                     self.resume(random_, node)
                     self.fleet.wait_ready(node)
                 self.record.lost_hosts.append((node.name, lost, time.time()))
+                return None if state == "retired" else SKIPPED
         finally:
             self.fleet.membership.release()
 
@@ -325,7 +436,7 @@ class FaultInjector(Worker):
     def backup(self, random_):
         """A backup has at least what was acknowledged before it was requested."""
         with self.restoring:  # restored hosts share their ports
-            self.check_backup(random_)
+            return self.check_backup(random_)
 
     def check_backup(self, random_):
         operators = [worker for worker in self.chaos.workers if isinstance(worker, Operator)]
@@ -338,7 +449,7 @@ class FaultInjector(Worker):
             return path if random_.choice(self.fleet.nodes).call(call)[0] == 200 else None
         path = wait_for(written, READY_S, every=0.5)
         if not path:
-            return self.record.log("no backup")
+            return SKIPPED
         removed = before - {id_ for operator in operators for id_ in list(operator.customers)}
         restored = Node(9, folder, self.record, calm=True, has_own_clock=False)
         try:

@@ -67,6 +67,7 @@ class Fleet:
     def supervise(self):
         while not self.is_over.wait(0.1):
             for node in self.nodes:
+                node.follow_log()
                 if node.busy.acquire(blocking=False):
                     node.supervise()
                     if node.is_damaged:
@@ -160,7 +161,9 @@ class Fleet:
                     self.record.log(f"{call['call']} took {attempts} attempts")
                 return status == 200, answer
             time.sleep(0.05)
-        raise RuntimeError(f"not decided in {DECIDED_S} s: {call}")
+        views = {node.name: [(row["name"], row["role"], row["state"]) for row in status["members"]]
+                 for node, status in self.statuses()}
+        raise RuntimeError(f"not decided in {DECIDED_S} s: {call}; the hosts see {views}")
 
     def statuses(self):
         for node in self.nodes:

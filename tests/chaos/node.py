@@ -1,5 +1,6 @@
 """One host: its disk, its process, its clock, and the supervisor that restarts it."""
 import contextlib
+import errno
 import fcntl
 import http.client
 import json
@@ -21,6 +22,8 @@ SMTP_PORT, HTTP_PORT, METRICS_PORT, CLUSTER_PORT = 2525, 8025, 9025, 4190
 DISK_MIB = 400
 EXT4_IOC_SHUTDOWN, WITHOUT_JOURNAL = 0x8004587D, 2
 FILLER_BLOCKS = (1 << 20, 4096, 1)
+# Returned by a fault that was not made, because another one was in its way.
+SKIPPED = object()
 
 
 class UnixConnection(http.client.HTTPConnection):
@@ -53,6 +56,7 @@ class Node:
         self.program, self.more_config = BINARY, more_config
         self.is_spared = False  # no fault ends its process
         self.process, self.starts, self.started = None, 0, 0.0
+        self.log_position = 0
         self.start_at = None  # when the supervisor starts it; None: it stays down
         self.expected_exit = None  # why the end of its process is no fault
         self.is_full, self.freed, self.is_damaged = False, 0.0, False
@@ -128,6 +132,15 @@ class Node:
             self.start_at = None
             self.start()
 
+    def follow_log(self):
+        """Record the hosts that it declares lost. The times in its log may be wrong."""
+        with open(os.path.join(self.home, "node.log"), "rb") as log:
+            log.seek(self.log_position)
+            lines = log.read().rpartition(b"\n")[0]
+        self.log_position += len(lines)
+        for name in re.findall(rb"host (\w+) is lost", lines):
+            self.record.declared_lost.append((name.decode(), time.time()))
+
     def last_output(self):
         with open(os.path.join(self.home, "node.log"), "rb") as log:
             log.seek(max(0, os.path.getsize(log.name) - 900))
@@ -136,7 +149,7 @@ class Node:
     def kill(self, cause, restart_in):
         """SIGKILL; with None it stays down."""
         if not self.is_running():
-            return
+            return SKIPPED
         self.expected_exit = cause
         self.record.deaths.append((self.name, time.time(), cause))
         self.process.kill()
@@ -147,12 +160,12 @@ class Node:
         """Lose everything that was not synced. The process is stopped first, so that no sync is in
         progress whose order would be unknown."""
         if not self.is_running():
-            return
+            return SKIPPED
         self.process.send_signal(signal.SIGSTOP)
         if not wait_for(lambda: all(state in "TZX" for state in self.thread_states()), 30, 0.005):
             self.process.send_signal(signal.SIGCONT)
             self.record.count("power losses that were not possible")
-            return
+            return SKIPPED
         handle = os.open(self.disk, os.O_RDONLY)
         fcntl.ioctl(handle, EXT4_IOC_SHUTDOWN, struct.pack("I", WITHOUT_JOURNAL))
         os.close(handle)
@@ -181,7 +194,7 @@ class Node:
 
     def pause(self, seconds):
         if not self.is_running():
-            return
+            return SKIPPED
         begun = time.time()
         self.process.send_signal(signal.SIGSTOP)
         time.sleep(seconds)
@@ -190,7 +203,7 @@ class Node:
 
     def terminate(self, restart_in):
         if not self.is_running():
-            return
+            return SKIPPED
         self.expected_exit = "terminated"
         self.process.terminate()
         try:
@@ -216,9 +229,14 @@ class Node:
             return
         begun = time.time()
         self.process.send_signal(signal.SIGSTOP)
-        if wait_for(lambda: all(state in "TZX" for state in self.thread_states()), 30, 0.005):
-            subprocess.run(["cp", "-a", os.path.join(self.disk, "data"), image], check=True)
-        self.process.send_signal(signal.SIGCONT)
+        children = ["--parent", str(self.process.pid)]  # the local store
+        try:
+            if wait_for(lambda: all(state in "TZX" for state in self.thread_states()), 30, 0.005):
+                subprocess.run(["pkill", "-STOP", *children])
+                subprocess.run(["cp", "-a", os.path.join(self.disk, "data"), image], check=True)
+        finally:
+            subprocess.run(["pkill", "-CONT", *children])
+            self.process.send_signal(signal.SIGCONT)
         self.record.pauses.append((self.name, begun, time.time()))
 
     def revert(self, image):
@@ -245,9 +263,13 @@ class Node:
     def fill_disk(self):
         self.is_full = True
         for block in FILLER_BLOCKS:
-            with contextlib.suppress(OSError), open(self.filler(block), "wb", buffering=0) as file:
-                while True:
-                    file.write(b"x" * block)
+            try:
+                with open(self.filler(block), "wb", buffering=0) as file:
+                    while True:
+                        file.write(b"x" * block)
+            except OSError as error:
+                if error.errno != errno.ENOSPC:
+                    raise
 
     def free_disk(self):
         for block in FILLER_BLOCKS:
@@ -274,6 +296,10 @@ class Node:
         return total
 
     def set_clock(self, offset):
+        # The loader only warns about a library that is missing.
+        faked = {"LD_PRELOAD": FAKETIME, "FAKETIME": "2001-06-01 00:00:00"}
+        if subprocess.check_output(["date", "+%Y"], env=faked) != b"2001\n":
+            raise RuntimeError("libfaketime has no effect")
         with open(self.clock + ".new", "w") as file:
             file.write(offset + "\n")
         os.replace(self.clock + ".new", self.clock)

@@ -23,7 +23,14 @@ class Record:
         self.full_disks = []  # (node, from, to)
         self.damaged_disks = []  # (node, time): it went back in time, or lost data
         self.lost_hosts = []  # (node, time of the loss, time of the return)
+        self.declared_lost = []  # (node, time): the fleet did that by itself
         self.counts, self.violations = collections.Counter(), []
+        threading.excepthook = self.thread_failed
+
+    def thread_failed(self, failure):
+        """A defect of this program must not look like a good result."""
+        self.violation("the test itself failed", f"{failure.thread.name}: {failure.exc_value!r}")
+        threading.__excepthook__(failure)
 
     def log(self, text):
         line = f"{time.time() - self.started:7.1f} {text}"

@@ -45,7 +45,7 @@ def serve(folder, port, *command):
 
 
 def start_services(folder):
-    """Start Unbound, OpenDKIM, Rspamd, and a server for bounces and letters. Returns the TLS
+    """Start Unbound, OpenDKIM, Rspamd, and a server for bounces and notifications. Returns the TLS
     context of clients, and what the nodes need in their configuration."""
     pem = os.path.join(folder, "tls.pem")
     subprocess.run(["openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-keyout", pem,

@@ -10,7 +10,7 @@ import subprocess
 
 from clients import Worker
 from fleet import READY_S
-from node import BINARY, Node, wait_for
+from node import BINARY, SKIPPED, Node, wait_for
 from servers import DOMAINS
 
 # What `tests/upgrade/next.patch` adds: a setting, a value, a command and a call.
@@ -47,8 +47,8 @@ class Upgrader(Worker):
     def step(self):
         self.stopping.set()
         try:
-            # Letters about the outage would wait forever, since there is no DNS.
-            self.must(self.nodes[0], "settings", "set", "service.letters", "off")
+            # Notifications about the outage would wait forever, since there is no DNS.
+            self.must(self.nodes[0], "settings", "set", "service.notifications", "off")
             for domain in DOMAINS[:2]:
                 self.chaos.servers.set_mode(domain, "down")
             self.open_notice(self.nodes[0])
@@ -73,7 +73,8 @@ class Upgrader(Worker):
             if loses_spools and any(other.program != program for other in self.nodes):
                 # Its mail is now only in the copies that the other program keeps, and the reverse.
                 spool = os.path.join(node.disk, "data", "spool")
-                self.faults.damage(node, "lost spool", lambda: shutil.rmtree(spool))
+                result = self.faults.damage(node, "lost spool", lambda: shutil.rmtree(spool))
+                require(result is not SKIPPED, "the mail of a host gets no copies", node.name)
 
     def restart(self, node, program, meanwhile=lambda: None):
         is_safe = wait_for(lambda: self.fleet.check_stop(node)["ok"], READY_S)
@@ -91,7 +92,17 @@ class Upgrader(Worker):
             rows = [row for _, status in self.fleet.statuses() for row in status["members"]]
             known = [(row["version"], row["state"]) for row in rows if row["name"] == node.name]
             return known == [(version, "up")] * len(self.nodes)
-        require(wait_for(is_known, READY_S), "a new version stays unknown", node.name)
+        if not wait_for(is_known, READY_S):
+            self.log_views()
+            raise Failed("a new version stays unknown", node.name)
+
+    def log_views(self):
+        """What each host knows of the others. Often only the report of a run is kept."""
+        statuses = dict(self.fleet.statuses())
+        for node in self.nodes:
+            threads = "".join(node.thread_states()) if node.is_running() else "none"
+            self.record.log(f"{node.name}: {statuses.get(node, 'no status')}; threads: {threads}")
+            self.record.log(f"{node.name}: {node.last_output()}")
 
     def check_unfinished(self):
         """Nothing new is possible through any host, and all hosts stay equal."""

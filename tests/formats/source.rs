@@ -3,7 +3,7 @@
 //! These are all that can be deserialized, so that a new one cannot be forgotten, and the types of
 //! their fields.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use quote::ToTokens;
@@ -12,18 +12,19 @@ use syn::{Attribute, Fields, ImplItem, Item};
 use crate::outline::Outline;
 
 /// The types here describe the input and output of the program, unless a format contains them.
-const OTHER_PLACES: [&str; 8] = [
+const OTHER_PLACES: [&str; 9] = [
     "cluster/src/handle/",
     "cluster/src/since.rs",
     "src/cli/",
     "src/inbound/filter/",
-    "src/interface/",
+    "src/admin/",
+    "src/web/",
     "src/service/customers/mail/",
     "src/service/customers/onboarding/",
     "src/service/mx/mta_sts/",
 ];
 /// No file uses a type of a later one of these folders.
-const LAYERS: [&str; 4] = ["cluster/", "src/", "src/interface/", "src/cli/"];
+const LAYERS: [&str; 5] = ["cluster/", "src/", "src/admin/", "src/web/", "src/cli/"];
 /// The spool encodes these without serde.
 const WITHOUT_SERDE: [&str; 3] = ["Hold", "RemovalReason", "StatusUpdate"];
 
@@ -36,7 +37,7 @@ struct Found {
 
 /// In order of name.
 pub(super) fn formats() -> Vec<Outline> {
-    let (mut types, mut wanted) = (Vec::new(), Vec::new());
+    let (mut types, mut wanted) = (BTreeMap::<String, Vec<Found>>::new(), Vec::new());
     for path in ["cluster/src", "src"].iter().flat_map(|folder| files(folder)) {
         let text = std::fs::read_to_string(root().join(&path)).unwrap();
         for item in syn::parse_file(&text).unwrap().items {
@@ -48,12 +49,14 @@ pub(super) fn formats() -> Vec<Outline> {
                 wanted.push((path.clone(), outline.name().to_owned()));
             }
             let is_encodable = derives || is_manual || outline.line.starts_with("type ");
-            types.push(Found { path: path.clone(), outline, is_encodable });
+            let namesakes = types.entry(outline.name().to_owned()).or_default();
+            namesakes.push(Found { path: path.clone(), outline, is_encodable });
         }
     }
     let mut formats = BTreeSet::new();
     while let Some((path, name)) = wanted.pop() {
-        for found in meanings(&types, &path, &name) {
+        let Some(namesakes) = types.get(&name) else { continue };
+        for found in meanings(namesakes, &path) {
             if formats.insert((found.outline.name(), &found.outline)) {
                 wanted.extend(
                     field_types(&found.outline).into_iter().map(|name| (found.path.clone(), name)),
@@ -65,10 +68,9 @@ pub(super) fn formats() -> Vec<Outline> {
 }
 
 /// What a name in the file `path` may refer to: the type in that file, or else each with that name.
-fn meanings<'a>(types: &'a [Found], path: &str, name: &str) -> Vec<&'a Found> {
+fn meanings<'a>(namesakes: &'a [Found], path: &str) -> Vec<&'a Found> {
     let layer = |path: &str| LAYERS.iter().rposition(|layer| path.starts_with(layer));
-    let is_visible = |found: &Found| layer(&found.path) <= layer(path);
-    let named = types.iter().filter(|found| found.outline.name() == name && is_visible(found));
+    let named = namesakes.iter().filter(|found| layer(&found.path) <= layer(path));
     let (here, elsewhere): (Vec<_>, Vec<_>) = named.partition(|found| found.path == path);
     let all = if here.is_empty() { elsewhere } else { here };
     all.into_iter().filter(|found| found.is_encodable).collect()

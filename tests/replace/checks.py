@@ -8,7 +8,7 @@ from postfix_log import PostfixLog
 
 # Violations of one kind that are printed.
 PRINTED_MAX = 5
-DUPLICATE_MARK = "may have delivered it already"
+DUPLICATE_MARK = '"possible_duplicate": "'
 
 
 class Checks:

@@ -4,7 +4,7 @@ import shlex
 import shutil
 
 from chaos.node import BINARY, UnixConnection
-from lab import PATIENCE_S, PROXY, RESOLVER, ROOTS, Failure, eventually, run
+from lab import TIMEOUT_S, PROXY, RESOLVER, ROOTS, Failure, eventually, run
 
 HTTP_PORT, CLUSTER_PORT = 8080, 4190
 
@@ -67,7 +67,7 @@ probe_pause_max = "2s"
 
     def call(self, **call):
         """An admin call without the cost of starting the program; None if nothing is found."""
-        connection = UnixConnection(self.socket, PATIENCE_S)
+        connection = UnixConnection(self.socket, TIMEOUT_S)
         try:
             connection.request("POST", "/api/v1/admin/call", json.dumps(call),
                                {"content-type": "application/json"})
@@ -90,7 +90,7 @@ probe_pause_max = "2s"
 
     def shut_down(self):
         self.process.terminate()
-        if self.process.wait(PATIENCE_S):
+        if self.process.wait(TIMEOUT_S):
             raise Failure(f"{self.name} stopped with exit code {self.process.returncode}")
         self.destroy()
 

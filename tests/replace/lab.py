@@ -15,7 +15,7 @@ LOCAL_RESOLVER = "127.0.0.53"
 # The file with the certificate authorities that count as public here.
 ROOTS = "roots.pem"
 # Whatever must happen does so within this time, even on an overloaded machine.
-PATIENCE_S = 180
+TIMEOUT_S = 180
 
 
 class Failure(Exception):
@@ -25,7 +25,7 @@ class Failure(Exception):
 def run(*command, stdin=""):
     """The output of a command that must succeed."""
     words = [str(word) for word in command]
-    done = subprocess.run(words, input=stdin, capture_output=True, text=True, timeout=PATIENCE_S)
+    done = subprocess.run(words, input=stdin, capture_output=True, text=True, timeout=TIMEOUT_S)
     if done.returncode:
         raise Failure(f"{' '.join(words)}: exit {done.returncode}\n{done.stdout}{done.stderr}")
     return done.stdout
@@ -42,9 +42,9 @@ def eventually(what, check, every=0.5):
         except (Failure, OSError) as error:
             last = f"; the last error: {error}"
             return None
-    found = wait_for(attempt, PATIENCE_S, every)
+    found = wait_for(attempt, TIMEOUT_S, every)
     if not found:
-        raise Failure(f"waited {PATIENCE_S} s for {what}{last}")
+        raise Failure(f"waited {TIMEOUT_S} s for {what}{last}")
     return found
 
 

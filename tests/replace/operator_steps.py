@@ -29,9 +29,9 @@ class Operator:
         fleet.await_voters()
         for name, value in SETTINGS.items():
             fleet.operate(f"settings set {name} {value}")
-        for host, letter in zip(fleet.hosts, "abc"):
+        for host, notification in zip(fleet.hosts, "abc"):
             fleet.operate(f"host set {host.name} --address {host.address}")
-            fleet.operate(f"name add mx-{letter}.{ZONE} --host {host.name}")
+            fleet.operate(f"name add mx-{notification}.{ZONE} --host {host.name}")
         self.proxy.serve(fleet.hosts)
         fleet.await_names()
 

@@ -6,7 +6,7 @@ import smtplib
 import socket
 import threading
 
-from lab import PATIENCE_S, Failure, eventually, run
+from lab import TIMEOUT_S, Failure, eventually, run
 
 DOMAIN = "sender.test"
 STS_PORT = 8461
@@ -71,7 +71,7 @@ class Sender:
         run("postfix", "-c", self.config, "start")
 
     def submit(self, recipients, body):
-        with smtplib.SMTP("127.0.0.1", self.port, "user.test", timeout=PATIENCE_S) as client:
+        with smtplib.SMTP("127.0.0.1", self.port, "user.test", timeout=TIMEOUT_S) as client:
             client.sendmail(self.address, recipients,
                             f"From: {self.address}\r\nSubject: Test\r\n\r\n{body}\r\n")
 

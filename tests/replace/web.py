@@ -6,7 +6,7 @@ import urllib.request
 
 from dns import SITE, ZONE
 from hosts import HTTP_PORT
-from lab import PATIENCE_S, PEBBLE, RESOLVER, ROOTS, Failure, eventually
+from lab import TIMEOUT_S, PEBBLE, RESOLVER, ROOTS, Failure, eventually
 
 DIRECTORY = f"https://{PEBBLE}:14000/dir"
 # How long a sender waits for a policy (RFC 8461 section 3.3).
@@ -52,7 +52,7 @@ class Proxy:
             self.process = self.lab.start("caddy", "caddy", "run", "--config", CADDYFILE,
                                           **environment)
         elif self.lab.start("caddy", "caddy", "reload", "--config", CADDYFILE,
-                            **environment).wait(PATIENCE_S):
+                            **environment).wait(TIMEOUT_S):
             raise Failure("Caddy did not reload its configuration")
 
     def policy(self, domain):

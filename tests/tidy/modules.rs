@@ -56,6 +56,10 @@ fn modules(sources: &[Source], folder: &str) -> BTreeMap<String, Module> {
         if file == "main.rs" || only_tests.iter().any(|test| source.path.starts_with(test)) {
             continue;
         }
+        let root = format!("{folder}{}/lib.rs", file.split('/').next().unwrap());
+        if sources.iter().any(|other| other.path == root) {
+            continue; // another crate
+        }
         let path = module_path(file);
         let module = read(&path, source);
         modules.insert(path, module);
@@ -76,7 +80,8 @@ fn test_modules(sources: &[Source]) -> Vec<String> {
     for source in sources {
         let folder = source.path.trim_end_matches(".rs");
         let folder = folder.trim_end_matches("/lib").trim_end_matches("/mod");
-        for (at, test) in source.text.match_indices("#[cfg(test)]\n") {
+        let gates = ["#[cfg(test)]\n", "feature = \"testing\"))]\n"];
+        for (at, test) in gates.iter().flat_map(|gate| source.text.match_indices(gate)) {
             let declaration = source.text[at + test.len()..].lines().next().unwrap_or_default();
             let name = declaration.split("mod ").nth(1).and_then(|name| name.strip_suffix(';'));
             found.extend(name.map(|name| format!("{folder}/{name}")));

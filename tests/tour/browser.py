@@ -4,7 +4,7 @@ import collections
 import http.client
 import json
 
-from lab import PATIENCE_S, Failure, eventually
+from lab import TIMEOUT_S, Failure, eventually
 
 DRIVER_PORT = 9515
 HEIGHT = 900
@@ -48,7 +48,7 @@ class Browser:
         self.show_on(DESKTOP)
 
     def ask(self, method, path, body=None):
-        connection = http.client.HTTPConnection("127.0.0.1", DRIVER_PORT, timeout=PATIENCE_S)
+        connection = http.client.HTTPConnection("127.0.0.1", DRIVER_PORT, timeout=TIMEOUT_S)
         connection.request(method, self.session + path, body and json.dumps(body))
         response = connection.getresponse()
         value = json.load(response)["value"]

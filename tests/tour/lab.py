@@ -12,9 +12,9 @@ import time
 import urllib.request
 
 from chaos.node import BINARY, FAKETIME
-from replace.lab import PATIENCE_S, Failure, eventually, run
+from replace.lab import TIMEOUT_S, Failure, eventually, run
 
-__all__ = ["PATIENCE_S", "Failure", "Lab", "eventually", "run"]
+__all__ = ["TIMEOUT_S", "Failure", "Lab", "eventually", "run"]
 
 RESOLVER = "127.0.0.53"
 HOUR = datetime.timedelta(hours=1)

@@ -6,7 +6,7 @@ import smtplib
 import socketserver
 import threading
 
-from lab import PATIENCE_S, Failure, eventually
+from lab import TIMEOUT_S, Failure, eventually
 
 # What happened to one recipient. `kind` is accepted, unknown or blacklisted at the fleet, and
 # delivered or failed at a server.
@@ -31,7 +31,7 @@ class Post:
     def send(self, sender, *recipients):
         self.senders.add(sender)
         host, port = next(self.nodes)["smtp"].split(":")
-        with smtplib.SMTP(host, int(port), "mail.sender.test", PATIENCE_S) as client:
+        with smtplib.SMTP(host, int(port), "mail.sender.test", TIMEOUT_S) as client:
             expect(client.ehlo(), 250)
             expect(client.docmd(f"MAIL FROM:<{sender}>"), 250)
             kinds = [judge(client.docmd(f"RCPT TO:<{one}>")) for one in recipients]

@@ -3,7 +3,7 @@
 use std::hint::black_box;
 use std::time::Instant;
 
-use mxfleet_cluster::{Cluster, Command, Domain, DomainCommand, RecipientPolicy, Route, TlsPolicy};
+use mxfleet_cluster::{Cluster, Command, Domain, DomainCommand, Route};
 
 use crate::support::{customer, request};
 
@@ -21,23 +21,9 @@ pub(crate) async fn lookups() {
     cluster.propose(customer("acme")).await.unwrap().unwrap();
     let begun = Instant::now();
     for first in (0..DOMAINS).step_by(PART) {
-        let domain = |n| Domain {
-            name: name(n),
-            customer: "acme".to_owned(),
-            route: Route::Mx,
-            tls: TlsPolicy::Opportunistic,
-            connections_max: None,
-            copies: None,
-            smtp: mxfleet_cluster::SmtpOptions::default(),
-            recipients: RecipientPolicy::default(),
-            filter: Default::default(),
-        };
-        let domains = (first..first + PART).map(domain).collect();
-        cluster
-            .propose(request(Command::Domain(DomainCommand::Import { domains })))
-            .await
-            .unwrap()
-            .unwrap();
+        let domain = |n| Domain::new(&name(n), "acme", Route::Mx);
+        let domains = (first..first + PART).map(|n| DomainCommand::Add(domain(n)).into()).collect();
+        cluster.propose(request(Command::Batch(domains))).await.unwrap().unwrap();
     }
     println!("{DOMAINS} domains imported in {:.2?}", begun.elapsed());
     let view = cluster.view();

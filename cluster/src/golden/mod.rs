@@ -4,6 +4,7 @@
 //! own disk after an upgrade. `GOLDEN=1 tests/run golden` writes the files that are missing. Those
 //! that exist are frozen.
 
+mod largest;
 mod messages;
 mod releases;
 
@@ -19,12 +20,12 @@ use crate::hex;
 use crate::raft::{Batch, Entry, Peer, SnapshotMeta, Vote};
 use crate::state::{
     BlacklistCommand, Certificate, CertificateCommand, ClusterCommand, Command, ConnectionReport,
-    Customer, CustomerCommand, CustomerStatus, Domain, DomainChange, DomainCommand, Finding,
-    HostCommand, HostId, IncidentCommand, LinkCommand, LinkRequest, LossCommand, MaintenanceWindow,
-    MessageKey, MigrationCommand, NameCommand, NewHost, NoticeCommand, OperatorCommand,
-    OperatorRole, ProblemKind, RecipientEvent, RecipientObservation, RecipientsCommand, Request,
-    Resealed, ReturnPathCommand, SenderRule, ServerProblem, ServerReport, SettingCommand, State,
-    Survey, SurveyRow, TlsPolicy, TrafficCount, WaitingChange,
+    Customer, CustomerCommand, CustomerStatus, Domain, DomainChange, DomainCommand, DomainOptions,
+    Finding, HostCommand, HostId, IncidentCommand, LinkCommand, LinkRequest, LossCommand,
+    MaintenanceWindow, MessageKey, MigrationCommand, NameCommand, NewHost, NoticeCommand,
+    OperatorCommand, OperatorRole, ProblemKind, RecipientEvent, RecipientObservation,
+    RecipientsCommand, Request, Resealed, ReturnPathCommand, SenderRule, ServerProblem,
+    ServerReport, SettingCommand, State, Survey, SurveyRow, TlsPolicy, TrafficCount,
 };
 
 /// The content of a golden file. If `GOLDEN` is set, a missing one is written first.
@@ -81,15 +82,12 @@ fn host() -> NewHost {
 
 fn domain() -> Domain {
     Domain {
-        name: "acme.test".to_owned(),
-        customer: name(),
-        route: "mail.acme.test:25,[2001:db8::1]:2525".parse().unwrap(),
-        tls: TlsPolicy::Pinned(vec!["mail.acme.test".to_owned()]),
-        connections_max: Some(7),
-        copies: None,
-        smtp: Default::default(),
-        recipients: Default::default(),
-        filter: Default::default(),
+        options: DomainOptions {
+            tls: TlsPolicy::Pinned(vec!["mail.acme.test".to_owned()]),
+            connections_max: Some(7),
+            ..Default::default()
+        },
+        ..Domain::new("acme.test", &name(), "mail.acme.test:25,[2001:db8::1]:2525".parse().unwrap())
     }
 }
 
@@ -100,7 +98,7 @@ fn customer() -> Customer {
 
 /// Every command, in the order of the enum.
 fn commands() -> Vec<Command> {
-    let change = DomainChange { connections_max: Some(None), ..DomainChange::default() };
+    let change = DomainChange::option("connections_max", "default");
     let status = CustomerStatus::Active;
     vec![
         Command::Customer(CustomerCommand::Add(customer())),
@@ -110,7 +108,6 @@ fn commands() -> Vec<Command> {
         Command::Domain(DomainCommand::Add(domain())),
         Command::Domain(DomainCommand::Set { name: name(), change }),
         Command::Domain(DomainCommand::Remove { name: name() }),
-        Command::Domain(DomainCommand::Import { domains: vec![domain()] }),
         Command::Setting(SettingCommand::Set { name: name(), value: Some("5d".to_owned()) }),
         Command::Cluster(ClusterCommand::Bootstrap { host: host(), seed: 9 }),
         Command::Cluster(ClusterCommand::IssueToken {
@@ -160,16 +157,16 @@ fn blacklist_and_lists() -> Vec<Command> {
             until_ms: Some(5),
         }),
         Command::Blacklist(BlacklistCommand::Freeze { domain: name() }),
-        Command::Domain(DomainCommand::Stage { import: 104, part: 0, domains: vec![domain()] }),
-        Command::Domain(DomainCommand::Commit { import: 104, parts: 1 }),
         Command::Cluster(ClusterCommand::RaiseVersion { to: 1 }),
         Command::Observations { observations: observations() },
         Command::Recipients(RecipientsCommand::Stage {
+            customer: "acme".to_owned(),
             upload: 1005,
             part: 0,
             entries: vec![name()],
         }),
         Command::Recipients(RecipientsCommand::Stage {
+            customer: "acme".to_owned(),
             upload: 1006,
             part: 0,
             entries: vec![name(), "a*".to_owned()],
@@ -183,11 +180,11 @@ fn blacklist_and_lists() -> Vec<Command> {
         Command::Recipients(RecipientsCommand::Remove { domain: name() }),
         Command::ReturnPath(ReturnPathCommand::AddKey { number: 1, sealed: vec![4; 60] }),
         Command::Domain(DomainCommand::Add(Domain { name: "tagged.test".to_owned(), ..domain() })),
-        Command::ReturnPath(ReturnPathCommand::Set {
-            domain: "tagged.test".to_owned(),
-            verp: true,
+        Command::Domain(DomainCommand::Set {
+            name: "tagged.test".to_owned(),
+            change: DomainChange::option("return_path", "verp"),
         }),
-        Command::Blacklist(BlacklistCommand::Erase { address: "gone@example.test".to_owned() }),
+        Command::Blacklist(BlacklistCommand::Erase(State::default().person("gone@example.test"))),
         Command::Cluster(ClusterCommand::ReplaceAuthority { certificate: vec![8; 9] }),
         Command::Cluster(ClusterCommand::ResealSecrets {
             secrets: vec![Resealed { before: vec![1], after: vec![2] }],
@@ -335,12 +332,12 @@ fn incidents() -> Vec<Command> {
         ServerReport { domain: "else.test".to_owned(), finding: Finding::Works { at_ms: 7 } },
     ];
     let window = MaintenanceWindow { starts_ms: 1_700_000_000_000, ends_ms: 1_700_003_600_000 };
-    let waiting = |change| IncidentCommand::SetWaiting { domains: vec![domain.clone()], change };
+    let maintenance =
+        |window| IncidentCommand::SetMaintenance { domains: vec![domain.clone()], window };
     let commands = vec![
         IncidentCommand::Report { host: 1, servers: 7, reports },
         IncidentCommand::Notified { customer, started: vec![domain.clone()], ended: Vec::new() },
-        waiting(WaitingChange::Maintenance(Some(window))),
-        waiting(WaitingChange::Lifetime(Some(864_000_000))),
+        maintenance(Some(window)),
     ];
     commands.into_iter().map(Command::Incident).collect()
 }
@@ -359,7 +356,6 @@ fn operators() -> Vec<Command> {
         add("billing", OperatorRole::Customer("acme".to_owned()), None),
         add("joe", OperatorRole::Admin, None),
         Command::Operator(OperatorCommand::Remove { name: "joe".to_owned() }),
-        Command::Operator(OperatorCommand::Record { what: "queue retry --all".to_owned() }),
         Command::Loss(LossCommand::Return { name: name(), epoch: 7 }),
         Command::Loss(LossCommand::Declare { name: name() }),
         Command::Loss(LossCommand::Succeed { name: name(), removed: 2 }),
@@ -373,7 +369,8 @@ fn connections() -> ConnectionReport {
 
 fn links() -> [Command; 7] {
     let (hash, address, domains) = ([6; 32], "someone@acme.test".to_owned(), vec![name()]);
-    let (change, rule) = (WaitingChange::Lifetime(None), Some(SenderRule::Allow));
+    let senders = vec![("partner.test".to_owned(), Some(SenderRule::Allow))];
+    let change = DomainChange { senders, ..DomainChange::option("queue_lifetime", "10d") };
     let issue = |hash, request| {
         Command::Link(LinkCommand::Issue { hash, customer: "acme".to_owned(), request })
     };
@@ -382,8 +379,8 @@ fn links() -> [Command; 7] {
         issue(hash, LinkRequest::Domain),
         issue([8; 32], LinkRequest::Contact("ops@acme.test".to_owned())),
         Command::Link(LinkCommand::Unlist { hash, address }),
-        Command::Link(LinkCommand::SetWaiting { hash, domains: domains.clone(), change }),
-        Command::Link(LinkCommand::SetSender { hash, domains, sender: name(), rule }),
+        Command::Link(LinkCommand::SetMaintenance { hash, domains: domains.clone(), window: None }),
+        Command::Link(LinkCommand::SetDomains { hash, domains, change }),
         Command::Link(LinkCommand::End { hash }),
     ]
 }

@@ -9,12 +9,12 @@ use crate::raft::snapshot;
 use crate::state::settings::{SETTINGS, Setting};
 use crate::state::{
     AuditEvent, AuditKind, CLUSTER_VERSION, ClusterCommand, Command, CustomerCommand,
-    CustomerStatus, Domain, DomainCommand, FailoverCommand, HistoryCommand, LetterCommand,
-    MtaStsCommand, MtaStsMode, NewHost, OperatorCommand, OutageRecipients, RecipientsCommand,
-    Request, SenderCommand, SenderRule, SettingCommand, State, UsedNames,
+    CustomerStatus, Domain, DomainChange, DomainCommand, DomainOptions, FailoverCommand,
+    MtaStsCommand, NewHost, NotificationCommand, OperatorCommand, Request, SenderCommand,
+    SenderRule, SettingCommand, State, TraceLogCommand, UsedNames,
 };
 
-const NOW_MS: u64 = 1_700_000_000_000;
+pub(super) const NOW_MS: u64 = 1_700_000_000_000;
 const DAY_MS: u64 = 86_400_000;
 
 /// Values at the edge of what settings accept. A parser that grows accepts more of them.
@@ -38,14 +38,18 @@ fn releases() -> Vec<(PathBuf, u16)> {
     all
 }
 
-/// A history with commands of every table, after which everything expires.
-fn log() -> Vec<Request> {
+/// Commands of every table.
+pub(super) fn history() -> impl Iterator<Item = Command> {
     let host = NewHost { protocol_version: CLUSTER_VERSION, ..host() };
     let first = Command::Cluster(ClusterCommand::Bootstrap { host, seed: 9 });
-    let all = [first].into_iter().chain(commands()).chain(later_commands());
+    [first].into_iter().chain(commands()).chain(later_commands())
+}
+
+/// The history, after which everything expires.
+fn log() -> Vec<Request> {
     let days = [1, 6, 31, 100, 400].map(|days| (NOW_MS + days * DAY_MS, Command::Tick));
     let request = |(id, (at_ms, command))| Request::new(id, "ops", at_ms, command);
-    (1..).zip(all.map(|command| (NOW_MS, command)).chain(days)).map(request).collect()
+    (1..).zip(history().map(|command| (NOW_MS, command)).chain(days)).map(request).collect()
 }
 
 fn later_commands() -> Vec<Command> {
@@ -62,21 +66,27 @@ fn later_commands() -> Vec<Command> {
             DomainCommand::Add(Domain { name: site(), ..domain() }).into(),
             set("recipient.delimiter", "-").into(),
         ]),
-        RecipientsCommand::SetOutage { domain: site(), accept: OutageRecipients::default() }.into(),
+        DomainCommand::Set {
+            name: site(),
+            change: DomainChange::option("outage_recipients", "known"),
+        }
+        .into(),
         SenderCommand::Change { rules: vec![(site(), Some(SenderRule::Allow))] }.into(),
-        MtaStsCommand::Set { domain: site(), mode: MtaStsMode::Testing }.into(),
+        DomainCommand::Set { name: site(), change: DomainChange::option("mta_sts", "testing") }
+            .into(),
         MtaStsCommand::Observed { domains: vec![(site(), names.clone())] }.into(),
         Command::UsedNames {
             rows: vec![UsedNames { customer: name(), names, is_incomplete: false }],
         },
-        LetterCommand::Set { name: "closing".to_owned(), template: Some(name()) }.into(),
+        NotificationCommand::Set { name: "closing".to_owned(), template: Some(name()) }.into(),
         FailoverCommand::Return { host: host().name }.into(),
-        HistoryCommand::Erase { hash: [4; 32] }.into(),
+        TraceLogCommand::Erase { hash: [4; 32] }.into(),
         OperatorCommand::IssueLink { name: jane(), link: [1; 32] }.into(),
         OperatorCommand::LogIn { link: [1; 32], session: [2; 32] }.into(),
         OperatorCommand::TokenUsed { token: [7; 32] }.into(),
         Command::QuorumLoss { from_ms: NOW_MS - 60_000, to_ms: NOW_MS },
         Command::Audit(vec![AuditEvent {
+            refused: None,
             kind: AuditKind::Search,
             at_ms: NOW_MS,
             actor: jane(),
@@ -112,7 +122,21 @@ fn settings(version: u16) -> Vec<String> {
         let accepted: String = SAMPLES.split('|').map(mark).collect();
         format!("{} = {:?}: {kind:?} {accepted}", setting.name, setting.default)
     };
-    SETTINGS.iter().filter(|setting| setting.since <= version).map(line).collect()
+    let settings = SETTINGS.iter().filter(|setting| setting.since <= version).map(line);
+    let options = DomainOptions::NAMES.iter().filter(|(_, since)| *since <= version);
+    settings.chain(options.map(|(name, _)| option(name))).collect()
+}
+
+/// How an option of a domain stores each sample. The error for the empty text names its words.
+fn option(name: &str) -> String {
+    let stored = |sample| {
+        let mut row = Domain::new("a.test", "acme", crate::Route::Mx);
+        row.options.set(name, sample).and(row.check()).ok()?;
+        Some(format!("{sample}={:?}", row.options.own().get(name)))
+    };
+    let stored: Vec<String> = SAMPLES.split('|').filter_map(stored).collect();
+    let words = DomainOptions::default().set(name, "").unwrap_err();
+    format!("domain option {name}: {words}: {}", stored.join(" "))
 }
 
 fn lines(file: &Path) -> Vec<String> {

@@ -46,7 +46,7 @@ impl Cluster {
             if self.shared.view.state_age().is_some_and(|ago| begun.elapsed() >= ago) {
                 return true;
             }
-            if Instant::now() + PAUSE >= deadline {
+            if Instant::now() + PAUSE >= deadline || self.shared.view.halt.is_set() {
                 return false;
             }
             sleep(PAUSE).await;
@@ -79,7 +79,7 @@ pub(crate) async fn check(cluster: &Cluster) {
 async fn ask(node: &Node, deadline: Instant) -> Option<(u64, Duration)> {
     let local_ms = (node.config.clock)();
     let time = &node.forwarder.view.time;
-    let leader = node.raft.metrics().borrow().current_leader?;
+    let leader = node.forwarder.proposer.leader()?;
     let answer = if leader == node.id() {
         leader_position(&node.forwarder.proposer, time, local_ms)
     } else {

@@ -3,7 +3,6 @@
 use std::path::Path;
 use std::time::Duration;
 
-use openraft::ServerState;
 use tokio::sync::watch;
 
 use crate::events::{Event, Observer};
@@ -11,7 +10,7 @@ use crate::handle::status::{DifferingHost, differing};
 use crate::handle::{Cluster, Detached};
 use crate::identity::authority::NODE_LIFE_MS;
 use crate::node::network::progress;
-use crate::raft::{Peer, QUORUM_SILENCE_MS_MAX};
+use crate::raft::{Metrics, Peer};
 use crate::state::HostId;
 
 /// Measurements of a node.
@@ -20,6 +19,8 @@ pub struct Gauges {
     /// It knows a leader that a quorum acknowledges.
     pub has_leader: bool,
     pub is_leader: bool,
+    /// Its last attempt to save a snapshot has failed.
+    pub is_snapshot_failing: bool,
     /// The Raft term.
     pub term: u64,
     /// The index of the last entry in its log.
@@ -59,12 +60,9 @@ impl Cluster {
     pub fn gauges(&self) -> Result<Gauges, Detached> {
         let (node, state) = (self.node()?, self.view());
         let metrics = node.raft.metrics().borrow().clone();
-        let is_leader =
-            metrics.state == ServerState::Leader && !node.forwarder.proposer.space.log_waits();
-        let is_silent = metrics.millis_since_quorum_ack.is_none_or(|ms| ms > QUORUM_SILENCE_MS_MAX);
         let membership = metrics.membership_config.membership();
         let voters = membership.voter_ids().count();
-        let leads = is_leader && !is_silent;
+        let leads = node.is_leader();
         let known = if leads { progress(&node.raft, &node.forwarder.network) } else { Vec::new() };
         let peer = |(id, peer): (&HostId, &Peer)| PeerGauges {
             name: state
@@ -78,8 +76,9 @@ impl Cluster {
             round_trip: node.endpoint.round_trip(*id),
         };
         Ok(Gauges {
-            has_leader: metrics.current_leader.is_some_and(|id| id != node.id() || !is_silent),
+            has_leader: node.forwarder.proposer.leader().is_some(),
             is_leader: leads,
+            is_snapshot_failing: self.shared.view.saved.failure().is_some(),
             differing_hosts: differing(&state, &known),
             term: metrics.current_term,
             last_log_index: metrics.last_log_index.unwrap_or(0),
@@ -88,8 +87,11 @@ impl Cluster {
             voters,
             learners: membership.learner_ids().count(),
             state_age: node.forwarder.view.state_age(),
-            log_bytes: log_bytes(&node.home.log()),
-            certificate_ends_ms: node.home.certified_ms().map(|ms| ms.saturating_add(NODE_LIFE_MS)),
+            log_bytes: log_bytes(&node.data_dir.log()),
+            certificate_ends_ms: node
+                .data_dir
+                .certified_ms()
+                .map(|ms| ms.saturating_add(NODE_LIFE_MS)),
             peers: membership.nodes().filter(|(id, _)| **id != node.id()).map(peer).collect(),
         })
     }
@@ -102,10 +104,7 @@ fn log_bytes(dir: &Path) -> u64 {
 }
 
 /// Report every change of the leader until Raft stops.
-pub(crate) async fn follow_leader(
-    mut metrics: watch::Receiver<openraft::RaftMetrics<HostId, Peer>>,
-    observer: Observer,
-) {
+pub(crate) async fn follow_leader(mut metrics: watch::Receiver<Metrics>, observer: Observer) {
     let mut last = metrics.borrow_and_update().current_leader;
     while metrics.changed().await.is_ok() {
         let now = metrics.borrow_and_update().current_leader;

@@ -1,11 +1,14 @@
 //! Changes of many rows, in parts that fit the log.
 
-use crate::codec;
+use std::time::Duration;
+
 use crate::handle::Cluster;
 use crate::node::propose::ProposeError;
 use crate::raft::time::Clock;
 use crate::random::random_id;
-use crate::state::{Command, Edit, Outcome, RecipientsCommand, Request};
+use crate::state::{Command, CommandError, Edit, Outcome, RecipientsCommand, Request};
+use crate::tasks::block_in_place;
+use crate::{codec, panics};
 
 /// Recipients per part. They have about 12 bytes each, and 255 at most.
 const PART_RECIPIENTS: usize = 1500;
@@ -13,13 +16,20 @@ const PART_RECIPIENTS: usize = 1500;
 const BATCH_BYTES: usize = 64 << 10;
 /// The actor of staged parts. The audit log does not show them, only the commit.
 const UPLOADER: &str = "upload";
+/// How long a refusal waits for a change that may have made room: a few heartbeats.
+const CATCH_UP: Duration = Duration::from_secs(1);
 
 impl Edit {
     /// The commands that replace the recipients of a domain.
-    pub fn of_list(domain: &str, entries: &[String]) -> Vec<Self> {
-        let upload = random_id();
+    pub fn of_list(customer: &str, domain: &str, entries: &[String], upload: u128) -> Vec<Self> {
         let stages = (0..).zip(parts(entries)).map(|(part, entries)| {
-            RecipientsCommand::Stage { upload, part, entries: entries.to_vec() }.into()
+            RecipientsCommand::Stage {
+                customer: customer.to_owned(),
+                upload,
+                part,
+                entries: entries.to_vec(),
+            }
+            .into()
         });
         let mut edits: Vec<Self> = stages.collect();
         let (domain, parts) = (domain.to_owned(), u32::try_from(edits.len()).unwrap_or(u32::MAX));
@@ -34,6 +44,28 @@ fn parts(entries: &[String]) -> impl Iterator<Item = &[String]> {
 }
 
 impl Cluster {
+    /// Refuse a change beyond a budget before it costs every host a log entry.
+    pub(super) async fn check_budget(
+        &self,
+        id: u128,
+        command: &Command,
+    ) -> Result<(), CommandError> {
+        use Command::{Batch, Domain, Link, Recipients};
+        if !matches!(command, Batch(_) | Domain(_) | Link(_) | Recipients(_)) {
+            return Ok(());
+        }
+        let check = || {
+            let checked =
+                block_in_place(|| panics::contain(|| self.view().check_budget(id, command)));
+            checked.map_err(|panic| CommandError::conflict(panic.to_string()))?
+        };
+        if check().is_ok() {
+            return Ok(());
+        }
+        self.catch_up(CATCH_UP).await;
+        check()
+    }
+
     /// Apply these commands in order, in as few batches as fit the log. It ends at the first batch
     /// that is refused; those before it stay in effect.
     pub async fn edit(
@@ -59,34 +91,29 @@ impl Cluster {
         Ok(Ok(count))
     }
 
-    /// Replace the recipients of a domain; the outcome is their number. `request` makes the request
-    /// that commits them. Its ID must be `upload`, so that a repeated request finds the staged
-    /// parts or is recognized as done.
-    pub async fn set_recipients(
+    /// Apply all of these commands or none, with the request that `request` makes of them. The
+    /// parts of a list are uploaded before. That upload must have the ID of the request, so that a
+    /// repeated request finds the staged parts or is recognized as done.
+    pub async fn edit_atomically(
         &self,
-        domain: &str,
-        entries: &[String],
-        upload: u128,
+        edits: Vec<Edit>,
         clock: &Clock,
-        request: impl FnOnce(Command) -> Request,
+        request: impl Fn(Command) -> Request,
     ) -> Result<Outcome, ProposeError> {
-        let mut parts = 0;
-        for entries in self::parts(entries) {
-            let entries = entries.to_vec();
-            let command =
-                Command::Recipients(RecipientsCommand::Stage { upload, part: parts, entries });
-            if let Err(refusal) = self.decide(UPLOADER, clock, command).await? {
+        let whole = request(Command::Batch(edits.clone()));
+        if let Err(refusal) = self.check_budget(whole.id, &whole.command).await {
+            return Ok(Err(refusal));
+        }
+        let is_part =
+            |edit: &Edit| matches!(edit, Edit::Recipients(RecipientsCommand::Stage { .. }));
+        let (parts, rest): (Vec<_>, Vec<_>) = edits.into_iter().partition(is_part);
+        for part in parts {
+            if let Err(refusal) = self.decide(UPLOADER, clock, part.into()).await? {
                 return Ok(Err(refusal));
             }
-            parts += 1;
         }
-        let domain = domain.to_owned();
-        self.propose(request(Command::Recipients(RecipientsCommand::Commit {
-            domain,
-            upload,
-            parts,
-        })))
-        .await
+        let command = <[Edit; 1]>::try_from(rest).map_or_else(Command::Batch, |[one]| one.into());
+        self.propose(request(command)).await
     }
 
     /// Apply a command; if the outcome is unknown, retry once with the same ID.
@@ -133,7 +160,10 @@ mod tests {
         let entries = ["jane".to_owned(), "bob".to_owned()];
         let upload = async |domain: &str, id: u128| {
             let request = |command| Request::new(id, "ops", 1, command);
-            cluster.set_recipients(domain, &entries, id, &clock, request).await.unwrap()
+            cluster
+                .edit_atomically(Edit::of_list("acme", domain, &entries, id), &clock, request)
+                .await
+                .unwrap()
         };
         for _ in 0..30 {
             assert_eq!(upload("a.test", 77).await, Ok(2));

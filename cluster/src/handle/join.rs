@@ -10,7 +10,7 @@ use rustls::pki_types::CertificateDer;
 use crate::handle::token::Token;
 use crate::handle::{Cluster, ManageError};
 use crate::identity::authority::{self, Authority, AuthorityError};
-use crate::identity::{Home, Identity};
+use crate::identity::{DataDir, Identity};
 use crate::node::ClusterConfig;
 use crate::random::{random_id, random_secret};
 use crate::state::{ClusterCommand, Command, NewHost, NodeAddress, TOKEN_LIFE_MS_MAX};
@@ -53,7 +53,7 @@ impl From<AuthorityError> for JoinError {
 impl ClusterConfig {
     /// Whether the folder belongs to a fleet, so that [`Cluster::start`] can be called.
     pub fn is_member(&self) -> bool {
-        Home::new(self.dir.clone()).is_member()
+        DataDir::new(self.dir.clone()).is_member()
     }
 }
 
@@ -61,8 +61,8 @@ impl Cluster {
     /// Create a fleet whose first host is this one, with the name `name`. Call [`Cluster::start`]
     /// next.
     pub fn init(config: &ClusterConfig, name: &str) -> Result<(), JoinError> {
-        let home = Home::new(config.dir.clone());
-        if home.is_member() || home.has_unfinished_recovery() {
+        let data_dir = DataDir::new(config.dir.clone());
+        if data_dir.is_member() || data_dir.has_unfinished_recovery() {
             return Err(JoinError::AlreadyInFleet(config.dir.clone()));
         }
         let io = |source| JoinError::Io { path: config.dir.clone(), source };
@@ -71,7 +71,7 @@ impl Cluster {
         let authority = Authority::create(fleet, now_ms)?;
         let key = authority::new_key()?;
         let certificate = authority.sign(&authority::request(&key)?, 1, now_ms)?;
-        home.save_authority_keys(&[authority.key_pem()]).map_err(io)?;
+        data_dir.save_authority_keys(&[authority.key_pem()]).map_err(io)?;
         let identity = Identity {
             fleet: format!("{fleet:032x}"),
             node: 1,
@@ -80,7 +80,8 @@ impl Cluster {
             begun: false,
             certified_ms: now_ms,
         };
-        home.save_identity(&identity, authority.certificate(), &certificate, &key.serialize_pem())
+        data_dir
+            .save_identity(&identity, authority.certificate(), &certificate, &key.serialize_pem())
             .map_err(io)
     }
 
@@ -110,8 +111,8 @@ impl Cluster {
         peer: SocketAddr,
         token: &Token,
     ) -> Result<(), JoinError> {
-        let home = Home::new(config.dir.clone());
-        if home.is_member() || home.has_unfinished_recovery() {
+        let data_dir = DataDir::new(config.dir.clone());
+        if data_dir.is_member() || data_dir.has_unfinished_recovery() {
             return Err(JoinError::AlreadyInFleet(config.dir.clone()));
         }
         let io = |source| JoinError::Io { path: config.dir.clone(), source };
@@ -120,11 +121,11 @@ impl Cluster {
             return Err(JoinError::Address(address));
         }
         // The key is stored first, so that a retry uses the same one and gets the same ID.
-        let key = match home.pending_key().map_err(io)? {
+        let key = match data_dir.pending_key().map_err(io)? {
             Some(pem) => KeyPair::from_pem(&pem).map_err(AuthorityError::from)?,
             None => {
                 let key = authority::new_key()?;
-                home.save_pending_key(&key.serialize_pem()).map_err(io)?;
+                data_dir.save_pending_key(&key.serialize_pem()).map_err(io)?;
                 key
             }
         };
@@ -162,9 +163,11 @@ impl Cluster {
         })?;
         let ca = Authority::load(&authority, key_pem)?;
         let certificate = ca.sign(&csr, joined.node, identity.certified_ms)?;
-        home.save_authority_keys(&joined.keys).map_err(io)?;
-        home.save_joined_hosts(&joined.hosts).map_err(io)?;
-        home.save_identity(&identity, &authority, &certificate, &key.serialize_pem()).map_err(io)
+        data_dir.save_authority_keys(&joined.keys).map_err(io)?;
+        data_dir.save_joined_hosts(&joined.hosts).map_err(io)?;
+        data_dir
+            .save_identity(&identity, &authority, &certificate, &key.serialize_pem())
+            .map_err(io)
     }
 
     /// Remove a retired host, or with `force` a lost one. The other hosts refuse it from then on;

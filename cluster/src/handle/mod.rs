@@ -23,8 +23,9 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::events::{Event, Proposed};
-use crate::node::Node;
 use crate::node::propose::ProposeError;
+use crate::node::{ClusterConfig, Node};
+use crate::raft::halt::HaltReason;
 use crate::raft::view::View;
 use crate::random::random_id;
 use crate::state::{Command, CommandError, HostId, Outcome, Request, State};
@@ -121,13 +122,16 @@ impl Cluster {
     /// Apply the command of a request. With `Ok`, the outcome is durable on a majority, and this
     /// node's view includes it unless the node is far behind. Returns within five seconds.
     pub async fn propose(&self, request: Request) -> Result<Outcome, ProposeError> {
+        if let Err(refusal) = self.check_budget(request.id, &request.command).await {
+            return Ok(Err(refusal));
+        }
         match &self.shared.mode {
             Mode::Node(node) => {
                 let started = std::time::Instant::now();
                 let answer = node.forwarder.propose(request).await;
                 let result = match &answer {
                     Ok(Ok(_)) => Proposed::Done,
-                    Err(ProposeError::NoQuorum) => Proposed::NoQuorum,
+                    Err(ProposeError::NoQuorum | ProposeError::Halted) => Proposed::NoQuorum,
                     Err(ProposeError::Unknown { .. }) => Proposed::Unknown,
                     Ok(Err(_)) | Err(_) => Proposed::Refused,
                 };
@@ -144,33 +148,31 @@ impl Cluster {
         }
     }
 
-    /// Waits until this node cannot continue: its log failed, it was removed from the fleet, or it
-    /// is a clone. The process must then exit; the text explains why.
+    /// Waits until this node must not continue: its program is too old, it was removed from the
+    /// fleet, or it is a clone. The process must then exit; the text explains why.
     pub async fn failed(&self) -> String {
         let Ok(node) = self.node() else { return std::future::pending().await };
-        let (mut metrics, mut applied) = (node.raft.metrics(), self.watch());
+        let (view, mut applied) = (&self.shared.view, self.watch());
         loop {
-            if let Err(fatal) = &metrics.borrow_and_update().running_state {
-                let halted = self.shared.view.halted();
-                return halted.unwrap_or_else(|| format!("Raft stopped: {fatal}"));
-            }
-            if let Some(why) =
-                self.view().hosts().too_old(&node.config.version, node.config.protocol_version)
-            {
+            let is_halted = view.halt.is_set();
+            if let Some(why) = too_old(view, &node.config) {
                 return why;
             }
             if self.view().hosts().was_removed(node.id()) {
                 return removed(node);
             }
-            let changed = tokio::select! {
-                changed = metrics.changed() => changed,
-                changed = applied.changed() => changed,
+            tokio::select! {
+                _ = view.halt.wait(), if !is_halted => {}
+                Ok(()) = applied.changed() => {}
                 expulsion = node.endpoint.expelled() => return expelled(node, expulsion),
-            };
-            if changed.is_err() {
-                return "Raft stopped".to_owned();
             }
         }
+    }
+
+    /// Why Raft has stopped on this node, if it has. The last good state and calls to other hosts
+    /// remain available.
+    pub fn raft_failure(&self) -> Option<String> {
+        self.shared.view.halt.reason().map(ToString::to_string)
     }
 
     /// Waits until this node's own host is in its applied state.
@@ -189,9 +191,10 @@ impl Cluster {
         self.node().map_or_else(|_| Vec::new(), |node| node.endpoint.refusals().counts().collect())
     }
 
-    /// Whether this node is the leader and a quorum acknowledges it, so that it does the work that
-    /// exactly one node has to do. Always true for a detached state; never while the clock of this
-    /// host is wrong, because such a leader hands over leadership.
+    /// Whether this node has the leader's lease, so that it does the work that exactly one node has
+    /// to do. The lease lasts a second at most, so ask again before each effect outside the fleet.
+    /// Always true for a detached state; never while the clock of this host is wrong, because such
+    /// a leader hands over leadership.
     pub fn is_leader(&self) -> bool {
         self.node().map_or(true, |node| node.is_leader() && !node.has_wrong_clock())
     }
@@ -225,6 +228,16 @@ impl Cluster {
     }
 }
 
+/// Why this program cannot follow its fleet, and what to do; `None` if it can.
+pub(crate) fn too_old(view: &View, config: &ClusterConfig) -> Option<String> {
+    match view.halt.reason() {
+        Some(reason @ HaltReason::TooOld { .. }) => Some(reason.to_string()),
+        Some(HaltReason::Entry { .. } | HaltReason::Raft(_)) | None => {
+            view.state().hosts().too_old(&config.version, config.protocol_version)
+        }
+    }
+}
+
 /// What to do with a node that other hosts refuse.
 pub(crate) fn expelled(node: &Node, expulsion: &Expulsion) -> String {
     let name = &node.identity.name;
@@ -240,7 +253,7 @@ pub(crate) fn expelled(node: &Node, expulsion: &Expulsion) -> String {
 
 /// What to do with a node that was removed from the fleet.
 fn removed(node: &Node) -> String {
-    let (name, dir) = (&node.identity.name, node.home.dir().display());
+    let (name, dir) = (&node.identity.name, node.data_dir.dir().display());
     format!(
         "{name} was removed from the fleet. To deliver the mail that is still in its queue, move \
          {dir} away and let the host join again with a new token"

@@ -11,8 +11,8 @@ use crate::handle::{Cluster, Detached};
 use crate::hex;
 use crate::node::Node;
 use crate::node::network::progress;
+use crate::raft::Peer;
 use crate::raft::replica::Difference;
-use crate::raft::{Peer, QUORUM_SILENCE_MS_MAX};
 use crate::state::{Host, HostId, State};
 use crate::transport::wire::{Answer, Ask, Progress};
 
@@ -37,12 +37,15 @@ pub struct Status {
     /// The version of the formats and features that the fleet uses.
     pub cluster_version: Option<u16>,
     /// The upgrade that is not finalized, if there is one.
-    #[serde(default)]
     pub upgrade: Option<Upgrade>,
     /// All members, in order of ID.
     pub members: Vec<Member>,
     /// The hosts whose state the leader has found to differ.
     pub differing_hosts: Vec<DifferingHost>,
+    /// Why Raft has stopped on this node, if it has.
+    pub raft_failure: Option<String>,
+    /// Why this node could not save its last snapshot, if it could not.
+    pub snapshot_failure: Option<String>,
 }
 
 /// A host whose state differs or differed from that of the fleet.
@@ -114,6 +117,8 @@ impl Cluster {
             },
             members,
             differing_hosts,
+            raft_failure: self.raft_failure(),
+            snapshot_failure: self.shared.view.saved.failure(),
         })
     }
 
@@ -126,9 +131,7 @@ impl Cluster {
 /// The leader's name, all members, and those that differ.
 async fn look(node: &Node, state: &State) -> (Option<String>, Vec<Member>, Vec<DifferingHost>) {
     let metrics = node.raft.metrics().borrow().clone();
-    // A leader that no quorum acknowledges does not count.
-    let is_silent = metrics.millis_since_quorum_ack.is_none_or(|ms| ms > QUORUM_SILENCE_MS_MAX);
-    let leader = metrics.current_leader.filter(|id| *id != node.id() || !is_silent);
+    let leader = node.forwarder.proposer.leader();
     let progress = members_progress(node, leader).await;
     let membership = metrics.membership_config.membership();
     // During joint consensus, the old voters are still needed for a quorum.

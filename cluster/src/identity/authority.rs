@@ -6,7 +6,7 @@
 //! (`node/admission.rs`), regardless of who signed their certificates.
 //!
 //! Every host has the CA's key. An attacker who steals it can pretend to be the fleet to a joining
-//! host, and decrypt replicated secrets, until the CA is replaced (`upkeep/ca_rotation.rs`).
+//! host, and decrypt replicated secrets, until the CA is replaced (`housekeeping/ca_rotation.rs`).
 
 use std::time::Duration;
 

@@ -1,14 +1,14 @@
 //! The keys of the fleet's certificate authority (CA) on this host.
 //!
 //! Every host has them, to sign its own certificate and to derive the key for replicated secrets.
-//! There are several during a replacement of the CA, see `upkeep/ca_rotation.rs`.
+//! There are several during a replacement of the CA, see `housekeeping/ca_rotation.rs`.
 
 use std::io;
 
 use parking_lot::Mutex;
 use rustls::pki_types::CertificateDer;
 
-use crate::identity::Home;
+use crate::identity::DataDir;
 use crate::identity::authority::{self, Authority};
 use crate::identity::vault::{self, VaultKey};
 use crate::state::State;
@@ -18,7 +18,7 @@ const KEYS_MAX: usize = 4;
 
 /// The CA certificate that this host uses, and all its CA keys.
 pub(crate) struct Keyring {
-    home: Home,
+    data_dir: DataDir,
     ring: Mutex<Ring>,
 }
 
@@ -36,8 +36,12 @@ impl Ring {
 
 impl Keyring {
     /// From the files in the host's folder.
-    pub(crate) fn new(home: Home, certificate: CertificateDer<'static>, keys: Vec<String>) -> Self {
-        Self { home, ring: Mutex::new(Ring { certificate, keys }) }
+    pub(crate) fn new(
+        data_dir: DataDir,
+        certificate: CertificateDer<'static>,
+        keys: Vec<String>,
+    ) -> Self {
+        Self { data_dir, ring: Mutex::new(Ring { certificate, keys }) }
     }
 
     pub(crate) fn certificate(&self) -> CertificateDer<'static> {
@@ -70,7 +74,7 @@ impl Keyring {
             keys.swap(in_use, KEYS_MAX - 1);
         }
         keys.truncate(KEYS_MAX);
-        self.home.save_authority_keys(&keys)?;
+        self.data_dir.save_authority_keys(&keys)?;
         ring.keys = keys;
         Ok(())
     }
@@ -78,7 +82,7 @@ impl Keyring {
     /// Use another CA certificate.
     pub(crate) fn set_certificate(&self, certificate: CertificateDer<'static>) -> io::Result<()> {
         let mut ring = self.ring.lock();
-        self.home.set_authority(&certificate)?;
+        self.data_dir.set_authority(&certificate)?;
         ring.certificate = certificate;
         Ok(())
     }
@@ -100,9 +104,9 @@ mod tests {
     #[test]
     fn the_key_in_use_is_never_removed() {
         let dir = tempfile::tempdir().unwrap();
-        let home = Home::new(dir.path().join("cluster"));
+        let data_dir = DataDir::new(dir.path().join("cluster"));
         let ca = Authority::create(7, 0).unwrap();
-        let ring = Keyring::new(home.clone(), ca.certificate().clone(), vec![ca.key_pem()]);
+        let ring = Keyring::new(data_dir.clone(), ca.certificate().clone(), vec![ca.key_pem()]);
         let mut newest = String::new();
         for _ in 0..KEYS_MAX + 2 {
             newest = authority::new_key().unwrap().serialize_pem();
@@ -111,7 +115,7 @@ mod tests {
         }
         assert_eq!(ring.keys().len(), KEYS_MAX);
         assert_eq!(ring.keys()[0], newest);
-        assert_eq!(home.authority_keys().unwrap(), ring.keys(), "also on disk");
+        assert_eq!(data_dir.authority_keys().unwrap(), ring.keys(), "also on disk");
         let (in_use, others) = ring.vault_keys();
         assert_eq!(in_use, vault::derive(&ca.key_pem()));
         assert_eq!(others.len(), KEYS_MAX - 1);

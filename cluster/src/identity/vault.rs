@@ -1,7 +1,7 @@
 //! Encryption of secrets in the replicated state.
 //!
 //! The key is derived from that of the fleet's CA, so every host and every backup has it. There are
-//! several during a replacement of the CA, see `upkeep/ca_rotation.rs`.
+//! several during a replacement of the CA, see `housekeeping/ca_rotation.rs`.
 
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use ring::hmac;

@@ -86,7 +86,7 @@ mod tests {
 
     use super::*;
     use crate::handle::Cluster;
-    use crate::identity::Home;
+    use crate::identity::DataDir;
     use crate::identity::authority::{self, Authority, node_name};
     use crate::node::ClusterConfig;
     use crate::port::Port;
@@ -94,7 +94,7 @@ mod tests {
     use crate::transport::wire::{Answer, Ask, Call};
     use crate::transport::{CallError, Credentials, Tail, Transport as _};
 
-    const PATIENCE: Duration = Duration::from_secs(20);
+    const TIMEOUT: Duration = Duration::from_secs(20);
 
     fn now_ms() -> u64 {
         #[expect(clippy::disallowed_methods, reason = "this is the clock that is handed in")]
@@ -112,6 +112,7 @@ mod tests {
             protocol_version: crate::CLUSTER_VERSION,
             clock: Arc::new(now_ms),
             segmentation_offload: true,
+            on_failure: Default::default(),
             observer: Arc::new(|_| ()),
         }
     }
@@ -135,13 +136,13 @@ mod tests {
 
     impl Disk {
         fn of(config: &ClusterConfig) -> Self {
-            let home = Home::new(config.dir.clone());
-            let identity = home.load().unwrap();
-            let pem = home.authority_keys().unwrap().swap_remove(0);
+            let data_dir = DataDir::new(config.dir.clone());
+            let identity = data_dir.load().unwrap();
+            let pem = data_dir.authority_keys().unwrap().swap_remove(0);
             Self {
                 fleet: identity.fleet,
                 authority: Authority::load(&identity.authority, &pem).unwrap(),
-                key: KeyPair::from_pem(&home.node_key_pem().unwrap()).unwrap(),
+                key: KeyPair::from_pem(&data_dir.node_key_pem().unwrap()).unwrap(),
             }
         }
 
@@ -175,7 +176,7 @@ mod tests {
                 send.finish().ok()?;
                 receive.read_to_end(1000).await.ok()
             };
-            let answer = tokio::time::timeout(PATIENCE, answer).await.unwrap();
+            let answer = tokio::time::timeout(TIMEOUT, answer).await.unwrap();
             assert_eq!(answer, None, "node {node} was answered");
             connection
         }

@@ -31,10 +31,11 @@ use self::propose::Forwarder;
 use crate::clocks::FleetClock;
 use crate::events::Observer;
 use crate::identity::keyring::Keyring;
-use crate::identity::{Home, Identity};
-use crate::raft::Raft;
-use crate::raft::stamp::Stamp;
+use crate::identity::{DataDir, Identity};
+use crate::raft::apply::OnFailure;
 use crate::raft::time::Clock;
+use crate::raft::version_file::VersionFile;
+use crate::raft::{Metrics, Raft};
 use crate::state::{HostId, NodeAddress};
 use crate::transport::{Credentials, QuicEndpoint, Resolver};
 
@@ -60,12 +61,14 @@ pub struct ClusterConfig {
     pub observer: Observer,
     /// Whether UDP segmentation offload is used. Some network cards fail at it.
     pub segmentation_offload: bool,
+    /// What becomes of a command that cannot be applied.
+    pub on_failure: OnFailure,
 }
 
 impl ClusterConfig {
     /// The running program.
-    pub(crate) fn program(&self) -> Stamp {
-        Stamp { program: self.version.clone(), cluster_version: self.protocol_version }
+    pub(crate) fn program(&self) -> VersionFile {
+        VersionFile { program: self.version.clone(), cluster_version: self.protocol_version }
     }
 
     /// The address at which other nodes reach this one.
@@ -76,7 +79,7 @@ impl ClusterConfig {
 
 /// All parts of a running node.
 pub(crate) struct Node {
-    pub(crate) home: Home,
+    pub(crate) data_dir: DataDir,
     pub(crate) identity: Identity,
     pub(crate) raft: Raft,
     pub(crate) endpoint: Arc<QuicEndpoint>,
@@ -99,9 +102,12 @@ impl Node {
         self.identity.node
     }
 
-    /// Whether this node is the leader and a quorum acknowledges it.
+    /// Whether this node has the leader's lease, and has applied all entries of earlier leaders.
     pub(crate) fn is_leader(&self) -> bool {
-        self.forwarder.proposer.unavailable().is_none()
+        let is_applied = |now: &Metrics| {
+            now.last_applied.is_some_and(|id| id.leader_id.term == now.current_term)
+        };
+        self.forwarder.proposer.unavailable().is_none() && is_applied(&self.raft.metrics().borrow())
     }
 
     /// The local clock, or the agreed time of the fleet if the clock is wrong.

@@ -1,9 +1,11 @@
 //! Calls to other nodes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use openraft::raft::AppendEntriesResponse::HigherVote;
 use parking_lot::Mutex;
+use tokio::time::Instant;
 
 use crate::node::admission::Admission;
 use crate::node::differences::Findings;
@@ -22,6 +24,8 @@ pub(crate) struct Network {
     pub(crate) view: Arc<View>,
     pub(crate) admission: Arc<Admission>,
     pub(crate) comparisons: Arc<Mutex<Findings>>,
+    /// The members on which Raft has stopped. They count as down, although they answer.
+    halted: Arc<Mutex<BTreeSet<HostId>>>,
 }
 
 impl Network {
@@ -32,7 +36,8 @@ impl Network {
         view: Arc<View>,
         admission: Arc<Admission>,
     ) -> Self {
-        Self { fleet, node, transport, view, admission, comparisons: Arc::default() }
+        let (comparisons, halted) = Default::default();
+        Self { fleet, node, transport, view, admission, comparisons, halted }
     }
 
     /// Call `to` at its address in the hosts table, or else at `fallback`.
@@ -47,7 +52,17 @@ impl Network {
         let address = state.hosts().get(to).map_or(fallback, |host| host.address.as_str());
         let call = Call { fleet: self.fleet, from: self.node, to, ask };
         let bytes = call.encode().map_err(|e| CallError::Unreachable(e.to_string()))?;
-        self.transport.call(to, address, bytes, tail).await
+        let sent = Instant::now();
+        let answer = self.transport.call(to, address, bytes, tail).await?;
+        match (&call.ask, &answer) {
+            (_, Answer::Halted) => drop(self.halted.lock().insert(to)),
+            (Ask::Append(rpc), Answer::Append(response)) if !matches!(response, HigherVote(_)) => {
+                self.halted.lock().remove(&to);
+                self.view.lease.acknowledged(to, rpc.vote, sent);
+            }
+            _ => {}
+        }
+        Ok(answer)
     }
 }
 
@@ -63,6 +78,7 @@ pub(crate) fn progress(raft: &Raft, network: &Network) -> Vec<Progress> {
         let me = *id == network.node;
         let known = if me { last } else { matched.get(id).copied().unwrap_or(0) };
         let silent_ms = if me { Some(0) } else { network.transport.silent_ms(*id) };
+        let silent_ms = silent_ms.filter(|_| !network.halted.lock().contains(id));
         let difference = network.comparisons.lock().differences.get(id).copied();
         Progress { node: *id, lag_entries: last.saturating_sub(known), silent_ms, difference }
     };

@@ -1,7 +1,6 @@
 //! The end of the leader's log, by which other nodes find out whether their state is current.
 
 use crate::node::propose::Proposer;
-use crate::raft::HEARTBEAT_MS;
 use crate::raft::time::FleetTime;
 use crate::state::HostId;
 use crate::transport::wire::Answer;
@@ -29,11 +28,8 @@ pub(crate) fn leader_position(proposer: &Proposer, time: &FleetTime, local_ms: u
     if !time.is_agreed(voters.len()) {
         return Answer::NoQuorum;
     }
-    let acknowledged_ms = match voters[..] {
-        [only] if only == proposer.node => 0,
-        // The metrics are as old as the last heartbeat.
-        _ => metrics.millis_since_quorum_ack.unwrap_or(0).saturating_add(HEARTBEAT_MS),
-    };
+    let Some(age) = proposer.view.lease.age(&metrics) else { return Answer::NoQuorum };
+    let acknowledged_ms = u64::try_from(age.as_micros().div_ceil(1000)).unwrap_or(u64::MAX);
     Answer::Position {
         // Includes entries that are not committed yet; they will be as fast as any change.
         last_index: metrics.last_log_index.unwrap_or(0),

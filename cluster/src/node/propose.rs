@@ -17,7 +17,7 @@ use crate::node::network::Network;
 use crate::raft::log::Space;
 use crate::raft::time::Clock;
 use crate::raft::view::View;
-use crate::raft::{Batch, QUORUM_SILENCE_MS_MAX, Raft};
+use crate::raft::{Batch, Raft};
 use crate::state::{CommandError, HostId, Outcome, Request};
 use crate::transport::wire::{Answer, Ask};
 use crate::transport::{CallError, Tail};
@@ -28,7 +28,7 @@ const TIMEOUT: Duration = Duration::from_millis(4800);
 const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(1500);
 const PAUSE: Duration = Duration::from_millis(50);
 /// The maximum size of a request. It must be sent within one heartbeat.
-const REQUEST_BYTES_MAX: usize = 512 << 10;
+pub(crate) const REQUEST_BYTES_MAX: usize = 512 << 10;
 const BATCH_BYTES: usize = 48 << 10;
 const BATCH_REQUESTS_MAX: usize = 256;
 const WAITING_MAX: usize = 4096;
@@ -43,6 +43,9 @@ pub enum ProposeError {
     /// There is no leader that a quorum acknowledges.
     #[error("no quorum of the fleet can be reached; nothing was changed")]
     NoQuorum,
+    /// Raft has stopped on this node.
+    #[error("Raft has stopped on this host, see `mxfleet cluster status`; nothing was changed")]
+    Halted,
     /// It was sent to the leader, but no outcome came back.
     #[error("the outcome is unknown; retry with the same request ID {id:032x}")]
     Unknown {
@@ -77,7 +80,7 @@ pub(crate) struct Proposer {
     /// It transfers leadership, so requests are for the next leader.
     is_stepping_down: Arc<AtomicBool>,
     pub(crate) space: Arc<Space>,
-    view: Arc<View>,
+    pub(super) view: Arc<View>,
 }
 
 impl Proposer {
@@ -134,12 +137,26 @@ impl Proposer {
             let leader = metrics.current_leader.filter(|leader| *leader != self.node);
             return Some(Answer::NotLeader { leader });
         }
-        if self.is_stepping_down.load(Ordering::Relaxed) || self.space.log_waits() {
+        if self.is_stepping_down.load(Ordering::Relaxed)
+            || self.space.log_waits()
+            || self.view.halt.is_set()
+        {
             return Some(Answer::NotLeader { leader: None });
         }
         // Without a quorum the request would be stored, but its outcome would stay unknown.
-        let silent = metrics.millis_since_quorum_ack.is_none_or(|ms| ms > QUORUM_SILENCE_MS_MAX);
-        silent.then_some(Answer::NoQuorum)
+        self.view.lease.age(&metrics).is_none().then_some(Answer::NoQuorum)
+    }
+
+    /// The leader as far as this node knows. It is this node only while that has the lease.
+    pub(crate) fn leader(&self) -> Option<HostId> {
+        if self.view.halt.is_set() {
+            return None;
+        }
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow();
+        metrics
+            .current_leader
+            .filter(|id| *id != self.node || self.view.lease.age(&metrics).is_some())
     }
 }
 
@@ -252,6 +269,8 @@ impl Forwarder {
                 let id = request.id;
                 return Err(if may_be_applied {
                     ProposeError::Unknown { id }
+                } else if self.view.halt.is_set() {
+                    ProposeError::Halted
                 } else {
                     ProposeError::NoQuorum
                 });
@@ -262,7 +281,7 @@ impl Forwarder {
 
     /// One attempt; `None` if the request was certainly not sent.
     async fn attempt(&self, request: Arc<Request>) -> Option<Answer> {
-        let leader = self.raft.metrics().borrow().current_leader?;
+        let leader = self.proposer.leader()?;
         if leader == self.node {
             return Some(self.proposer.submit(request, self.node).await);
         }

@@ -38,6 +38,7 @@ impl RaftNetworkFactory<Types> for Network {
 fn unexpected(answer: &Answer) -> CallError {
     CallError::Broken(match answer {
         Answer::Refused(why) => why.clone(),
+        Answer::Halted => "Raft has stopped there".to_owned(),
         Answer::Differs { .. } => "it has applied entries that this log lacks".to_owned(),
         _ => "the answer has the wrong type".to_owned(),
     })

@@ -32,7 +32,7 @@ const ACTOR: &str = "fleet";
 const ASK_HOSTS: Duration = Duration::from_secs(1);
 /// How long a join waits for a leader that takes commands. Right after another join, the leader
 /// does not know the new voter's clock yet. It is shorter than the timeout of the joining host.
-const JOIN_PATIENCE: Duration = Duration::from_secs(7);
+const JOIN_TIMEOUT: Duration = Duration::from_secs(7);
 const JOIN_PAUSE: Duration = Duration::from_millis(100);
 
 /// Answers other nodes.
@@ -67,6 +67,9 @@ impl Handler for Service {
     fn answer(&self, from: HostId, call: Call, rest: Rest) -> BoxFuture<'_, Answer> {
         Box::pin(async move {
             let is_raft = matches!(call.ask, Ask::Append(_) | Ask::Vote(_) | Ask::Snapshot { .. });
+            if is_raft && self.view.halt.is_set() {
+                return Answer::Halted;
+            }
             if is_raft && self.proposer.space.log_waits() {
                 // Raft waits for disk space, and would keep all of these calls in memory. The
                 // caller retries as soon as it has this answer.
@@ -104,7 +107,7 @@ impl Handler for Service {
 
     fn join(&self, joining: JoinRequest) -> BoxFuture<'_, Answer> {
         Box::pin(async move {
-            let deadline = Instant::now() + JOIN_PATIENCE;
+            let deadline = Instant::now() + JOIN_TIMEOUT;
             loop {
                 let answer = self.join_at_leader(joining.clone()).await;
                 let is_decided = matches!(answer, Answer::Joined(_) | Answer::Refused(_));

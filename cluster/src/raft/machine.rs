@@ -7,32 +7,34 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use openraft::storage::{RaftStateMachine, Snapshot};
-use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
+use openraft::{OptionalSend, RaftSnapshotBuilder};
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::time::Instant;
 
-use crate::codec;
 use crate::events::{Event, Observer};
+use crate::raft::apply::{Applied, OnFailure};
+use crate::raft::halt::HaltReason;
 use crate::raft::log::Space;
 use crate::raft::snapshot::{self, SnapshotDir, SnapshotFile};
-use crate::raft::stamp::Stamper;
+use crate::raft::version_file::VersionWriter;
 use crate::raft::view::View;
 use crate::raft::{
     Entry, LogId, Membership, Outcomes, SnapshotMeta, StorageError, StorageIOError, Types,
 };
 use crate::state::State;
+use crate::tasks::block_in_place;
+use crate::{codec, panics};
 
 /// The replicated state machine.
 pub(crate) struct Machine {
-    state: State,
-    last: Option<LogId>,
-    membership: Membership,
+    applied: Applied,
+    on_failure: OnFailure,
     view: Arc<View>,
     snapshots: SnapshotDir,
     received: u64,
     space: Arc<Space>,
     observer: Observer,
-    stamper: Option<Stamper>,
+    version_writer: Option<VersionWriter>,
 }
 
 impl Machine {
@@ -44,17 +46,18 @@ impl Machine {
             None => Default::default(),
         };
         let view = Arc::new(View::new(state.clone()));
-        if let Some(file) = &newest {
-            view.set_saved(file, 0);
+        if let Some(file) = newest {
+            view.saved.add(&meta, file, 0);
         }
         let (last, membership) = (meta.last_log_id, meta.last_membership);
         view.replica.applied(last, &state);
         let observer: Observer = Arc::new(|_| ());
-        let (received, space, stamper) = Default::default();
-        Ok(Self { state, last, membership, view, snapshots, received, space, observer, stamper })
+        let (received, space, version_writer, on_failure) = Default::default();
+        let applied = Applied { state, last, membership };
+        Ok(Self { applied, on_failure, view, snapshots, received, space, observer, version_writer })
     }
 
-    /// Use the log's [`Space`], to wait for disk space for snapshots as well.
+    /// Use the log's [`Space`], to wait for disk space for received snapshots as well.
     pub(crate) fn waits_for(self, space: Arc<Space>) -> Self {
         Self { space, ..self }
     }
@@ -65,15 +68,19 @@ impl Machine {
     }
 
     /// Record each new cluster version in the node's folder.
-    pub(crate) fn stamped(self, stamper: Stamper) -> Self {
-        Self { stamper: Some(stamper), ..self }
+    pub(crate) fn stamped(self, version_writer: VersionWriter) -> Self {
+        Self { version_writer: Some(version_writer), ..self }
+    }
+
+    pub(crate) fn on_failure(self, on_failure: OnFailure) -> Self {
+        Self { on_failure, ..self }
     }
 
     fn publish(&mut self) {
-        if let Some(stamper) = &mut self.stamper {
-            stamper.update(&self.state);
+        if let Some(version_writer) = &mut self.version_writer {
+            version_writer.update(&self.applied.state);
         }
-        self.view.publish(self.state.clone());
+        self.view.publish(self.applied.state.clone());
     }
 
     pub(crate) fn view(&self) -> Arc<View> {
@@ -82,36 +89,7 @@ impl Machine {
 
     /// The index of the next log entry to apply.
     pub(crate) fn next_index(&self) -> u64 {
-        self.last.map_or(0, |id| id.index + 1)
-    }
-
-    fn apply_one(&mut self, entry: Entry) -> Result<Outcomes, Box<StorageError>> {
-        let id = entry.log_id;
-        let replies = match entry.payload {
-            EntryPayload::Blank => Outcomes::default(),
-            EntryPayload::Membership(membership) => {
-                self.membership = Membership::new(Some(id), membership);
-                Outcomes::default()
-            }
-            EntryPayload::Normal(batch) => {
-                let (requests, bytes) = batch.read().map_err(|error| {
-                    if error.is_newer() {
-                        // The message of `halt` names a host in the published state.
-                        self.view.publish(self.state.clone());
-                        self.view.halt(&format!("log entry {}", id.index));
-                    }
-                    StorageError::from(StorageIOError::apply(id, &error))
-                })?;
-                // The size before compression, because it decides how long a replay takes.
-                let bytes = u64::try_from(bytes).unwrap_or(u64::MAX);
-                self.view.add_unsaved(bytes);
-                Outcomes(requests.iter().map(|r| self.state.apply(id.index, r)).collect())
-            }
-        };
-        self.state.skip_to(id.index);
-        self.last = Some(id);
-        self.view.replica.applied(self.last, &self.state);
-        Ok(replies)
+        self.applied.last.map_or(0, |id| id.index + 1)
     }
 }
 
@@ -119,7 +97,7 @@ impl RaftStateMachine<Types> for Machine {
     type SnapshotBuilder = Builder;
 
     async fn applied_state(&mut self) -> Result<(Option<LogId>, Membership), StorageError> {
-        Ok((self.last, self.membership.clone()))
+        Ok((self.applied.last, self.applied.membership.clone()))
     }
 
     async fn apply<I>(&mut self, entries: I) -> Result<Vec<Outcomes>, StorageError>
@@ -127,22 +105,26 @@ impl RaftStateMachine<Types> for Machine {
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
-        let applied: Result<_, _> = entries.into_iter().map(|e| self.apply_one(e)).collect();
-        self.publish();
-        applied.map_err(|error| *error)
+        let entries: Vec<Entry> = entries.into_iter().collect();
+        // A command that changes many rows must not delay heartbeats.
+        Ok(block_in_place(|| {
+            let outcomes = self.applied.apply(&entries, &self.view, self.on_failure);
+            self.publish();
+            outcomes
+        }))
     }
 
     async fn get_snapshot_builder(&mut self) -> Builder {
-        let index = self.last.map_or(0, |id| id.index);
-        let term = self.last.map_or(0, |id| id.leader_id.term);
+        let index = self.applied.last.map_or(0, |id| id.index);
+        let term = self.applied.last.map_or(0, |id| id.leader_id.term);
         let meta = SnapshotMeta {
-            last_log_id: self.last,
-            last_membership: self.membership.clone(),
+            last_log_id: self.applied.last,
+            last_membership: self.applied.membership.clone(),
             snapshot_id: format!("{term}-{index}"),
         };
         let (snapshots, view) = (self.snapshots.clone(), self.view());
-        let (space, observer) = (Arc::clone(&self.space), Arc::clone(&self.observer));
-        Builder { meta, state: self.state.clone(), snapshots, view, space, observer }
+        let observer = Arc::clone(&self.observer);
+        Builder { meta, state: self.applied.state.clone(), snapshots, view, observer }
     }
 
     async fn begin_receiving_snapshot(&mut self) -> Result<Box<SnapshotFile>, StorageError> {
@@ -160,31 +142,25 @@ impl RaftStateMachine<Types> for Machine {
             let path = snapshot.path.clone();
             blocking(move || snapshots.install(&path, &meta))
         };
-        let state = with_space(&self.space, install).await;
-        let state = state.map_err(|error| {
+        let installed = with_space(&self.space, install).await;
+        let (file, state) = installed.map_err(|error| {
             if codec::is_newer(&error) {
-                self.view.halt("a snapshot from another host");
+                let what = "a snapshot from another host".to_owned();
+                let remedy = self.applied.state.hosts().upgrade_advice();
+                self.view.halt.set(HaltReason::TooOld { what, remedy });
             }
             StorageIOError::read_snapshot(Some(meta.signature()), &error)
         })?;
-        self.state = state;
-        self.last = meta.last_log_id;
-        self.membership = meta.last_membership.clone();
+        let (last, membership) = (meta.last_log_id, meta.last_membership.clone());
+        self.applied = Applied { state, last, membership };
         self.publish();
-        self.view.replica.installed(self.last);
-        if let Ok(Some(file)) = self.snapshots.newest() {
-            self.view.set_saved(&file, u64::MAX);
-        }
+        self.view.replica.installed(self.applied.last);
+        self.view.saved.add(meta, file, u64::MAX);
         Ok(())
     }
 
     async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot<Types>>, StorageError> {
-        let read = || {
-            let Some(file) = self.snapshots.newest()? else { return Ok(None) };
-            let meta = self.snapshots.meta(&file)?;
-            Ok(Some(Snapshot { meta, snapshot: Box::new(file) }))
-        };
-        Ok(read().map_err(|e: std::io::Error| StorageIOError::read_snapshot(None, &e))?)
+        Ok(self.view.saved.newest())
     }
 }
 
@@ -194,24 +170,31 @@ pub(crate) struct Builder {
     state: State,
     snapshots: SnapshotDir,
     view: Arc<View>,
-    space: Arc<Space>,
     observer: Observer,
 }
 
 impl RaftSnapshotBuilder<Types> for Builder {
+    /// An error would stop Raft. So after a failure it gets the snapshot that it has already, or an
+    /// empty one, which it ignores. The next attempt then uses the newest state.
     async fn build_snapshot(&mut self) -> Result<Snapshot<Types>, StorageError> {
-        let write = || {
-            let (snapshots, meta) = (self.snapshots.clone(), self.meta.clone());
-            let state = self.state.clone();
-            blocking(move || snapshots.write(&meta, &state))
-        };
-        let (before, begun) = (self.view.unsaved_bytes(), Instant::now());
-        let file = with_space(&self.space, write).await;
-        let signature = Some(self.meta.signature());
-        let file = file.map_err(|e| StorageIOError::write_snapshot(signature, &e))?;
-        (self.observer)(Event::SnapshotSaved(begun.elapsed()));
-        self.view.set_saved(&file, before);
-        Ok(Snapshot { meta: self.meta.clone(), snapshot: Box::new(file) })
+        let saved = &self.view.saved;
+        let (snapshots, meta, state) =
+            (self.snapshots.clone(), self.meta.clone(), self.state.clone());
+        let (bytes, begun) = (saved.unsaved_bytes(), Instant::now());
+        match blocking(move || snapshots.write(&meta, &state)).await {
+            Ok(file) => {
+                (self.observer)(Event::SnapshotSaved(begun.elapsed()));
+                saved.add(&self.meta, file, bytes);
+            }
+            Err(error) => {
+                tracing::error!(%error, "cannot save a snapshot; it will be tried again");
+                saved.fail(error.to_string());
+            }
+        }
+        Ok(saved.newest().unwrap_or_else(|| Snapshot {
+            meta: SnapshotMeta::default(),
+            snapshot: Box::new(SnapshotFile { path: PathBuf::new() }),
+        }))
     }
 }
 
@@ -247,6 +230,7 @@ pub(crate) async fn check_snapshot(path: PathBuf) -> std::io::Result<()> {
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> std::io::Result<T> + Send + 'static,
 ) -> std::io::Result<T> {
+    let work = || panics::contain(work).map_err(std::io::Error::other)?;
     if Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread {
         return work();
     }
@@ -254,43 +238,4 @@ async fn blocking<T: Send + 'static>(
 }
 
 #[cfg(test)]
-mod tests {
-    use openraft::testing::log_id;
-
-    use super::*;
-    use crate::raft::Batch;
-    use crate::state::{ClusterCommand, Command, NewHost, Request};
-
-    #[tokio::test]
-    async fn an_entry_of_a_newer_version_stops_the_node_with_instructions() {
-        let dir = tempfile::tempdir().unwrap();
-        let snapshots = SnapshotDir::open(dir.path().to_owned(), 1, None).unwrap();
-        let mut machine = Machine::open(snapshots).unwrap();
-        let host = NewHost {
-            name: "mx1".to_owned(),
-            address: "192.0.2.1:4190".to_owned(),
-            version: "0.9.0".to_owned(),
-            key: [0; 32],
-            protocol_version: 9,
-        };
-        let found = Request::new(
-            1,
-            "fleet",
-            1,
-            Command::Cluster(ClusterCommand::Bootstrap { host, seed: 1 }),
-        );
-        let normal = |index, batch| {
-            let payload = EntryPayload::Normal(batch);
-            Entry { log_id: log_id(1, 1, index), payload }
-        };
-        let known = normal(1, Batch::new(&[found]).unwrap());
-        let unknown = normal(2, Batch::of_a_newer_version());
-        assert!(machine.apply([known, unknown]).await.is_err());
-        let view = machine.view();
-        assert_eq!(view.state().applied_index(), 1, "earlier entries are applied");
-        assert_eq!(
-            view.halted().as_deref(),
-            Some("log entry 2 was written by a newer version: install mxfleet 0.9.0 as on mx1")
-        );
-    }
-}
+mod tests;

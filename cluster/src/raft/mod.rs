@@ -1,21 +1,28 @@
 //! What openraft needs on this host: its types and timings, the log, the state machine and
 //! snapshots.
 
+pub(crate) mod apply;
+pub(crate) mod halt;
+mod lease;
 pub(crate) mod log;
 pub(crate) mod machine;
 pub(crate) mod replica;
+pub(crate) mod runtime;
+mod saved;
 pub(crate) mod snapshot;
-pub(crate) mod stamp;
 pub(crate) mod time;
+pub(crate) mod version_file;
 pub(crate) mod view;
 
 use std::borrow::Borrow;
 use std::sync::Arc;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use crate::blob::Blob;
 use crate::codec::{self, CodecError, Kind};
+use crate::raft::runtime::Runtime;
 use crate::raft::snapshot::SnapshotFile;
 use crate::state::{Hash, HostId, Outcome, Request};
 
@@ -31,12 +38,6 @@ openraft::declare_raft_types!(
         AsyncRuntime = Runtime,
 );
 
-#[cfg(not(test))]
-pub(crate) type Runtime = openraft::TokioRuntime;
-/// For tests: the random number generator can be seeded.
-#[cfg(test)]
-pub(crate) type Runtime = crate::simulation::SeededRuntime;
-
 pub(crate) type Entry = openraft::Entry<Types>;
 pub(crate) type LogId = openraft::LogId<HostId>;
 pub(crate) type Vote = openraft::Vote<HostId>;
@@ -45,6 +46,7 @@ pub(crate) type SnapshotMeta = openraft::SnapshotMeta<HostId, Peer>;
 pub(crate) type StorageError = openraft::StorageError<HostId>;
 pub(crate) type StorageIOError = openraft::StorageIOError<HostId>;
 pub(crate) type Raft = openraft::Raft<Types>;
+pub(crate) type Metrics = openraft::RaftMetrics<HostId, Peer>;
 
 /// The maximum number of log entries in one append; `log::READ_BYTES_MAX` limits their size.
 const APPEND_ENTRIES_MAX: u64 = 256;
@@ -56,7 +58,7 @@ pub(crate) const SNAPSHOT_MS: u64 = 600_000;
 /// openraft considers a learner up to date if it is fewer entries behind.
 const LAG_ENTRIES: u64 = 20_000;
 /// The maximum number of entries kept after a snapshot, so that a restarted node catches up without
-/// one. `upkeep::snapshots` deletes some earlier.
+/// one. `housekeeping::snapshots` deletes some earlier.
 const KEPT_ENTRIES: u64 = 5_000;
 const PURGE_ENTRIES: u64 = 1024;
 
@@ -71,7 +73,8 @@ pub(crate) fn config(fleet: &str) -> Result<Arc<openraft::Config>, Box<openraft:
         install_snapshot_timeout: SNAPSHOT_MS,
         max_payload_entries: APPEND_ENTRIES_MAX,
         replication_lag_threshold: LAG_ENTRIES,
-        // `upkeep::snapshots` decides by bytes and time, because entries differ a lot in size.
+        // `housekeeping::snapshots` decides by bytes and time, because entries differ a lot in
+        // size.
         snapshot_policy: openraft::SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: KEPT_ENTRIES,
         purge_batch_size: PURGE_ENTRIES,
@@ -80,8 +83,8 @@ pub(crate) fn config(fleet: &str) -> Result<Arc<openraft::Config>, Box<openraft:
     config.validate().map(Arc::new).map_err(Box::new)
 }
 
-/// A leader refuses proposals if no quorum acknowledged it for this long.
-pub(crate) const QUORUM_SILENCE_MS_MAX: u64 = ELECTION_MAX_MS + HEARTBEAT_MS;
+/// How long openraft refuses other candidates after a call of the leader.
+const LEASE: Duration = Duration::from_millis(ELECTION_MAX_MS);
 
 /// A member of the Raft cluster. The hosts table may have a newer address.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -110,12 +113,10 @@ impl Batch {
         Ok(Self(Blob(bytes.into())))
     }
 
-    /// One request with an unknown command.
+    /// An entry with something other than requests.
     #[cfg(test)]
-    pub(crate) fn of_a_newer_version() -> Self {
-        let command = u32::MAX; // an unknown enum variant
-        let request = [(1_u128, "ops", None::<u64>, 1_u64, None::<u64>, command)];
-        Self(Blob(codec::encode(Kind::Batch, &request).unwrap().into()))
+    pub(crate) fn of(value: &impl Serialize) -> Self {
+        Self(Blob(codec::encode(Kind::Batch, value).unwrap().into()))
     }
 
     /// The requests, and their size before compression.

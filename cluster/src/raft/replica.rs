@@ -2,7 +2,7 @@
 //!
 //! Raft assumes that disks keep what they have confirmed, and that all hosts apply a command in the
 //! same way. A reverted disk or a bug breaks that. A host that is found to differ applies nothing
-//! more, until a snapshot of the leader has replaced its state (`upkeep/comparison`).
+//! more, until a snapshot of the leader has replaced its state (`housekeeping/comparison`).
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,23 +1,24 @@
 //! Snapshots: plain files, written and read as a stream of small records.
 //!
 //! A file has a head (fleet and log index), the parts of the state, and a tail with their number
-//! and digest. It is written under a temporary name, synced and renamed, so a file with a final
-//! name is complete. Older files are then deleted.
+//! and digest. It is written under a temporary name, synced, read back and renamed, so a file with
+//! a final name is complete and readable. Only then are older files and log entries deleted.
 
 use std::fs::{self, File};
-use std::io::{self, BufReader, BufWriter, Read, Write};
+use std::io::{self, BufReader, BufWriter, Read, Seek as _, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 
 use ring::digest::{Context, SHA256};
 use serde::{Deserialize, Serialize};
 
 use crate::codec::{self, HEAD_BYTES, Kind};
+use crate::panics;
 use crate::raft::{LogId, SnapshotMeta};
 use crate::state::{Hash, Part, State};
 
 const SUFFIX: &str = "snap";
 const PARTIAL: &str = "partial";
-/// The maximum size of a received snapshot. Ten million blacklist entries are about 0.3 GB.
+/// The maximum size of a snapshot. Ten million blacklist entries are about 0.3 GB.
 pub(crate) const FILE_BYTES_MAX: u64 = 8 << 30;
 
 /// A complete snapshot, or the file that one is received into.
@@ -104,8 +105,8 @@ impl SnapshotDir {
     /// Write `state` as the snapshot `meta`.
     pub(crate) fn write(&self, meta: &SnapshotMeta, state: &State) -> io::Result<SnapshotFile> {
         let partial = self.partial(&meta.snapshot_id);
-        let written = File::create(&partial)
-            .and_then(|file| write_to(file, self.fleet, meta, state))
+        let written = create(&partial)
+            .and_then(|file| write_to(&file, self.fleet, meta, state))
             .and_then(|()| self.finish(&partial, meta));
         if written.is_err() {
             // Frees the space for others. If this fails, the next start removes the file.
@@ -119,31 +120,27 @@ impl SnapshotDir {
         SnapshotFile { path: self.partial(id) }
     }
 
-    /// Check a received file, give it its final name, and return its state.
-    pub(crate) fn install(&self, received: &Path, meta: &SnapshotMeta) -> io::Result<State> {
+    /// Check a received file, give it its final name, and return it with its state.
+    pub(crate) fn install(
+        &self,
+        received: &Path,
+        meta: &SnapshotMeta,
+    ) -> io::Result<(SnapshotFile, State)> {
         let (found, state) = read_file(received, self.fleet)?;
         if found != *meta {
             return Err(damaged("it is not the announced snapshot"));
         }
-        if received.parent() != Some(&self.dir) {
-            let partial = self.partial(&meta.snapshot_id);
-            fs::copy(received, &partial)?;
-            self.finish(&partial, meta)?;
-        } else if received.extension().is_some_and(|e| e == PARTIAL) {
-            self.finish(received, meta)?;
+        if received.parent() == Some(&self.dir) {
+            return Ok((self.finish(received, meta)?, state));
         }
-        Ok(state)
+        let partial = self.partial(&meta.snapshot_id);
+        fs::copy(received, &partial)?;
+        Ok((self.finish(&partial, meta)?, state))
     }
 
     /// Read a snapshot of this fleet.
     pub(crate) fn read(&self, file: &SnapshotFile) -> io::Result<(SnapshotMeta, State)> {
         read_file(&file.path, self.fleet)
-    }
-
-    /// The metadata of a snapshot, without its content.
-    pub(crate) fn meta(&self, file: &SnapshotFile) -> io::Result<SnapshotMeta> {
-        let head: Head = read_record(&mut File::open(&file.path)?, Kind::SnapshotHead)?.0;
-        Ok(head.meta)
     }
 
     fn partial(&self, id: &str) -> PathBuf {
@@ -181,13 +178,33 @@ fn index_of(path: &Path) -> Option<u64> {
     path.file_stem()?.to_str()?.parse().ok()
 }
 
-/// Write a snapshot to a file and sync it.
+fn create(path: &Path) -> io::Result<File> {
+    File::options().read(true).write(true).create(true).truncate(true).open(path)
+}
+
+/// Write a snapshot at the position of a file, sync it, and read it back. Each part is decoded and
+/// dropped, because a second state would double the memory of all hosts at the same time.
 pub(crate) fn write_to(
-    file: File,
+    mut file: &File,
     fleet: u128,
     meta: &SnapshotMeta,
     state: &State,
 ) -> io::Result<()> {
+    let work = || {
+        let start = file.stream_position()?;
+        write_records(file, fleet, meta, state)?;
+        if file.stream_position()? - start > FILE_BYTES_MAX {
+            return Err(io::Error::other("it is too large to be sent to another host"));
+        }
+        file.seek(SeekFrom::Start(start))?;
+        let decode = |part: &[u8]| Ok(codec::decode_part::<Part>(part).map(drop)?);
+        let read = scan(BufReader::new(file), Some(fleet), decode);
+        read.map(drop).map_err(|error| io::Error::other(format!("it cannot be read back: {error}")))
+    };
+    panics::contain(work).map_err(io::Error::other)?
+}
+
+fn write_records(file: &File, fleet: u128, meta: &SnapshotMeta, state: &State) -> io::Result<()> {
     let mut out = BufWriter::with_capacity(256 << 10, file);
     out.write_all(&codec::encode(Kind::SnapshotHead, &Head { fleet, meta: meta.clone() })?)?;
     let mut digest = Context::new(&SHA256);
@@ -220,17 +237,17 @@ pub(crate) fn read_from(
 ) -> io::Result<(SnapshotMeta, State)> {
     let mut state = State::default();
     let meta = scan(input, fleet, |part| {
-        state.absorb(codec::decode::<Part>(Kind::SnapshotPart, part)?);
+        state.restore(codec::decode_part(part)?);
         Ok(())
     })?;
     Ok((meta, state))
 }
 
-/// Read all records of a snapshot, and check its digest. `absorb` gets the parts of the state.
+/// Read all records of a snapshot, and check its digest. `restore` gets the parts of the state.
 fn scan(
     mut input: impl Read,
     fleet: Option<u128>,
-    mut absorb: impl FnMut(&[u8]) -> io::Result<()>,
+    mut restore: impl FnMut(&[u8]) -> io::Result<()>,
 ) -> io::Result<SnapshotMeta> {
     let (head, _): (Head, _) = read_record(&mut input, Kind::SnapshotHead)?;
     if fleet.is_some_and(|fleet| fleet != head.fleet) {
@@ -249,7 +266,7 @@ fn scan(
         }
         digest.update(&bytes);
         parts += 1;
-        absorb(&bytes)?;
+        restore(&bytes)?;
     }
 }
 
@@ -257,8 +274,7 @@ fn scan(
 pub(crate) fn digest(state: &State) -> io::Result<Hash> {
     let mut digest = Context::new(&SHA256);
     for part in state.parts() {
-        let part = if state.is_comparable() { part.without_reasons() } else { part };
-        digest.update(&codec::encode(Kind::SnapshotPart, &part)?);
+        digest.update(&codec::encode(Kind::SnapshotPart, &part.without_reasons())?);
     }
     Ok(finish(digest))
 }
@@ -336,7 +352,7 @@ mod tests {
         let arrived = dir.path().join("received-1.partial");
         let last = openraft::testing::log_id(1, 1, 99);
         let meta = SnapshotMeta { last_log_id: Some(last), ..Default::default() };
-        let write = || write_to(File::create(&arrived).unwrap(), 7, &meta, &sample()).unwrap();
+        let write = || write_to(&create(&arrived).unwrap(), 7, &meta, &sample()).unwrap();
         let open = |purged| SnapshotDir::open(dir.path().to_owned(), 7, purged).unwrap();
         let cases = [None, Some(openraft::testing::log_id(1, 1, 98)), Some(last)];
         for purged in cases {
@@ -346,7 +362,7 @@ mod tests {
             assert!(!arrived.exists());
         }
         assert_eq!(
-            open(Some(last)).newest().unwrap().map(|s| open(None).meta(&s).unwrap()),
+            open(Some(last)).newest().unwrap().map(|s| open(None).read(&s).unwrap().0),
             Some(meta.clone())
         );
         fs::remove_file(dir.path().join(format!("{:020}.snap", 99))).unwrap();
@@ -357,10 +373,18 @@ mod tests {
     }
 
     #[test]
+    fn a_snapshot_that_cannot_be_read_back_does_not_count() {
+        let dir = tempfile::tempdir().unwrap();
+        let only_writable = File::create(dir.path().join("x")).unwrap();
+        let error = write_to(&only_writable, 7, &SnapshotMeta::default(), &sample()).unwrap_err();
+        assert!(error.to_string().starts_with("it cannot be read back"), "{error}");
+    }
+
+    #[test]
     fn any_damage_to_a_snapshot_is_detected() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("x");
-        write_to(File::create(&path).unwrap(), 7, &SnapshotMeta::default(), &sample()).unwrap();
+        write_to(&create(&path).unwrap(), 7, &SnapshotMeta::default(), &sample()).unwrap();
         let good = fs::read(&path).unwrap();
         for at in 0..good.len() {
             fs::write(&path, &good[..at]).unwrap();

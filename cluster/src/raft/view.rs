@@ -1,7 +1,7 @@
 //! The applied state, as all readers on this node see it.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
@@ -9,8 +9,12 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
+use crate::panics;
+use crate::raft::halt::Halt;
+use crate::raft::lease::Lease;
 use crate::raft::replica::Replica;
-use crate::raft::snapshot::{self, SnapshotFile};
+use crate::raft::saved::Saved;
+use crate::raft::snapshot;
 use crate::raft::time::FleetTime;
 use crate::state::{Hash, State};
 
@@ -30,21 +34,17 @@ pub(crate) struct View {
     applied: watch::Sender<u64>,
     /// Wakes waiters for an index in order; a watch would wake them in any order.
     moved: Notify,
-    /// Bytes of entries applied since the last snapshot.
-    unsaved_bytes: AtomicU64,
-    /// Bytes of the last snapshot.
-    snapshot_bytes: AtomicU64,
-    saved: Mutex<Instant>,
+    pub(crate) saved: Saved,
     /// When the state was last known to be current: microseconds after `started`, plus 1.
     current_us: AtomicU64,
     started: Instant,
     /// The time that the fleet agrees on.
     pub(crate) time: FleetTime,
     pub(crate) replica: Replica,
+    pub(crate) lease: Lease,
     /// The last digest that was computed.
     digest: Mutex<Option<Digest>>,
-    /// Why log entries cannot be applied any more, with instructions.
-    halted: OnceLock<String>,
+    pub(crate) halt: Arc<Halt>,
 }
 
 impl View {
@@ -54,15 +54,14 @@ impl View {
             state: ArcSwap::from_pointee(state),
             applied,
             moved: Notify::new(),
-            unsaved_bytes: AtomicU64::new(0),
-            snapshot_bytes: AtomicU64::new(0),
-            saved: Mutex::new(Instant::now()),
+            saved: Saved::new(),
             current_us: AtomicU64::new(0),
             started: Instant::now(),
             time: FleetTime::default(),
             replica: Replica::default(),
+            lease: Lease::default(),
             digest: Mutex::default(),
-            halted: OnceLock::new(),
+            halt: Arc::default(),
         }
     }
 
@@ -113,23 +112,14 @@ impl View {
         }
         let compute = move || {
             let begun = Instant::now();
-            let hash = snapshot::digest(&state)?;
+            let hash =
+                panics::contain(|| snapshot::digest(&state)).map_err(std::io::Error::other)??;
             let took_ms = u64::try_from(begun.elapsed().as_millis()).unwrap_or(u64::MAX);
             std::io::Result::Ok(Digest { index, hash, took_ms })
         };
         let digest = tokio::task::spawn_blocking(compute).await??;
         *cache() = Some(digest);
         Ok(digest)
-    }
-
-    /// A snapshot was started.
-    pub(crate) fn snapshot_started(&self) {
-        *self.saved.lock() = Instant::now();
-    }
-
-    /// The time since the last snapshot was started.
-    pub(crate) fn since_snapshot(&self) -> Duration {
-        self.saved.lock().elapsed()
     }
 
     /// The state includes everything that was committed until `at`.
@@ -143,42 +133,5 @@ impl View {
     pub(crate) fn state_age(&self) -> Option<Duration> {
         let us = self.current_us.load(Ordering::Relaxed).checked_sub(1)?;
         Some(self.started.elapsed().saturating_sub(Duration::from_micros(us)))
-    }
-
-    /// Why log entries cannot be applied any more, if an operator can fix it.
-    pub(crate) fn halted(&self) -> Option<String> {
-        self.halted.get().cloned()
-    }
-
-    /// Stop applying, because a newer version wrote `what`. Skipping it would make the state differ
-    /// from that of other nodes.
-    pub(super) fn halt(&self, what: &str) {
-        let remedy = self.state().hosts().upgrade_advice();
-        let why = format!("{what} was written by a newer version: {remedy}");
-        tracing::error!("{why}");
-        let _ = self.halted.set(why); // keeps the first reason
-    }
-
-    /// Count bytes of log entries that the last snapshot does not include.
-    pub(super) fn add_unsaved(&self, bytes: u64) {
-        self.unsaved_bytes.fetch_add(bytes, Ordering::Relaxed);
-    }
-
-    pub(crate) fn unsaved_bytes(&self) -> u64 {
-        self.unsaved_bytes.load(Ordering::Relaxed)
-    }
-
-    /// The size of the last snapshot.
-    pub(crate) fn snapshot_bytes(&self) -> u64 {
-        self.snapshot_bytes.load(Ordering::Relaxed)
-    }
-
-    /// `file` includes all entries except for the last `bytes`.
-    pub(super) fn set_saved(&self, file: &SnapshotFile, bytes: u64) {
-        let rest = |unsaved: u64| Some(unsaved.saturating_sub(bytes));
-        let _ = self.unsaved_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, rest);
-        // A missing file was replaced by a newer one of about the same size.
-        let size = std::fs::metadata(&file.path).map_or(self.snapshot_bytes(), |file| file.len());
-        self.snapshot_bytes.store(size, Ordering::Relaxed);
     }
 }

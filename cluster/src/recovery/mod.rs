@@ -24,12 +24,13 @@ use crate::file::replace_file;
 use crate::handle::{Cluster, ManageError};
 use crate::hex;
 use crate::identity::authority::{self, Authority};
-use crate::identity::{Home, Identity};
+use crate::identity::{DataDir, Identity};
 use crate::node::ClusterConfig;
+use crate::raft::apply::OnFailure;
 use crate::raft::log::{self, FileDisk, LogDisk, LogStore};
 use crate::raft::machine::Machine;
 use crate::raft::snapshot::{self, SnapshotDir};
-use crate::raft::stamp::Stamp;
+use crate::raft::version_file::VersionFile;
 use crate::raft::{LogId, Membership, Peer, SnapshotMeta, Vote};
 use crate::random::random_id;
 use crate::state::{HostId, NewHost, State};
@@ -46,8 +47,7 @@ struct Head {
     applied_index: u64,
     authority_hex: String,
     authority_keys: Vec<String>,
-    #[serde(default)]
-    needs: Stamp,
+    needs: VersionFile,
 }
 
 /// Why a restore or recovery failed.
@@ -133,7 +133,7 @@ impl Cluster {
             replace_file(&path, 0o600, |file| {
                 serde_json::to_writer(&mut *file, &head)?;
                 file.write_all(b"\n")?;
-                snapshot::write_to(file.try_clone()?, fleet, &SnapshotMeta::default(), &state)
+                snapshot::write_to(file, fleet, &SnapshotMeta::default(), &state)
             })
             .map_err(|error| cannot_write(&path, &error))
         };
@@ -148,8 +148,8 @@ impl Cluster {
         backup: &Path,
         name: &str,
     ) -> Result<Vec<String>, RecoveryError> {
-        let home = Home::new(config.dir.clone());
-        if home.is_member() {
+        let data_dir = DataDir::new(config.dir.clone());
+        if data_dir.is_member() {
             return Err(RecoveryError::AlreadyInFleet(config.dir.clone()));
         }
         let io = |source| RecoveryError::Io { path: backup.to_owned(), source };
@@ -158,7 +158,7 @@ impl Cluster {
         let mut line = Vec::new();
         file.by_ref().take(HEAD_BYTES_MAX).read_until(b'\n', &mut line).map_err(io)?;
         let head: Head = serde_json::from_slice(&line).map_err(|e| io(e.into()))?;
-        check_stamp(&head.needs, backup, config)?;
+        check_version_file(&head.needs, backup, config)?;
         let (_, mut state) = snapshot::read_from(file, None).map_err(io)?;
         is_new_enough(config, &state)?;
         let certificate =
@@ -193,13 +193,13 @@ impl Cluster {
         let last = LogId { leader_id: CommittedLeaderId::new(1, node), index };
         let peer = Peer { name: host.name, address: host.address, key: host.key };
         let install = || {
-            takeover::discard(&home)?;
-            let new = takeover::begin(&home)?;
+            takeover::discard(&data_dir)?;
+            let new = takeover::begin(&data_dir)?;
             write_fleet(&new, &identity, peer, last, &state)?;
             new.save_authority_keys(&keys)?;
             new.save_identity(&identity, &certificate, &signed, &key.serialize_pem())?;
-            takeover::commit(&home, &[])?;
-            takeover::finish(&home).map(|_| ())
+            takeover::commit(&data_dir, &[])?;
+            takeover::finish(&data_dir).map(|_| ())
         };
         install().map_err(io)?;
         Ok(orphaned(&state, now_ms))
@@ -209,23 +209,24 @@ impl Cluster {
     /// only the lost hosts had are lost. Log entries of this node that were not committed are
     /// applied. The old files are kept. If this is interrupted, call it again. Blocks.
     pub fn recover(config: &ClusterConfig) -> Result<Recovered, RecoveryError> {
-        let home = Home::new(config.dir.clone());
+        let data_dir = DataDir::new(config.dir.clone());
         let io = |source| RecoveryError::Io { path: config.dir.clone(), source };
         let other = |error: &dyn std::fmt::Display| RecoveryError::Other(error.to_string());
         let report = |bytes: Vec<u8>| serde_json::from_slice(&bytes).map_err(|e| io(e.into()));
-        check_stamp(&Stamp::read(&config.dir).map_err(io)?, &config.dir, config)?;
-        if let Some(bytes) = takeover::finish(&home).map_err(io)? {
+        check_version_file(&VersionFile::read(&config.dir).map_err(io)?, &config.dir, config)?;
+        if let Some(bytes) = takeover::finish(&data_dir).map_err(io)? {
             return report(bytes);
         }
-        let stored = home.load().map_err(io)?;
+        let stored = data_dir.load().map_err(io)?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-        let known = runtime.map_err(io)?.block_on(replay(&home, stored.fleet));
+        let known =
+            runtime.map_err(io)?.block_on(replay(&data_dir, stored.fleet, config.on_failure));
         let Replayed { mut state, last, uncertain } = known.map_err(|error| other(&error))?;
         is_new_enough(config, &state)?;
         let ca = CertificateDer::from(
             state.hosts().authority().unwrap_or(stored.authority.as_ref()).to_vec(),
         );
-        let keys = home.authority_keys().map_err(io)?;
+        let keys = data_dir.authority_keys().map_err(io)?;
         if !keys.iter().any(|pem| authority::belongs(&ca, pem)) {
             return Err(RecoveryError::NoKey);
         }
@@ -243,11 +244,11 @@ impl Cluster {
         let orphaned = orphaned(&state, (config.clock)());
         let recovered = Recovered { applied_index, uncertain_entries: uncertain, lost, orphaned };
         let install = || {
-            let new = takeover::begin(&home)?;
+            let new = takeover::begin(&data_dir)?;
             write_fleet(&new, &identity, peer, last, &state)?;
             new.set_identity(&identity)?;
-            takeover::commit(&home, &serde_json::to_vec(&recovered)?)?;
-            takeover::finish(&home).map(|_| ())
+            takeover::commit(&data_dir, &serde_json::to_vec(&recovered)?)?;
+            takeover::finish(&data_dir).map(|_| ())
         };
         install().map_err(io)?;
         Ok(recovered)
@@ -258,8 +259,14 @@ fn orphaned(state: &State, now_ms: u64) -> Vec<String> {
     state.names().orphaned(now_ms).map(|row| row.name.clone()).collect()
 }
 
-fn check_stamp(stamp: &Stamp, place: &Path, config: &ClusterConfig) -> Result<(), RecoveryError> {
-    stamp.refusal(place, &config.program()).map_or(Ok(()), |why| Err(RecoveryError::Other(why)))
+fn check_version_file(
+    version_file: &VersionFile,
+    place: &Path,
+    config: &ClusterConfig,
+) -> Result<(), RecoveryError> {
+    version_file
+        .refusal(place, &config.program())
+        .map_or(Ok(()), |why| Err(RecoveryError::Other(why)))
 }
 
 fn is_new_enough(config: &ClusterConfig, state: &State) -> Result<(), RecoveryError> {
@@ -274,11 +281,12 @@ struct Replayed {
 }
 
 /// Load the newest snapshot, and apply all log entries, committed or not.
-async fn replay(home: &Home, fleet: u128) -> io::Result<Replayed> {
-    let disk: Arc<dyn LogDisk> = Arc::new(FileDisk::open(&home.log()).map_err(io::Error::other)?);
+async fn replay(data_dir: &DataDir, fleet: u128, rule: OnFailure) -> io::Result<Replayed> {
+    let disk: Arc<dyn LogDisk> =
+        Arc::new(FileDisk::open(&data_dir.log()).map_err(io::Error::other)?);
     let mut log = LogStore::open(disk, None)?;
-    let snapshots = SnapshotDir::open(home.snapshots(), fleet, log.purged()?)?;
-    let mut machine = Machine::open(snapshots)?;
+    let snapshots = SnapshotDir::open(data_dir.snapshots(), fleet, log.purged()?)?;
+    let mut machine = Machine::open(snapshots)?.on_failure(rule);
     let from = machine.next_index();
     if log.first_kept() > from {
         let why = "its newest snapshot is missing, and its log starts after it";
@@ -289,6 +297,9 @@ async fn replay(home: &Home, fleet: u128) -> io::Result<Replayed> {
     let confirmed = committed.map_or(0, |id| id.index + 1);
     let uncertain = entries.iter().filter(|entry| entry.log_id.index >= confirmed).count() as u64;
     machine.apply(entries).await.map_err(io::Error::other)?;
+    if let Some(reason) = machine.view().halt.reason() {
+        return Err(io::Error::other(reason.clone()));
+    }
     let (last, _) = machine.applied_state().await.map_err(io::Error::other)?;
     let last = last.ok_or_else(|| io::Error::other("this node never started in its fleet"))?;
     Ok(Replayed { state: State::clone(&machine.view().state()), last, uncertain })
@@ -296,7 +307,7 @@ async fn replay(home: &Home, fleet: u128) -> io::Result<Replayed> {
 
 /// Write the log and snapshot of a fleet whose only voter is `identity`.
 fn write_fleet(
-    home: &Home,
+    data_dir: &DataDir,
     identity: &Identity,
     peer: Peer,
     last: LogId,
@@ -311,8 +322,9 @@ fn write_fleet(
         last_membership: Membership::new(Some(last), membership),
         snapshot_id: format!("recovered-{}", last.index),
     };
-    SnapshotDir::open(home.snapshots(), fleet, None)?.write(&meta, state)?;
-    let disk: Arc<dyn LogDisk> = Arc::new(FileDisk::open(&home.log()).map_err(io::Error::other)?);
+    SnapshotDir::open(data_dir.snapshots(), fleet, None)?.write(&meta, state)?;
+    let disk: Arc<dyn LogDisk> =
+        Arc::new(FileDisk::open(&data_dir.log()).map_err(io::Error::other)?);
     log::claim(&*disk, fleet, identity.node)?;
     begin_log(disk, last, identity.node)
 }

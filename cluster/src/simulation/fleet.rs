@@ -10,7 +10,7 @@ use super::Bug;
 use super::disk::SimDisk;
 use super::network::{SimTransport, World};
 use super::runtime::{below, disks_fill};
-use crate::identity::Home;
+use crate::identity::DataDir;
 use crate::identity::hosts::HostList;
 use crate::identity::keyring::Keyring;
 use crate::node::admission::Admission;
@@ -97,8 +97,8 @@ impl Fleet {
         if kept < promised {
             return Err(format!("node {id} sent the vote {promised:?} but stored {kept:?}"));
         }
-        let home = Home::new(self.dir.path().join(format!("mx{id}")));
-        let snapshots = SnapshotDir::open(home.snapshots(), FLEET, None).unwrap();
+        let data_dir = DataDir::new(self.dir.path().join(format!("mx{id}")));
+        let snapshots = SnapshotDir::open(data_dir.snapshots(), FLEET, None).unwrap();
         let machine = Machine::open(snapshots).map_err(|error| error.to_string())?;
         let (view, space) = (machine.view(), log.space());
         let transport = SimTransport { world: Arc::clone(&self.world), node: id, incarnation };
@@ -132,7 +132,7 @@ impl Fleet {
             proposer,
             forwarder: forwarder.clone(),
             network,
-            keyring: Arc::new(Keyring::new(home, Vec::new().into(), Vec::new())),
+            keyring: Arc::new(Keyring::new(data_dir, Vec::new().into(), Vec::new())),
             clock,
             version: String::new(),
             peers: Arc::default(),

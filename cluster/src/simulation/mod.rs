@@ -16,7 +16,7 @@ mod reports;
 mod runtime;
 mod tests;
 
-pub(crate) use runtime::SeededRuntime;
+pub(crate) use runtime::SeededRng;
 
 /// A bug that is injected to check that the simulation detects it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,10 +1,8 @@
 //! Seeded random numbers for openraft's timeouts and all simulated faults.
 
 use std::cell::Cell;
-use std::future::Future;
 use std::time::Duration;
 
-use openraft::{AsyncRuntime, OptionalSend, TokioInstant, TokioRuntime};
 use rand::{Error, RngCore};
 
 use crate::state::mix;
@@ -50,7 +48,7 @@ pub(super) fn between(least_us: u64, most_us: u64) -> Duration {
 }
 
 /// openraft's random number generator.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct SeededRng;
 
 impl RngCore for SeededRng {
@@ -70,64 +68,5 @@ impl RngCore for SeededRng {
     fn try_fill_bytes(&mut self, dest: &mut [u8]) -> Result<(), Error> {
         self.fill_bytes(dest);
         Ok(())
-    }
-}
-
-/// The tokio runtime with a seeded random number generator.
-#[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct SeededRuntime;
-
-impl AsyncRuntime for SeededRuntime {
-    type JoinError = tokio::task::JoinError;
-    type JoinHandle<T: OptionalSend + 'static> = tokio::task::JoinHandle<T>;
-    type Sleep = tokio::time::Sleep;
-    type Instant = TokioInstant;
-    type TimeoutError = tokio::time::error::Elapsed;
-    type Timeout<R, T: Future<Output = R> + OptionalSend> = tokio::time::Timeout<T>;
-    type ThreadLocalRng = SeededRng;
-    type OneshotSender<T: OptionalSend> = <TokioRuntime as AsyncRuntime>::OneshotSender<T>;
-    type OneshotReceiver<T: OptionalSend> = tokio::sync::oneshot::Receiver<T>;
-    type OneshotReceiverError = tokio::sync::oneshot::error::RecvError;
-
-    fn spawn<T>(future: T) -> Self::JoinHandle<T::Output>
-    where
-        T: Future + OptionalSend + 'static,
-        T::Output: OptionalSend + 'static,
-    {
-        tokio::spawn(future)
-    }
-
-    fn sleep(duration: Duration) -> Self::Sleep {
-        tokio::time::sleep(duration)
-    }
-
-    fn sleep_until(deadline: Self::Instant) -> Self::Sleep {
-        tokio::time::sleep_until(deadline)
-    }
-
-    fn timeout<R, F: Future<Output = R> + OptionalSend>(
-        duration: Duration,
-        future: F,
-    ) -> Self::Timeout<R, F> {
-        tokio::time::timeout(duration, future)
-    }
-
-    fn timeout_at<R, F: Future<Output = R> + OptionalSend>(
-        deadline: Self::Instant,
-        future: F,
-    ) -> Self::Timeout<R, F> {
-        tokio::time::timeout_at(deadline, future)
-    }
-
-    fn is_panic(join_error: &Self::JoinError) -> bool {
-        join_error.is_panic()
-    }
-
-    fn thread_rng() -> SeededRng {
-        SeededRng
-    }
-
-    fn oneshot<T: OptionalSend>() -> (Self::OneshotSender<T>, Self::OneshotReceiver<T>) {
-        TokioRuntime::oneshot()
     }
 }

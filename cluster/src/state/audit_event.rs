@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use super::text::clip;
 
 pub(super) const ACTOR_BYTES_MAX: usize = 128;
+/// The text of an event or of a refused command. That of an applied one is never cut.
 pub(super) const WHAT_BYTES_MAX: usize = 512;
 
 /// What a record is about.
@@ -36,6 +37,8 @@ pub enum AuditKind {
     LinkRequest,
     /// Somebody searched for mail, or looked at a message.
     Search,
+    /// A call or page that the role of its user does not allow.
+    Denied,
 }
 
 /// Something that happened on one host and changes no table.
@@ -48,12 +51,20 @@ pub struct AuditEvent {
     pub actor: String,
     /// What was done, as a command line if there is one.
     pub what: String,
+    /// Why it was refused, if it was.
+    pub refused: Option<String>,
 }
 
 impl AuditKind {
     /// All of them.
-    pub const ALL: [Self; 5] =
-        [Self::Change, Self::Login, Self::FailedLogin, Self::LinkRequest, Self::Search];
+    pub const ALL: [Self; 6] = [
+        Self::Change,
+        Self::Login,
+        Self::FailedLogin,
+        Self::LinkRequest,
+        Self::Search,
+        Self::Denied,
+    ];
 
     /// Its name, as in JSON.
     pub fn as_str(self) -> &'static str {
@@ -63,6 +74,7 @@ impl AuditKind {
             Self::FailedLogin => "failed-login",
             Self::LinkRequest => "link-request",
             Self::Search => "search",
+            Self::Denied => "denied",
         }
     }
 }
@@ -71,6 +83,12 @@ impl AuditEvent {
     /// Texts are cut to the length that the log keeps.
     pub fn new(kind: AuditKind, at_ms: u64, actor: &str, what: &str) -> Self {
         let (actor, what) = (clip(actor, ACTOR_BYTES_MAX), clip(what, WHAT_BYTES_MAX));
-        Self { kind, at_ms, actor: actor.to_owned(), what: what.to_owned() }
+        Self { kind, at_ms, actor: actor.to_owned(), what: what.to_owned(), refused: None }
+    }
+
+    /// The same event, refused for this reason.
+    #[must_use]
+    pub fn refused(self, why: &str) -> Self {
+        Self { refused: Some(clip(why, WHAT_BYTES_MAX).to_owned()), ..self }
     }
 }

@@ -110,7 +110,7 @@ mod tests {
             assert_eq!(state.authserv_id(), Some(id));
         }
         let mut restored = State::default();
-        state.parts().for_each(|part| restored.absorb(part));
+        state.parts().for_each(|part| restored.restore(part));
         let all = ["a.test", "b.test", "mx1.relay.test", "new.relay.test"];
         assert!(restored.authserv_ids().iter().eq(all));
     }

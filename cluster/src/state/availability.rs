@@ -11,8 +11,6 @@ use serde::{Deserialize, Serialize};
 
 use super::{Command, HostId, HostState, Outcome, State, settings};
 
-/// The cluster version from which downtimes are recorded.
-const SINCE: u16 = 5;
 /// Downtimes that are kept: five on each day that the status page shows. They take 50 KiB at most.
 const DOWNTIMES_MAX: usize = 450;
 /// Less than this remains of a loss of the quorum that is known, or ended as the record began.
@@ -109,7 +107,7 @@ impl State {
     pub(super) fn update_availability(&mut self, command: &Command) {
         use Command::{Cluster, Host, Loss, Tick};
         if !matches!(command, Cluster(_) | Host(_) | Loss(_) | Tick)
-            || self.hosts.cluster_version().is_none_or(|version| version < SINCE)
+            || self.hosts.iter().next().is_none()
         {
             return;
         }

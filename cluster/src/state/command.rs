@@ -11,15 +11,14 @@ pub use batch::Edit;
 
 use super::{
     BlacklistCommand, CertificateCommand, ClusterCommand, ConnectionReport, CustomerCommand,
-    DomainCommand, FailoverCommand, HostCommand, IncidentCommand, LetterCommand, LinkCommand,
-    LossCommand, MigrationCommand, MtaStsCommand, NameCommand, NoticeCommand, OperatorCommand,
-    RecipientObservation, RecipientsCommand, ReturnPathCommand, RowKey, SenderCommand,
-    SettingCommand, TrafficCount, UsedNames,
+    DomainCommand, FailoverCommand, HostCommand, IncidentCommand, LinkCommand, LossCommand,
+    MigrationCommand, MtaStsCommand, NameCommand, NoticeCommand, NotificationCommand,
+    OperatorCommand, RecipientObservation, RecipientsCommand, ReturnPathCommand, RowKey,
+    SenderCommand, SettingCommand, TrafficCount, UsedNames,
 };
 use crate::codec;
-use crate::state::history::HistoryCommand;
-use crate::state::senders::pattern;
-use crate::state::{AuditEvent, Domain, HostId, settings};
+use crate::state::trace_log::TraceLogCommand;
+use crate::state::{AuditEvent, HostId, settings};
 
 /// A command with what makes it traceable and repeatable.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -118,7 +117,7 @@ pub enum Command {
     /// Rules about senders and clients for the whole fleet.
     Sender(SenderCommand),
     /// The places of the trace.
-    History(HistoryCommand),
+    TraceLog(TraceLogCommand),
     /// MX names that leave a lost host, and return.
     Failover(FailoverCommand),
     /// MTA-STS policies that the fleet hosts.
@@ -128,8 +127,8 @@ pub enum Command {
         /// The results by customer.
         rows: Vec<UsedNames>,
     },
-    /// Templates of letters to customers.
-    Letter(LetterCommand),
+    /// Templates of notifications to customers.
+    Notification(NotificationCommand),
     /// A time in which the fleet had no quorum.
     QuorumLoss {
         /// Its start: milliseconds since 1970, UTC.
@@ -147,7 +146,7 @@ impl Command {
     pub fn summary(&self) -> Option<String> {
         match self {
             Self::Customer(command) => Some(command.summary()),
-            Self::Domain(command) => command.summary(),
+            Self::Domain(command) => Some(command.summary()),
             Self::Recipients(command) => command.summary(),
             Self::Setting(command) => Some(command.summary()),
             Self::Blacklist(command) => command.summary(),
@@ -162,15 +161,15 @@ impl Command {
             Self::Loss(command) => Some(command.summary()),
             Self::Sender(command) => Some(command.summary()),
             Self::Failover(command) => command.summary(),
-            Self::MtaSts(command) => command.summary(),
-            Self::Letter(command) => Some(command.summary()),
+            Self::Notification(command) => Some(command.summary()),
             Self::Incident(command) => command.summary(),
-            Self::ReturnPath(command) => command.summary(),
             Self::Batch(edits) => Some(batch::summary(edits)),
-            Self::Traffic { .. }
+            Self::MtaSts(_)
+            | Self::ReturnPath(_)
+            | Self::Traffic { .. }
             | Self::Observations { .. }
             | Self::Connections { .. }
-            | Self::History(_)
+            | Self::TraceLog(_)
             | Self::Audit(_)
             | Self::UsedNames { .. }
             | Self::QuorumLoss { .. }
@@ -178,11 +177,17 @@ impl Command {
         }
     }
 
+    /// Whether it only applies other commands, which the audit log records.
+    pub(super) fn is_compound(&self) -> bool {
+        matches!(self, Self::Batch(_) | Self::Link(LinkCommand::SetDomains { .. }))
+    }
+
     /// The row whose version [`Request::expected_version`] refers to.
     pub(super) fn row(&self) -> Option<RowKey<'_>> {
         match self {
             Self::Customer(command) => command.row(),
-            Self::Domain(command) => command.row(),
+            Self::Domain(command) => Some(RowKey::Domain(command.name())),
+            Self::Batch(edits) => batch::row(edits),
             Self::Recipients(command) => command.row(),
             Self::Setting(SettingCommand::Set { name, .. }) => Some(RowKey::Setting(name)),
             Self::Blacklist(_)
@@ -198,14 +203,13 @@ impl Command {
             | Self::Failover(_)
             | Self::Sender(_)
             | Self::MtaSts(_)
-            | Self::Letter(_)
+            | Self::Notification(_)
             | Self::Incident(_)
             | Self::ReturnPath(_)
-            | Self::Batch(_)
             | Self::Traffic { .. }
             | Self::Observations { .. }
             | Self::Connections { .. }
-            | Self::History(_)
+            | Self::TraceLog(_)
             | Self::Audit(_)
             | Self::UsedNames { .. }
             | Self::QuorumLoss { .. }
@@ -213,70 +217,19 @@ impl Command {
         }
     }
 
-    /// The cluster version that this command needs.
+    /// The cluster version that this command needs; 0 if every version has it.
     pub fn since(&self) -> u16 {
         let of_values = match self {
             Self::Batch(edits) => batch::since(edits),
             Self::Setting(SettingCommand::Set { name, value }) => {
-                settings::find(name).map_or(1, |setting| setting.needs(value.as_deref()))
+                settings::find(name).map_or(0, |setting| setting.needs(value.as_deref()))
             }
-            _ => self.development_version().max(patterns_since(self)),
+            Self::Domain(command) => command.since(),
+            Self::Link(LinkCommand::SetDomains { change, .. }) => change.since(),
+            _ => 0,
         };
         of_values.max(codec::version_needed(self))
     }
-
-    /// The versions of commands from before 1.0.0. Later ones have a `Since` in their type.
-    fn development_version(&self) -> u16 {
-        use ClusterCommand::{RemoveCompromised, ReplaceAuthority, ResealSecrets};
-        use OperatorCommand::{Add, Record, Remove};
-        match self {
-            Self::Cluster(ReplaceAuthority { .. } | ResealSecrets { .. })
-            | Self::Operator(Remove { .. } | Record { .. }) => 1,
-            Self::Domain(command) => command.since(),
-            Self::Link(LinkCommand::Issue { request, .. }) => request.since(),
-            Self::Operator(Add { role, .. }) => role.since(),
-            Self::Incident(IncidentCommand::Report { reports, .. }) => {
-                reports.iter().map(|report| report.since()).max().unwrap_or(1)
-            }
-            Self::Recipients(RecipientsCommand::SetOutage { .. }) | Self::Sender(_) => 3,
-            Self::Failover(_)
-            | Self::History(_)
-            | Self::MtaSts(_)
-            | Self::Letter(_)
-            | Self::UsedNames { .. } => 4,
-            Self::Cluster(RemoveCompromised { .. })
-            | Self::Operator(_)
-            | Self::Incident(IncidentCommand::Waited { .. })
-            | Self::QuorumLoss { .. }
-            | Self::Audit(_) => 5,
-            // A fleet needs these to reach any version.
-            Self::Cluster(_) | Self::Tick => 0,
-            _ => 1,
-        }
-    }
-}
-
-/// The cluster version that the patterns need which a command adds to the rules of domains.
-fn patterns_since(command: &Command) -> u16 {
-    let of_domains = |domains: &[Domain]| {
-        let patterns = domains.iter().flat_map(|domain| domain.filter.senders.keys());
-        patterns.map(|pattern| pattern::since(pattern)).max()
-    };
-    let since = match command {
-        Command::Domain(DomainCommand::Add(domain)) => of_domains(std::slice::from_ref(domain)),
-        Command::Domain(
-            DomainCommand::Import { domains } | DomainCommand::Stage { domains, .. },
-        ) => of_domains(domains),
-        Command::Domain(DomainCommand::Set { change, .. }) => {
-            let added = change.filter.senders.iter().filter(|(_, rule)| rule.is_some());
-            added.map(|(pattern, _)| pattern::since(pattern)).max()
-        }
-        Command::Link(LinkCommand::SetSender { sender, rule: Some(_), .. }) => {
-            Some(pattern::since(sender))
-        }
-        _ => None,
-    };
-    since.unwrap_or(0)
 }
 
 macro_rules! from_commands_of_tables {
@@ -304,11 +257,11 @@ from_commands_of_tables! {
     Link(LinkCommand),
     Operator(OperatorCommand),
     Loss(LossCommand),
-    History(HistoryCommand),
+    TraceLog(TraceLogCommand),
     Failover(FailoverCommand),
     Sender(SenderCommand),
     Incident(IncidentCommand),
     ReturnPath(ReturnPathCommand),
     MtaSts(MtaStsCommand),
-    Letter(LetterCommand),
+    Notification(NotificationCommand),
 }

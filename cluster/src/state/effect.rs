@@ -3,8 +3,7 @@
 
 use super::{
     Command, CommandError, CustomerCommand, DomainChange, DomainCommand, HostCommand,
-    IncidentCommand, RecipientsCommand, Request, ReturnPathCommand, SettingCommand, State,
-    check_row, settings,
+    IncidentCommand, RecipientsCommand, Request, SettingCommand, State, check_row, settings,
 };
 
 impl State {
@@ -52,9 +51,8 @@ impl State {
                 RecipientsCommand::Remove { .. } | RecipientsCommand::Change { .. },
             )
             | Command::Sender(_)
-            | Command::Letter(_)
-            | Command::ReturnPath(ReturnPathCommand::Set { .. })
-            | Command::Incident(IncidentCommand::SetWaiting { .. }) => {
+            | Command::Notification(_)
+            | Command::Incident(IncidentCommand::SetMaintenance { .. }) => {
                 self.clone().change(self.applied_index, command) == Ok(0)
             }
             _ => false,

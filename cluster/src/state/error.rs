@@ -24,6 +24,9 @@ pub enum CommandError {
     /// The host that sent it was removed, even if only after it proposed the command.
     #[error("this host was removed from the fleet")]
     HostRemoved,
+    /// The state would grow beyond a limit, which the text names.
+    #[error("{0}")]
+    OverBudget(String),
 }
 
 impl CommandError {
@@ -34,7 +37,7 @@ impl CommandError {
             Self::NotFound(text) => Self::NotFound(clipped(text)),
             Self::Conflict(text) => Self::Conflict(clipped(text)),
             Self::Invalid(text) => Self::Invalid(clipped(text)),
-            Self::HostRemoved => self,
+            Self::HostRemoved | Self::OverBudget(_) => self,
         }
     }
 

@@ -39,7 +39,7 @@ impl Losses {
         self.successors.iter().map(|(host, next)| (*host, *next))
     }
 
-    pub(super) fn absorb_successors(&mut self, rows: Vec<(HostId, HostId)>) {
+    pub(super) fn restore_successors(&mut self, rows: Vec<(HostId, HostId)>) {
         Arc::make_mut(&mut self.successors).extend(rows);
     }
 
@@ -47,7 +47,7 @@ impl Losses {
         self.rows.iter().map(|(host, epoch)| (*host, *epoch))
     }
 
-    pub(super) fn absorb(&mut self, rows: Vec<(HostId, u64)>) {
+    pub(super) fn restore(&mut self, rows: Vec<(HostId, u64)>) {
         Arc::make_mut(&mut self.rows).extend(rows);
     }
 }

@@ -22,18 +22,18 @@ mod effect;
 mod error;
 mod failover;
 mod fault;
-mod history;
 mod hosts;
 mod incidents;
-mod letters;
 mod links;
 mod losses;
 mod migrations;
 mod mta_sts;
 mod names;
 mod notices;
+mod notifications;
 mod operators;
 mod parts;
+mod person;
 mod plan;
 mod recipients;
 mod requests;
@@ -45,10 +45,11 @@ pub mod settings;
 #[cfg(test)]
 mod tests;
 mod text;
+mod trace_log;
 
 use crate::clocks::StateTime;
 pub use crate::since::CLUSTER_VERSION;
-pub use audit::{AUDIT_EVENTS_SINCE, AuditEntry, AuditRecord};
+pub use audit::{AuditEntry, AuditRecord};
 pub use audit_event::{AuditEvent, AuditKind};
 pub use availability::{Availability, Downtime};
 
@@ -64,46 +65,46 @@ pub use command::{Command, Edit, Request};
 pub use connections::{
     CONNECTION_REPORTS_MAX, ConnectionReport, ConnectionShare, ConnectionsView, HostShare,
 };
-pub use customers::{Customer, CustomerCommand, CustomerStatus, Customers};
+pub use customers::{Customer, CustomerCommand, CustomerStatus, Customers, OwnerId};
 pub use domains::{
-    Domain, DomainChange, DomainCommand, Domains, Extension, Extensions, FilterChange,
-    FilterPolicy, NoExtension, RecipientChange, RecipientPolicy, SmtpChange, SmtpOptions, Verify,
-    address_of_key, recipient_key, wildcard_parent,
+    Claim, Domain, DomainChange, DomainCommand, DomainOptions, Domains, Extension, Extensions,
+    MtaStsMode, NoExtension, OptionValue, OutageRecipients, Proof, ReturnPath, Score, SenderRules,
+    SmtpOptions, Verify, address_of_key, recipient_key, wildcard_parent,
 };
 pub use error::{CommandError, Outcome};
 pub use failover::{FailoverCommand, FailoverWait, FailoversView, Health};
 pub use fault::Fault;
-pub use history::{HistoryCommand, HistoryView, Tenure};
 pub use hosts::{
     ClusterCommand, Drain, Host, HostCommand, HostState, Hosts, MovedName, NewHost, NodeAddress,
     NodeAddressError, Outbound, Presence, Resealed,
 };
 pub(crate) use hosts::{Hash, Standing, TOKEN_LIFE_MS_MAX};
 pub use incidents::{
-    Cause, Finding, Incident, IncidentCommand, IncidentLetters, IncidentsView, MaintenanceWindow,
-    OUTAGE_DAYS, Outage, OutagesView, OwnReport, ProblemKind, ServerProblem, ServerReport,
-    WaitedMail, WaitingChange, WaitingRules,
+    Cause, Finding, Incident, IncidentCommand, IncidentNotifications, IncidentsView,
+    MaintenanceWindow, OUTAGE_DAYS, Outage, OutagesView, OwnReport, ProblemKind, ServerProblem,
+    ServerReport, WaitedMail,
 };
-pub use letters::{LetterCommand, LetterTemplates, TEMPLATE_BYTES_MAX};
 pub use links::{LinkCommand, LinkRequest, LinksView};
 pub use losses::{LossCommand, Losses};
 pub use migrations::{
     Migration, MigrationCommand, MigrationStage, MigrationStep, MigrationsView, Need, Notified,
     Survey, SurveyRow,
 };
-pub use mta_sts::{MtaStsCommand, MtaStsMode, MtaStsPolicy, MtaStsView, MtaStsWait};
+pub use mta_sts::{MtaStsCommand, MtaStsPolicy, MtaStsView, MtaStsWait};
 pub use names::{
     CachedHost, MxName, NameCommand, NameStage, NameStatus, NamesView, PendingMove,
     TRAFFIC_COUNTS_MAX, TrafficCount, Ttl,
 };
 pub use names::{USED_NAMES_MAX, UsedNames};
 pub use notices::{Notice, NoticeCommand, NoticeStatus, NoticeUpdate, Notices};
+pub use notifications::{NotificationCommand, NotificationTemplates, TEMPLATE_BYTES_MAX};
 pub use operators::{Operator, OperatorCommand, OperatorRole, Operators};
 pub(crate) use parts::Part;
+pub use person::Person;
 pub use plan::{Fleet, FleetHost, FleetName, Move, Plan};
 pub use recipients::{
-    OutageRecipients, RecipientAnswer, RecipientList, RecipientObservation, RecipientsCommand,
-    RecipientsView, Verification,
+    RecipientAnswer, RecipientList, RecipientObservation, RecipientsCommand, RecipientsView,
+    Verification,
 };
 pub use return_paths::{ReturnKey, ReturnPathCommand, ReturnPaths};
 pub use route::{Route, RouteError, Server, TlsPolicy};
@@ -113,6 +114,7 @@ use settings::ConfiguredFilters;
 use settings::callout;
 pub use settings::{SettingCommand, Settings};
 pub use text::{domain_of, is_host_name, some_of};
+pub use trace_log::{Tenure, TraceLogCommand, TraceLogView};
 
 /// The number of a host: in the tables, in Raft, and in queue IDs, which have 16 bits for it. It is
 /// never used again.
@@ -123,11 +125,9 @@ pub type HostId = u16;
 pub struct State {
     customers: Customers,
     domains: Domains,
-    staged_domains: collections::Staging<Domain>,
     recipient_lists: recipients::RecipientLists,
     answers: recipients::CalloutResults,
     known: recipients::KnownRecipients,
-    outage_rules: recipients::OutageRules,
     blacklist: Blacklist,
     senders: Senders,
     /// Derived from the settings.
@@ -148,10 +148,10 @@ pub struct State {
     mta_sts: mta_sts::MtaSts,
     notices: Notices,
     links: links::Links,
-    letters: LetterTemplates,
+    notifications: NotificationTemplates,
     operators: Operators,
     losses: Losses,
-    history: history::History,
+    trace_log: trace_log::TraceLog,
     failovers: failover::Failovers,
     availability: Availability,
     incidents: incidents::Incidents,
@@ -163,6 +163,10 @@ pub struct State {
     /// The time of the request that is applied. After a clock was ahead, `clock_ms` stays there,
     /// but this is right again. It is not part of a snapshot, since each request sets it.
     request_ms: u64,
+    /// The domains whose period of ownership that request has ended.
+    ended: Vec<String>,
+    /// The rows that it has changed.
+    changes: Vec<audit::RowChange>,
     /// The log index of the last applied entry.
     applied_index: u64,
 }
@@ -198,40 +202,32 @@ impl State {
                 .and_then(|()| check_row(self, request.expected_version, &request.command))
                 .and_then(|()| self.change(index, &request.command))
                 .map_err(CommandError::clipped);
+            self.blacklist.forget_domains(std::mem::take(&mut self.ended));
+            self.recipient_lists.abandon(request.id);
             self.requests.record(request, index, &outcome);
             outcome
         };
-        let version = self.hosts.cluster_version();
-        self.audit.record((index, self.clock_ms), version, host.as_deref(), request, &outcome);
+        let changes = std::mem::take(&mut self.changes);
+        self.audit.record(
+            (index, self.clock_ms),
+            host.as_deref(),
+            request,
+            outcome.as_ref().map(|_| changes),
+        );
         outcome
     }
 
     fn change(&mut self, at: u64, command: &Command) -> Outcome {
+        let change = audit::RowChange::of(self, command);
         let changed = self.change_table(at, command)?;
+        self.changes.extend(change);
         self.update_availability(command);
-        if self.mta_sts().id().is_some() {
-            self.update_policies(command);
+        let may_change_policies =
+            matches!(command, Command::Name(_) | Command::Migration(_) | Command::Setting(_));
+        if may_change_policies && self.mta_sts().id().is_some() {
+            mta_sts::follow_fleet(self);
         }
         Ok(changed)
-    }
-
-    /// Let the MTA-STS policies follow a command of another table.
-    fn update_policies(&mut self, command: &Command) {
-        let domains: Vec<&str> = match command {
-            Command::Name(_) | Command::Migration(_) | Command::Setting(_) => {
-                return mta_sts::follow_fleet(self);
-            }
-            Command::Customer(CustomerCommand::SetStatus { id, .. }) => {
-                self.domains.of_customer(id).map(|row| row.name.as_str()).collect()
-            }
-            Command::Domain(DomainCommand::Set { name, change }) if change.customer.is_some() => {
-                [vec![name.as_str()], self.domains.aliases_of(name)].concat()
-            }
-            Command::Domain(DomainCommand::Remove { name }) => vec![name],
-            _ => return,
-        };
-        let domains: Vec<String> = domains.into_iter().map(str::to_owned).collect();
-        mta_sts::follow_domains(self, &domains);
     }
 
     fn change_table(&mut self, at: u64, command: &Command) -> Outcome {
@@ -258,14 +254,14 @@ impl State {
             Command::Certificate(command) => self.all_or_nothing(|state| command.apply(state, at)),
             Command::Migration(command) => self.all_or_nothing(|state| command.apply(state)),
             Command::Notice(command) => command.apply(self),
-            Command::Link(command) => command.apply(self),
+            Command::Link(command) => self.all_or_nothing(|state| command.apply(state)),
             Command::Operator(command) => command.apply(self),
             Command::Loss(command) => command.apply(self),
-            Command::History(command) => command.apply(self),
+            Command::TraceLog(command) => command.apply(self),
             Command::Failover(command) => self.all_or_nothing(|state| command.apply(state)),
             Command::Sender(command) => command.apply(self),
             Command::MtaSts(command) => command.apply(self),
-            Command::Letter(command) => command.apply(self),
+            Command::Notification(command) => command.apply(self),
             Command::UsedNames { rows } => {
                 self.all_or_nothing(|state| names::record_usage(state, rows))
             }
@@ -307,6 +303,7 @@ impl State {
             let life_ms = positive_ms.max(self.settings.ms(callout::NEGATIVE_LIFETIME));
             self.answers.sweep(request_ms, life_ms);
             recipients::sweep_known(self);
+            self.domains.former.sweep(request_ms);
             self.audit.sweep(now_ms);
         }
         let life_ms = self.links().lifetime_ms();
@@ -314,9 +311,8 @@ impl State {
         self.operators.sweep(request_ms);
         self.incidents.sweep(now_ms);
         incidents::outages::follow(self);
-        self.sweep_history();
+        self.sweep_trace_log();
         self.failovers.sweep(&self.hosts, now_ms);
-        self.staged_domains.tick();
         self.recipient_lists.tick();
     }
 
@@ -371,6 +367,7 @@ impl State {
     fn read_settings(&mut self) {
         self.default_policy = DefaultPolicy::of(&self.settings);
         self.filters = ConfiguredFilters::of(&self.settings);
+        self.domains.budgets.read_settings(&self.settings);
     }
 
     /// Return paths of relayed mail.
@@ -422,9 +419,9 @@ impl State {
         LinksView { state: self }
     }
 
-    /// The operator's templates for letters to customers.
-    pub fn letters(&self) -> &LetterTemplates {
-        &self.letters
+    /// The operator's templates for notifications to customers.
+    pub fn notifications(&self) -> &NotificationTemplates {
+        &self.notifications
     }
 
     /// Hosts whose queues others have taken over.

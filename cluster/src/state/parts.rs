@@ -12,7 +12,6 @@ use super::blacklist::{NotesChunk, RulesPart};
 use super::certificates::FormerKey;
 use super::collections::{Staged, in_pieces};
 use super::failover::Failover;
-use super::history::HistoryPart;
 use super::hosts::Hosts;
 use super::incidents::IncidentsPart;
 use super::incidents::outages::DomainOutages;
@@ -20,48 +19,44 @@ use super::links::LinksPart;
 use super::mta_sts::MtaStsPart;
 use super::names::{Assigned, CustomerTraffic, Names, Usage};
 use super::operators::AccessPart;
-use super::recipients::{AnswersChunk, KnownPiece, ListPiece, OutageRecipients};
+use super::recipients::{AnswersChunk, KnownPiece, ListPiece};
 use super::requests::AppliedRequest;
 use super::return_paths::ReturnPaths;
+use super::trace_log::TraceLogPart;
 use super::{
     AuditEntry, AuditRecord, Certificate, Customer, Domain, Fault, HostShare, Migration,
-    MigrationStep, NextCertificate, Notice, Operator, RecipientAnswer, SenderRule, Settings, State,
+    MigrationStep, NextCertificate, Notice, Operator, OwnerId, RecipientAnswer, SenderRule,
+    Settings, State,
 };
 use crate::blob::Blob;
 use crate::state::HostId;
 
-/// Rows in a part, which must stay far below the codec's limit. A domain has at most about 6 KiB.
-const ROWS: usize = 256;
-/// A leaf has at most about 8 KiB.
-const LEAVES: usize = 256;
-/// A certificate with its key has at most about 80 KiB.
-const CERTIFICATES: usize = 8;
-/// A piece of known recipients has at most about 42 KiB.
-const KNOWN_PIECES: usize = 32;
-/// The names that a customer uses have at most 16 KiB.
-const USAGES: usize = 128;
-/// The outages of a domain have at most about 20 KiB.
-const OUTAGES: usize = 64;
-
-/// The cluster version from which digests leave out the reasons of refusals.
-const COMPARABLE_SINCE: u16 = 6;
-
 /// A part of the state.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) enum Part {
-    Core { clock_ms: u64, applied_index: u64, settings: Settings, hosts: Hosts },
-    Customers(Vec<(u64, Customer)>),
+    Core {
+        clock_ms: u64,
+        applied_index: u64,
+        settings: Settings,
+        hosts: Hosts,
+        last_owner: OwnerId,
+    },
+    Customers(Vec<(u64, OwnerId, Customer)>),
     Domains(Vec<(u64, Domain)>),
     Requests(Vec<AppliedRequest>),
-    Audit(Vec<AuditRecord>),
     BlacklistRules(RulesPart),
     BlacklistNotes(NotesChunk),
-    StagedDomains(Staged<Domain>),
     Names(Names),
     Migrations(Vec<Migration>),
     MigrationSteps(Vec<(String, MigrationStep)>),
-    Notices { rows: Vec<Notice>, last_id: u64 },
-    Certificates { rows: Vec<Certificate>, version: u64 },
+    Notices {
+        rows: Vec<Notice>,
+        last_id: u64,
+    },
+    Certificates {
+        rows: Vec<Certificate>,
+        version: u64,
+    },
     CertificateFaults(Vec<(String, Fault)>),
     WaitingCertificates(Vec<NextCertificate>),
     FormerKeys(Vec<FormerKey>),
@@ -77,22 +72,21 @@ pub(crate) enum Part {
     Incidents(IncidentsPart),
     Connections(Vec<(SocketAddr, Vec<HostShare>)>),
     Operators(Vec<Operator>),
-    LeftDomains(Vec<(String, Vec<(u64, String)>)>),
+    FormerOwners(Vec<(String, Vec<(OwnerId, u64)>)>),
     Losses(Vec<(HostId, u64)>),
     Successors(Vec<(HostId, HostId)>),
     AuthservIds(AuthservIds),
     KnownRecipients(Vec<KnownPiece>),
-    OutageRules(Vec<(String, OutageRecipients)>),
     Senders(Vec<(String, SenderRule)>),
-    History(HistoryPart),
+    TraceLog(TraceLogPart),
     Failovers(Vec<(HostId, Failover)>),
     MtaSts(MtaStsPart),
     Usages(Vec<(String, Usage)>),
-    Letters(Vec<(String, String)>),
+    Notifications(Vec<(String, String)>),
     Outages(Vec<(String, DomainOutages)>),
     Availability(super::Availability),
     Access(AccessPart),
-    AuditEntries(Vec<AuditEntry>),
+    Audit(Vec<AuditEntry>),
 }
 
 impl Part {
@@ -101,8 +95,7 @@ impl Part {
         let forget = |record: &mut AuditRecord| record.refused.iter_mut().for_each(String::clear);
         match &mut self {
             Self::Requests(requests) => requests.iter_mut().for_each(AppliedRequest::forget_reason),
-            Self::Audit(records) => records.iter_mut().for_each(forget),
-            Self::AuditEntries(all) => all.iter_mut().for_each(|entry| forget(&mut entry.record)),
+            Self::Audit(all) => all.iter_mut().for_each(|entry| forget(&mut entry.record)),
             _ => {}
         }
         self
@@ -110,115 +103,121 @@ impl Part {
 }
 
 impl State {
-    /// Whether all programs compute the same digest of this state.
-    pub(crate) fn is_comparable(&self) -> bool {
-        self.hosts.cluster_version() >= Some(COMPARABLE_SINCE)
-    }
-
     /// The parts, small ones first.
     pub(crate) fn parts(&self) -> impl Iterator<Item = Part> {
+        // Without `..`, so that a new table cannot be forgotten.
+        #[rustfmt::skip]
+        let Self {
+            customers, domains, recipient_lists, answers, known,
+            blacklist, senders, return_paths, connections, settings, hosts, authserv_ids, usages,
+            mta_sts, links, notifications, operators, losses, trace_log, failovers, availability,
+            incidents, outages, audit, requests, clock_ms, applied_index,
+            // See `name_parts`.
+            names: _, assignments: _, traffic: _, certificates: _, migrations: _, notices: _,
+            // These are derived.
+            default_policy: _, filters: _, request_ms: _, ended: _, changes: _,
+        } = self;
         let core = Part::Core {
-            clock_ms: self.clock_ms,
-            applied_index: self.applied_index,
-            settings: self.settings.clone(),
-            hosts: self.hosts.clone(),
+            clock_ms: *clock_ms,
+            applied_index: *applied_index,
+            settings: settings.clone(),
+            hosts: hosts.clone(),
+            last_owner: customers.last_owner,
         };
         std::iter::once(core)
-            .chain(in_pieces(self.customers.rows(), ROWS).map(Part::Customers))
-            .chain(in_pieces(self.domains.rows(), ROWS).map(Part::Domains))
-            .chain(self.requests.chunks().map(Part::Requests))
-            .chain(self.audit.former_chunks().map(Part::Audit))
-            .chain(self.blacklist.rules(ROWS).map(Part::BlacklistRules))
-            .chain(self.blacklist.notes_chunks().map(Part::BlacklistNotes))
-            .chain(self.staged_domains.staged().map(Part::StagedDomains))
+            .chain(in_pieces(customers.rows()).map(Part::Customers))
+            .chain(in_pieces(domains.rows()).map(Part::Domains))
+            .chain(requests.chunks().map(Part::Requests))
+            .chain(blacklist.rules().map(Part::BlacklistRules))
+            .chain(blacklist.notes_chunks().map(Part::BlacklistNotes))
             .chain(name_parts(self))
-            .chain(self.recipient_lists.pieces().map(Part::RecipientList))
-            .chain(self.recipient_lists.staged().map(Part::StagedRecipients))
-            .chain(self.answers.chunks().map(Part::CalloutResults))
-            .chain(in_pieces(self.answers.domains(), ROWS).map(Part::DomainAnswers))
-            .chain(in_pieces(self.blacklist.leaves(), LEAVES).map(Part::BlacklistLeaves))
-            .chain(self.return_paths.pieces(ROWS).map(Part::ReturnPaths))
-            .chain(self.links.parts(ROWS).map(Part::Links))
-            .chain(self.incidents.parts(ROWS).map(Part::Incidents))
-            .chain(in_pieces(self.connections.rows(), ROWS).map(Part::Connections))
-            .chain(in_pieces(self.operators.iter().cloned(), ROWS).map(Part::Operators))
-            .chain(in_pieces(self.domains.left(), ROWS).map(Part::LeftDomains))
-            .chain(in_pieces(self.losses.iter(), ROWS).map(Part::Losses))
-            .chain(in_pieces(self.losses.successors(), ROWS).map(Part::Successors))
-            .chain([Part::AuthservIds(self.authserv_ids.clone())])
-            .chain(in_pieces(self.known.pieces(), KNOWN_PIECES).map(Part::KnownRecipients))
-            .chain(in_pieces(self.outage_rules.rows(), ROWS).map(Part::OutageRules))
-            .chain(in_pieces(self.senders.rows(), ROWS).map(Part::Senders))
-            .chain(self.history.parts(ROWS).map(Part::History))
-            .chain(in_pieces(self.failovers.rows(), 1).map(Part::Failovers))
-            .chain(self.availability.part().map(Part::Availability))
-            .chain(self.mta_sts.parts().map(Part::MtaSts))
-            .chain(in_pieces(self.usages.rows(), USAGES).map(Part::Usages))
-            .chain(in_pieces(self.letters.rows(), ROWS).map(Part::Letters))
-            .chain(in_pieces(self.outages.rows(), OUTAGES).map(Part::Outages))
-            .chain(self.operators.access_parts(ROWS).map(Part::Access))
-            .chain(self.audit.pieces(ROWS).map(Part::AuditEntries))
+            .chain(recipient_lists.pieces().map(Part::RecipientList))
+            .chain(recipient_lists.staged().map(Part::StagedRecipients))
+            .chain(answers.chunks().map(Part::CalloutResults))
+            .chain(in_pieces(answers.domains()).map(Part::DomainAnswers))
+            .chain(in_pieces(blacklist.leaves()).map(Part::BlacklistLeaves))
+            .chain([Part::ReturnPaths(return_paths.clone())])
+            .chain(links.parts().map(Part::Links))
+            .chain(incidents.parts().map(Part::Incidents))
+            .chain(in_pieces(connections.rows()).map(Part::Connections))
+            .chain(in_pieces(operators.iter().cloned()).map(Part::Operators))
+            .chain(in_pieces(domains.former.rows()).map(Part::FormerOwners))
+            .chain(in_pieces(losses.iter()).map(Part::Losses))
+            .chain(in_pieces(losses.successors()).map(Part::Successors))
+            .chain([Part::AuthservIds(authserv_ids.clone())])
+            .chain(in_pieces(known.pieces()).map(Part::KnownRecipients))
+            .chain(in_pieces(senders.rows()).map(Part::Senders))
+            .chain(trace_log.parts().map(Part::TraceLog))
+            .chain(in_pieces(failovers.rows()).map(Part::Failovers))
+            .chain(availability.part().map(Part::Availability))
+            .chain(mta_sts.parts().map(Part::MtaSts))
+            .chain(in_pieces(usages.rows()).map(Part::Usages))
+            .chain(in_pieces(notifications.rows()).map(Part::Notifications))
+            .chain(in_pieces(outages.rows()).map(Part::Outages))
+            .chain(operators.access_parts().map(Part::Access))
+            .chain(audit.pieces().map(Part::Audit))
     }
 
     /// Add a part to a state that is being restored.
-    pub(crate) fn absorb(&mut self, part: Part) {
+    pub(crate) fn restore(&mut self, part: Part) {
         match part {
-            Part::Core { clock_ms, applied_index, settings, hosts } => {
+            Part::Core { clock_ms, applied_index, settings, hosts, last_owner } => {
+                self.customers.last_owner = last_owner;
                 self.clock_ms = clock_ms;
                 self.applied_index = applied_index;
                 self.settings = settings;
                 self.read_settings();
                 self.hosts = hosts;
-                self.remember_authserv_ids(); // older snapshots lack that part
             }
-            Part::Customers(rows) => self.customers.absorb(rows),
-            Part::Domains(rows) => self.domains.absorb(rows),
-            Part::Requests(chunk) => self.requests.absorb(chunk),
-            Part::Audit(chunk) => self.audit.absorb_former(chunk),
-            Part::AuditEntries(piece) => self.audit.absorb(piece),
+            Part::Customers(rows) => self.customers.restore(rows),
+            Part::Domains(rows) => self.domains.restore(rows),
+            Part::Requests(chunk) => self.requests.restore(chunk),
+            Part::Audit(piece) => self.audit.restore(piece),
             Part::BlacklistRules(part) => {
                 if let RulesPart::Core { seed, .. } = &part {
                     self.answers.set_seed(*seed);
                 }
-                self.blacklist.absorb_rules(part);
+                self.blacklist.restore_rules(part);
             }
-            Part::BlacklistNotes(chunk) => self.blacklist.absorb_notes(chunk),
-            Part::StagedDomains(staged) => self.staged_domains.absorb(staged),
+            Part::BlacklistNotes(chunk) => self.blacklist.restore_notes(chunk),
             Part::Names(names) => self.names = names,
-            Part::Migrations(rows) => self.migrations.absorb(rows),
-            Part::MigrationSteps(rows) => self.migrations.absorb_steps(rows),
-            Part::Notices { rows, last_id } => self.notices.absorb(rows, last_id),
-            Part::Certificates { rows, version } => self.certificates.absorb(rows, version),
-            Part::CertificateFaults(rows) => self.certificates.absorb_faults(rows),
-            Part::WaitingCertificates(rows) => self.certificates.absorb_waiting(rows),
-            Part::FormerKeys(rows) => self.certificates.absorb_former_keys(rows),
-            Part::Assignments(rows) => self.assignments.absorb(rows),
-            Part::Traffic(rows) => self.traffic.absorb(rows),
-            Part::RecipientList(piece) => self.recipient_lists.absorb(piece),
-            Part::StagedRecipients(staged) => self.recipient_lists.absorb_staged(staged),
-            Part::CalloutResults(chunk) => self.answers.absorb(chunk),
-            Part::DomainAnswers(rows) => self.answers.absorb_domains(rows),
-            Part::BlacklistLeaves(leaves) => self.blacklist.absorb_leaves(leaves),
-            Part::ReturnPaths(piece) => self.return_paths.absorb(piece),
-            Part::Links(part) => self.links.absorb(part),
-            Part::Incidents(part) => self.incidents.absorb(part),
-            Part::Connections(rows) => self.connections.absorb(rows),
-            Part::Operators(rows) => self.operators.absorb(rows),
-            Part::LeftDomains(rows) => self.domains.absorb_left(rows),
-            Part::Losses(rows) => self.losses.absorb(rows),
-            Part::Successors(rows) => self.losses.absorb_successors(rows),
+            Part::Migrations(rows) => self.migrations.restore(rows),
+            Part::MigrationSteps(rows) => self.migrations.restore_steps(rows),
+            Part::Notices { rows, last_id } => self.notices.restore(rows, last_id),
+            Part::Certificates { rows, version } => self.certificates.restore(rows, version),
+            Part::CertificateFaults(rows) => self.certificates.restore_faults(rows),
+            Part::WaitingCertificates(rows) => self.certificates.restore_waiting(rows),
+            Part::FormerKeys(rows) => self.certificates.restore_former_keys(rows),
+            Part::Assignments(rows) => self.assignments.restore(rows),
+            Part::Traffic(rows) => self.traffic.restore(rows),
+            Part::RecipientList(piece) => {
+                let domain = piece.domain.clone();
+                self.recipient_lists.restore(piece);
+                self.domains.restore_list(&domain, self.recipient_lists.bytes_of(&domain));
+            }
+            Part::StagedRecipients(staged) => self.recipient_lists.restore_staged(staged),
+            Part::CalloutResults(chunk) => self.answers.restore(chunk),
+            Part::DomainAnswers(rows) => self.answers.restore_domains(rows),
+            Part::BlacklistLeaves(leaves) => self.blacklist.restore_leaves(leaves),
+            Part::ReturnPaths(keys) => self.return_paths = keys,
+            Part::Links(part) => self.links.restore(part),
+            Part::Incidents(part) => self.incidents.restore(part),
+            Part::Connections(rows) => self.connections.restore(rows),
+            Part::Operators(rows) => self.operators.restore(rows),
+            Part::FormerOwners(rows) => self.domains.former.restore(rows),
+            Part::Losses(rows) => self.losses.restore(rows),
+            Part::Successors(rows) => self.losses.restore_successors(rows),
             Part::AuthservIds(ids) => self.authserv_ids = ids,
-            Part::KnownRecipients(pieces) => self.known.absorb(pieces),
-            Part::OutageRules(rows) => self.outage_rules.absorb(rows),
-            Part::Senders(rows) => self.senders.absorb(rows),
-            Part::History(part) => self.history.absorb(part),
-            Part::Failovers(rows) => self.failovers.absorb(rows),
+            Part::KnownRecipients(pieces) => self.known.restore(pieces),
+            Part::Senders(rows) => self.senders.restore(rows),
+            Part::TraceLog(part) => self.trace_log.restore(part),
+            Part::Failovers(rows) => self.failovers.restore(rows),
             Part::Availability(table) => self.availability = table,
-            Part::MtaSts(part) => self.mta_sts.absorb(part),
-            Part::Usages(rows) => self.usages.absorb(rows),
-            Part::Letters(rows) => self.letters.absorb(rows),
-            Part::Outages(rows) => self.outages.absorb(rows),
-            Part::Access(part) => self.operators.absorb_access(part),
+            Part::MtaSts(part) => self.mta_sts.restore(part),
+            Part::Usages(rows) => self.usages.restore(rows),
+            Part::Notifications(rows) => self.notifications.restore(rows),
+            Part::Outages(rows) => self.outages.restore(rows),
+            Part::Access(part) => self.operators.restore_access(part),
         }
     }
 }
@@ -226,20 +225,19 @@ impl State {
 /// MX names, and everything that belongs to them.
 fn name_parts(state: &State) -> impl Iterator<Item = Part> {
     let last_id = state.notices.last_id();
-    // A notice with all its updates may be large.
-    let notices = in_pieces(state.notices.rows(), 1);
+    let notices = in_pieces(state.notices.rows());
     let version = state.certificates.version();
-    let certificates = in_pieces(state.certificates.rows(), CERTIFICATES);
-    let waiting = in_pieces(state.certificates.waiting_rows(), CERTIFICATES);
-    let former_keys = in_pieces(state.certificates.former_key_rows(), CERTIFICATES);
+    let certificates = in_pieces(state.certificates.rows());
+    let waiting = in_pieces(state.certificates.waiting_rows());
+    let former_keys = in_pieces(state.certificates.former_key_rows());
     std::iter::once(Part::Names(state.names.clone()))
-        .chain(in_pieces(state.migrations.rows(), ROWS).map(Part::Migrations))
-        .chain(in_pieces(state.migrations.step_rows(), ROWS).map(Part::MigrationSteps))
+        .chain(in_pieces(state.migrations.rows()).map(Part::Migrations))
+        .chain(in_pieces(state.migrations.step_rows()).map(Part::MigrationSteps))
         .chain(notices.map(move |rows| Part::Notices { rows, last_id }))
         .chain(certificates.map(move |rows| Part::Certificates { rows, version }))
-        .chain(in_pieces(state.certificates.fault_rows(), 1).map(Part::CertificateFaults))
+        .chain(in_pieces(state.certificates.fault_rows()).map(Part::CertificateFaults))
         .chain(waiting.map(Part::WaitingCertificates))
         .chain(former_keys.map(Part::FormerKeys))
-        .chain(in_pieces(state.assignments.rows(), ROWS).map(Part::Assignments))
-        .chain(in_pieces(state.traffic.rows(), ROWS).map(Part::Traffic))
+        .chain(in_pieces(state.assignments.rows()).map(Part::Assignments))
+        .chain(in_pieces(state.traffic.rows()).map(Part::Traffic))
 }

@@ -82,7 +82,7 @@ impl Requests {
         })
     }
 
-    pub(super) fn absorb(&mut self, chunk: Vec<AppliedRequest>) {
+    pub(super) fn restore(&mut self, chunk: Vec<AppliedRequest>) {
         self.order.push_chunk(chunk.iter().map(|row| row.id).collect());
         for row in chunk {
             self.outcomes.put(row.id, row.index, row.decided);

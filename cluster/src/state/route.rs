@@ -199,14 +199,6 @@ impl TlsPolicy {
             Self::Require | Self::Pinned(_) => true,
         }
     }
-
-    /// The first cluster version that has it.
-    pub(super) fn since(&self) -> u16 {
-        match self {
-            Self::Opportunistic | Self::Require | Self::Pinned(_) => 1,
-            Self::Encrypt => 3,
-        }
-    }
 }
 
 fn parse_server(text: &str, preference: u16) -> Result<Server, RouteError> {
@@ -226,14 +218,6 @@ fn parse_server(text: &str, preference: u16) -> Result<Server, RouteError> {
 }
 
 impl Route {
-    /// The first cluster version that has it.
-    pub(super) fn since(&self) -> u16 {
-        match self {
-            Self::Servers(_) | Self::Mx => 1,
-            Self::MxOf { .. } | Self::Alias(_) => 3,
-        }
-    }
-
     /// As an option of a command line.
     pub(super) fn as_option(&self) -> String {
         match self {

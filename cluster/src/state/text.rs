@@ -1,5 +1,8 @@
 //! Helpers for host names, addresses and messages.
 
+/// The longest address that a table stores (RFC 5321 section 4.5.3.1).
+pub(super) const ADDRESS_BYTES_MAX: usize = 320;
+
 /// Customers that a message names.
 const SHOWN_MAX: usize = 10;
 const HOST_BYTES_MAX: usize = 253;

@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 use quinn::congestion::CubicConfig;
 use quinn::{ClosedStream, Connection, IdleTimeout, SendStream, TransportConfig, VarInt};
 use tokio::io::AsyncReadExt as _;
+use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -66,12 +67,20 @@ pub(super) struct Links {
     dialer: Dialer,
     greeter: Arc<Greeter>,
     start: Instant,
+    /// Drives all connections. The runtime of a caller may be flooded with other work.
+    runtime: Handle,
     links: Mutex<BTreeMap<HostId, Arc<Link>>>,
 }
 
 impl Links {
     pub(super) fn new(dialer: Dialer, greeter: Arc<Greeter>) -> Self {
-        Self { dialer, greeter, start: Instant::now(), links: Mutex::default() }
+        Self {
+            dialer,
+            greeter,
+            start: Instant::now(),
+            runtime: Handle::current(),
+            links: Mutex::default(),
+        }
     }
 
     fn now_ms(&self) -> u64 {
@@ -183,7 +192,12 @@ impl Links {
                     let (done, connecting) = watch::channel(None);
                     address.clone_into(known);
                     *slot = Slot::Connecting(connecting.clone());
-                    tokio::spawn(self.connect(Arc::clone(link), to, address.to_owned(), done));
+                    self.runtime.spawn(self.connect(
+                        Arc::clone(link),
+                        to,
+                        address.to_owned(),
+                        done,
+                    ));
                     connecting
                 }
             }

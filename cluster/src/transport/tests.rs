@@ -25,7 +25,7 @@ use crate::raft::Vote;
 use crate::state::HostId;
 
 const FLEET: u128 = 7;
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Certificates are checked against the system's clock.
 fn now_ms() -> u64 {
@@ -156,7 +156,7 @@ impl Served {
                 sleep(Duration::from_millis(10)).await;
             }
         };
-        let in_time = timeout(PATIENCE, arrived).await.is_ok();
+        let in_time = timeout(TIMEOUT, arrived).await.is_ok();
         assert!(in_time, "{:?}, not {expected:?}", self.counts());
     }
 
@@ -306,7 +306,7 @@ async fn data_of_a_cancelled_call_does_not_look_complete() {
         let answer = timeout(Duration::from_secs(1), call).await;
         assert_eq!(answer.is_ok(), is_complete);
         drop(pieces);
-        assert_eq!(timeout(PATIENCE, ended.recv()).await.unwrap(), Some(is_complete));
+        assert_eq!(timeout(TIMEOUT, ended.recv()).await.unwrap(), Some(is_complete));
     }
     // The caller may pause for longer than a call may take, because it waits for a client.
     let (pieces, tail) = mpsc::channel(1);
@@ -316,7 +316,7 @@ async fn data_of_a_cancelled_call_does_not_look_complete() {
     };
     let call = served.endpoint.call(2, &address, call(), Tail::Pieces(tail));
     assert!(tokio::join!(call, pause).0.is_ok());
-    assert_eq!(timeout(PATIENCE, ended.recv()).await.unwrap(), Some(true));
+    assert_eq!(timeout(TIMEOUT, ended.recv()).await.unwrap(), Some(true));
 }
 
 #[tokio::test]
@@ -394,8 +394,8 @@ async fn a_second_process_of_a_host_is_refused_while_the_first_one_answers() {
     served.refused(&[("clone", 1)]).await;
 
     let returns = async { while original.call(1, &direct, ask(), Tail::Nothing).await.is_err() {} };
-    timeout(PATIENCE, returns).await.unwrap();
-    assert!(matches!(timeout(PATIENCE, clone.expelled()).await, Ok(Expulsion::CloneOf(_))));
+    timeout(TIMEOUT, returns).await.unwrap();
+    assert!(matches!(timeout(TIMEOUT, clone.expelled()).await, Ok(Expulsion::CloneOf(_))));
     assert_eq!(original.expulsion(), None);
     served.refused(&[("clone", 2)]).await;
 }
@@ -416,7 +416,7 @@ async fn of_two_processes_that_take_turns_the_younger_one_is_refused() {
         let (process, line) = &processes[next];
         let ask = || process.call(1, line, call(Ask::Members).encode().unwrap(), Tail::Nothing);
         let ends = async { while ask().await.is_err() && process.expulsion().is_none() {} };
-        timeout(PATIENCE, ends).await.unwrap();
+        timeout(TIMEOUT, ends).await.unwrap();
     }
     assert_eq!(processes[0].0.expulsion(), None);
     assert!(matches!(processes[1].0.expulsion(), Some(Expulsion::CloneOf(_))));
@@ -433,7 +433,7 @@ async fn a_silent_peer_is_noticed_before_its_connection_times_out() {
     client.call(1, &address.to_string(), call, Tail::Nothing).await.unwrap();
     assert!(timeout(Duration::from_secs(4), client.silence(1)).await.is_err(), "it is idle");
     is_down.store(true, Ordering::Relaxed);
-    timeout(PATIENCE, client.silence(1)).await.unwrap();
+    timeout(TIMEOUT, client.silence(1)).await.unwrap();
     assert!(client.round_trip(1).is_some(), "the connection is still open");
 }
 
@@ -455,12 +455,12 @@ async fn incomplete_handshakes_are_bounded_and_do_not_keep_hosts_out() {
             sleep(Duration::from_millis(5)).await;
         }
     };
-    timeout(PATIENCE, busy).await.unwrap();
+    timeout(TIMEOUT, busy).await.unwrap();
     let host = connect(served.address, [127, 0, 0, 2].into(), client());
-    let host = timeout(PATIENCE, host).await.unwrap().unwrap();
+    let host = timeout(TIMEOUT, host).await.unwrap().unwrap();
     assert!(host.close_reason().is_none());
     let stranger = connect(served.address, Ipv4Addr::LOCALHOST, client());
-    timeout(PATIENCE, stranger).await.unwrap().unwrap();
+    timeout(TIMEOUT, stranger).await.unwrap().unwrap();
     drop(flood);
 }
 

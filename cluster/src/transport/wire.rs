@@ -44,7 +44,7 @@ impl Topic {
     /// Copies of queued mail on other nodes.
     pub const COPIES: Self = Self(8);
     /// The records of the trace that other nodes keep.
-    pub const HISTORY: Self = Self(9);
+    pub const TRACE_LOG: Self = Self(9);
     /// The statistics of mail.
     pub const STATS: Self = Self(12);
 }
@@ -170,6 +170,8 @@ pub(crate) enum Answer {
     Differs {
         committed_index: u64,
     },
+    /// Raft has stopped on the node, which still relays mail.
+    Halted,
 }
 
 /// The state of a node at the log index that the leader has asked for.

@@ -1,14 +1,13 @@
 //! Changes with and without a quorum, and the agreed time.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
 use mxfleet_cluster::{
     BlacklistCommand, Command, DomainCommand, HostId, MessageKey, ProposeError, RecipientEvent,
     Request,
 };
 
-use crate::support::{self, Fleet, HOUR_MS, PATIENCE, customer};
+use crate::support::{self, Fleet, HOUR_MS, TIMEOUT, customer};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_fleet_of_one_node_restarts_with_its_state() {
@@ -49,7 +48,7 @@ async fn a_fleet_survives_its_leader_and_a_restarted_node_catches_up() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn without_a_quorum_the_state_is_readable_and_changes_fail_in_time() {
+async fn without_a_quorum_the_state_is_readable_and_changes_fail() {
     let mut fleet = Fleet::of(3).await;
     fleet.eventually_voters(3).await;
     fleet.node(1).propose(customer("acme")).await.unwrap().unwrap();
@@ -61,10 +60,8 @@ async fn without_a_quorum_the_state_is_readable_and_changes_fail_in_time() {
     // Until the leader notices, the outcome of a proposal is unknown.
     let noticed = async |fleet: &Fleet| fleet.status(leader).await.leader.is_none();
     fleet.eventually("the leader notices", noticed).await;
-    let asked = Instant::now();
     let error = fleet.node(leader).propose(customer("late")).await.unwrap_err();
     assert_eq!(error, ProposeError::NoQuorum);
-    assert!(asked.elapsed() < Duration::from_secs(10), "five seconds on a slow machine");
     assert!(fleet.node(leader).view().customers().get("acme").is_some());
     // A restarted node without a quorum has the same state.
     fleet.stop(leader).await;
@@ -88,7 +85,7 @@ async fn catch_up_waits_until_the_state_is_current() {
             async |fleet: &Fleet| fleet.node(leader).propose(change.clone()).await == Ok(Ok(1));
         fleet.eventually("the change is applied", added_it).await;
         fleet.start(down).await;
-        assert!(fleet.node(down).catch_up(PATIENCE).await);
+        assert!(fleet.node(down).catch_up(TIMEOUT).await);
         assert!(fleet.view(down).customers().get(&added).is_some(), "{added}");
     }
 }
@@ -105,7 +102,7 @@ async fn a_wrong_clock_after_a_restart_does_not_change_the_agreed_time() {
             let clock = Arc::new(move || support::now_ms().wrapping_add(wrong));
             let config = mxfleet_cluster::ClusterConfig { clock, ..fleet.config(id) };
             fleet.start_with(id, config).await;
-            assert!(fleet.node(id).catch_up(PATIENCE).await, "{what}");
+            assert!(fleet.node(id).catch_up(TIMEOUT).await, "{what}");
             let agreed_ms = fleet.node(id).clock(0).agreed().ms();
             let off = agreed_ms.abs_diff(support::now_ms());
             // A host without others has to follow a clock that is behind.

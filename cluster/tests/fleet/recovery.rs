@@ -2,7 +2,7 @@
 
 use mxfleet_cluster::{Cluster, Command, HostId};
 
-use crate::support::{self, Fleet, HOUR_MS, PATIENCE, customer, damage, request};
+use crate::support::{self, Fleet, HOUR_MS, TIMEOUT, customer, damage, request};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_partitioned_node_makes_a_backup_only_if_an_old_state_is_accepted() {
@@ -10,7 +10,7 @@ async fn a_partitioned_node_makes_a_backup_only_if_an_old_state_is_accepted() {
     fleet.eventually_voters(3).await;
     let leader = fleet.leader().await;
     let (cut_off, others) = (fleet.others(leader)[0], [leader, fleet.others(leader)[1]]);
-    assert!(fleet.node(cut_off).catch_up(PATIENCE).await);
+    assert!(fleet.node(cut_off).catch_up(TIMEOUT).await);
     assert!(fleet.node(cut_off).is_current());
     let folder = fleet.config(cut_off).dir;
     let (one, two) = (folder.join("one.backup"), folder.join("two.backup"));

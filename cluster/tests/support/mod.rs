@@ -18,7 +18,7 @@ use tempfile::TempDir;
 use self::port::Port;
 
 pub(crate) const HOUR_MS: u64 = 3_600_000;
-pub(crate) const PATIENCE: Duration = Duration::from_secs(20);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(20);
 
 pub(crate) fn now_ms() -> u64 {
     #[expect(clippy::disallowed_methods, reason = "the clock of the tests")]
@@ -49,7 +49,7 @@ pub(crate) fn damage(file: &std::path::Path) {
 
 /// The QUIC endpoint of a node closes its socket in the background.
 async fn await_free(address: SocketAddr) {
-    let deadline = tokio::time::Instant::now() + PATIENCE;
+    let deadline = tokio::time::Instant::now() + TIMEOUT;
     while let Err(error) = std::net::UdpSocket::bind(address) {
         assert!(tokio::time::Instant::now() < deadline, "{address}: {error}");
         tokio::time::sleep(Duration::from_millis(10)).await;
@@ -101,6 +101,7 @@ impl Fleet {
             clock: Arc::new(now_ms),
             observer: Arc::new(|_| ()),
             segmentation_offload: true,
+            on_failure: Default::default(),
         }
     }
 
@@ -155,7 +156,7 @@ impl Fleet {
         let (config, name) = (self.config(id), format!("mx{id}"));
         Cluster::join(&config, &name, peer, token).await.unwrap();
         self.start(id).await;
-        tokio::time::timeout(PATIENCE, self.node(id).wait_until_joined()).await.unwrap();
+        tokio::time::timeout(TIMEOUT, self.node(id).wait_until_joined()).await.unwrap();
     }
 
     pub(crate) async fn status(&self, id: HostId) -> Status {
@@ -164,7 +165,7 @@ impl Fleet {
 
     /// The ID of the leader.
     pub(crate) async fn leader(&self) -> HostId {
-        let deadline = tokio::time::Instant::now() + PATIENCE;
+        let deadline = tokio::time::Instant::now() + TIMEOUT;
         loop {
             for id in self.nodes.keys() {
                 if let Some(name) = self.status(*id).await.leader
@@ -184,7 +185,7 @@ impl Fleet {
     }
 
     pub(crate) async fn eventually(&self, what: &str, mut holds: impl AsyncFnMut(&Self) -> bool) {
-        let deadline = tokio::time::Instant::now() + PATIENCE;
+        let deadline = tokio::time::Instant::now() + TIMEOUT;
         while !holds(self).await {
             assert!(tokio::time::Instant::now() < deadline, "timeout: {what}");
             pause().await;

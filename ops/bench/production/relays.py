@@ -124,7 +124,7 @@ recipients = {json.dumps(USERS)}
                 "log": (folder / "deliveries.log").stat().st_size / attempts}
 
     def queued(self):
-        """Without its letters to customers whose servers are down, which go nowhere."""
+        """Without its notifications to customers whose servers are down, which go nowhere."""
         rows = json.loads(self.admin("queue", "summary", "--output", "json"))["destinations"]
         return sum(row["messages"] for row in rows if row["domain"] in self.customers)
 

@@ -137,3 +137,44 @@ tests:
       - {series: 'mxfleet_drains_overdue{cluster="main", instance="mx1:9090", job="mxfleet"}', values: '0x30'}
     alert_rule_test:
       - {eval_time: 10m, alertname: DrainOverdue, exp_alerts: []}
+  - name: RaftStopped fires
+    interval: 1m
+    input_series:
+      - {series: 'mxfleet_raft_stopped{cluster="main", instance="mx1:9090"}', values: '1x20'}
+    alert_rule_test:
+      - eval_time: 16m
+        alertname: RaftStopped
+        exp_alerts:
+          - exp_labels: {cluster: "main", instance: "mx1:9090", severity: "critical"}
+            exp_annotations:
+              description: >-
+                The node relays mail from its last state, but receives no changes and does not vote.
+                `mxfleet cluster status` on that host shows the reason.
+              runbook_url: "https://docs.example/mxfleet/runbooks/RaftStopped.md"
+              summary: "Raft has stopped on mx1:9090"
+  - name: RaftStopped is silent
+    interval: 1m
+    input_series:
+      - {series: 'mxfleet_raft_stopped{cluster="main", instance="mx1:9090"}', values: '1 0x20'}
+    alert_rule_test:
+      - {eval_time: 16m, alertname: RaftStopped, exp_alerts: []}
+  - name: SnapshotFailing fires
+    interval: 1m
+    input_series:
+      - {series: 'mxfleet_raft_snapshot_failing{cluster="main", instance="mx1:9090"}', values: '1x20'}
+    alert_rule_test:
+      - eval_time: 16m
+        alertname: SnapshotFailing
+        exp_alerts:
+          - exp_labels: {cluster: "main", instance: "mx1:9090", severity: "warning"}
+            exp_annotations:
+              description: >-
+                The node keeps trying. Meanwhile its Raft log grows, and a restart takes longer.
+              runbook_url: "https://docs.example/mxfleet/runbooks/SnapshotFailing.md"
+              summary: "mx1:9090 cannot save a snapshot of the replicated state"
+  - name: SnapshotFailing is silent
+    interval: 1m
+    input_series:
+      - {series: 'mxfleet_raft_snapshot_failing{cluster="main", instance="mx1:9090"}', values: '0x14 1x2'}
+    alert_rule_test:
+      - {eval_time: 16m, alertname: SnapshotFailing, exp_alerts: []}

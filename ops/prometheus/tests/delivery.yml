@@ -230,3 +230,24 @@ tests:
       - {series: 'mxfleet_dns_lookup_duration_seconds_count{cluster="main", instance="mx1:9090", job="mxfleet", type="mx", result="failed"}', values: '0+1x30'}
     alert_rule_test:
       - {eval_time: 20m, alertname: DnsFailures, exp_alerts: []}
+  - name: DeliveryPaused fires
+    interval: 1m
+    input_series:
+      - {series: 'mxfleet_delivery_paused{cluster="main", instance="mx1:9090"}', values: '1x20'}
+    alert_rule_test:
+      - eval_time: 16m
+        alertname: DeliveryPaused
+        exp_alerts:
+          - exp_labels: {cluster: "main", instance: "mx1:9090", severity: "critical"}
+            exp_annotations:
+              description: >-
+                The node was started with the option delivery.paused. It accepts mail, but delivers
+                none.
+              runbook_url: "https://docs.example/mxfleet/runbooks/DeliveryPaused.md"
+              summary: "Delivery is paused on mx1:9090"
+  - name: DeliveryPaused is silent
+    interval: 1m
+    input_series:
+      - {series: 'mxfleet_delivery_paused{cluster="main", instance="mx1:9090"}', values: '0x14 1x2'}
+    alert_rule_test:
+      - {eval_time: 16m, alertname: DeliveryPaused, exp_alerts: []}

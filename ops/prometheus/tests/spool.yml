@@ -204,3 +204,24 @@ tests:
         values: "0x5 1x30"
     alert_rule_test:
       - {eval_time: 20m, alertname: MessagesWithoutCopy, exp_alerts: []}
+  - name: PoisonMessage fires
+    interval: 1m
+    input_series:
+      - {series: 'mxfleet_spool_poison_message{cluster="main", instance="mx1:9090", id="4Vq8Zk2Lm01xA"}', values: '1x20'}
+    alert_rule_test:
+      - eval_time: 16m
+        alertname: PoisonMessage
+        exp_alerts:
+          - exp_labels: {cluster: "main", instance: "mx1:9090", id: "4Vq8Zk2Lm01xA", severity: "warning"}
+            exp_annotations:
+              description: >-
+                A node has ended three times while it was processing this message. It stays on hold
+                until an operator releases or deletes it. Other mail is delivered.
+              runbook_url: "https://docs.example/mxfleet/runbooks/PoisonMessage.md"
+              summary: "mx1:9090 holds the poison message 4Vq8Zk2Lm01xA"
+  - name: PoisonMessage is silent
+    interval: 1m
+    input_series:
+      - {series: 'mxfleet_spool_poison_message{cluster="main", instance="mx1:9090", id="4Vq8Zk2Lm01xA"}', values: '1 stale'}
+    alert_rule_test:
+      - {eval_time: 16m, alertname: PoisonMessage, exp_alerts: []}

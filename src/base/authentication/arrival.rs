@@ -2,7 +2,7 @@
 
 use mxfleet_cluster::settings::NonCustomers;
 
-use crate::base::smtp::{Notify, Recipient};
+use crate::smtp::{Notify, Recipient};
 
 /// Most mail is delivered at once, and its result is never needed. So a sender whose domain is not
 /// a customer's is checked only when the message fails. `reports_later`: a recipient's server
@@ -22,7 +22,7 @@ pub(super) fn must_check(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::smtp::Address;
+    use crate::smtp::Address;
 
     fn recipient(notify: Option<Notify>) -> Recipient {
         let address = Address::parse("a@acme.test", false).unwrap();

@@ -4,7 +4,7 @@
 //! So every `@` outside of quotes and comments counts, and all must be followed by the same domain.
 
 use super::header::fields;
-use crate::base::smtp::address::domain_to_ascii;
+use crate::smtp::address::domain_to_ascii;
 
 /// The longest domain in UTF-8. IDNA takes quadratic time for longer texts.
 const DOMAIN_BYTES_MAX: usize = 1024;

@@ -4,7 +4,7 @@
 
 use super::author;
 use super::dkim::Signed;
-use crate::base::smtp::dots::Unstuffer;
+use crate::smtp::dots::Unstuffer;
 
 /// The state of one message.
 #[derive(Debug)]

@@ -3,7 +3,7 @@
 use std::net::Ipv6Addr;
 
 use super::{Evidence, dmarc, spf};
-use crate::base::smtp::authentication::Signature;
+use crate::smtp::authentication::Signature;
 
 /// The names that an SPF record makes us look up for a sender with this local part.
 pub fn spf_names(record: &str, local_part: &str) -> Vec<String> {

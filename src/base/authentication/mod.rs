@@ -18,6 +18,7 @@ mod header;
 mod silence;
 mod spf;
 mod tags;
+#[cfg(feature = "system-tests")]
 #[cfg(test)]
 mod tests;
 
@@ -28,11 +29,11 @@ use mxfleet_cluster::{Cluster, State, settings};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout, timeout_at};
 
-use crate::base::config::Limits;
-use crate::base::resolver::Dns;
-use crate::base::smtp::authentication::{Checked, Dmarc, Finding};
-use crate::base::smtp::{Address, Authentication, Recipient, ReversePath};
-use crate::base::telemetry::metrics::METRICS;
+use crate::config::Limits;
+use crate::resolver::Dns;
+use crate::smtp::authentication::{Checked, Dmarc, Finding};
+use crate::smtp::{Address, Authentication, Recipient, ReversePath};
+use crate::telemetry::metrics::METRICS;
 
 use arrival::must_check;
 pub use evidence::Evidence;
@@ -77,8 +78,8 @@ impl Authenticator {
         };
         let is_customer = view.row_of(sender.domain()).is_some();
         let non_customers = view.settings().get(settings::bounce::NON_CUSTOMER);
-        let reports_later = view.return_paths().is_used()
-            && recipients.iter().any(|to| view.return_paths().uses_verp(to.row()));
+        let reports_later = view.domains().any_uses_verp()
+            && recipients.iter().any(|to| view.domains().uses_verp(to.row()));
         let needed =
             checks_all || must_check(is_customer, non_customers, reports_later, recipients);
         needed.then(|| self.evidence(sender))

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-use crate::base::resolver::Dns;
+use crate::resolver::Dns;
 
 /// The time between the starts of two tests, which is longer than a test.
 const TEST_EVERY: Duration = Duration::from_secs(2);

@@ -10,14 +10,13 @@ use data_encoding::BASE64;
 use hickory_proto::rr::RData;
 use hickory_proto::rr::rdata::{A, MX, PTR, TXT};
 use mxfleet_cluster::{
-    Command, Customer, CustomerCommand, CustomerStatus, Domain, DomainCommand, RecipientPolicy,
-    Request, Route, TlsPolicy,
+    Command, Customer, CustomerCommand, CustomerStatus, Domain, DomainCommand, Request, Route,
 };
 use ring::signature::{Ed25519KeyPair, KeyPair as _};
 
 use super::*;
-use crate::base::resolver::testing::{Zone, serve};
-use crate::base::smtp::authentication::Signature;
+use crate::resolver::testing::{Zone, serve};
+use crate::smtp::authentication::Signature;
 
 const MESSAGE: &str = "From: <a@acme.test>\r\nTo: <b@bravo.test>\r\nSubject: hello  \r\n there\r\n\
     Date: Mon, 24 Nov 2025 16:00:01 +0000\r\n\r\n.dots\r\n\r\nbody  of \t two lines \r\n\r\n\r\n";
@@ -39,20 +38,7 @@ impl World {
         let (id, name) = ("acme".to_owned(), "acme.test".to_owned());
         let (contacts, status) = (Vec::new(), CustomerStatus::Active);
         let customer = Customer { id: id.clone(), name: String::new(), contacts, status };
-        let (route, tls, connections_max) = (Route::Mx, TlsPolicy::Opportunistic, None);
-        let smtp = mxfleet_cluster::SmtpOptions::default();
-        let recipients = RecipientPolicy::default();
-        let domain = Domain {
-            name,
-            customer: id,
-            route,
-            tls,
-            connections_max,
-            copies: None,
-            smtp,
-            recipients,
-            filter: Default::default(),
-        };
+        let domain = Domain::new(&name, &id, Route::Mx);
         let commands = [
             Command::Customer(CustomerCommand::Add(customer)),
             Command::Domain(DomainCommand::Add(domain)),
@@ -95,7 +81,7 @@ fn address(text: &str) -> Address {
     Address::parse(text, true).unwrap()
 }
 
-fn recipient(notify: Option<crate::base::smtp::Notify>) -> Recipient {
+fn recipient(notify: Option<crate::smtp::Notify>) -> Recipient {
     Recipient { notify, ..Recipient::new(address("b@bravo.test")) }
 }
 
@@ -342,7 +328,7 @@ async fn no_message_waits_while_our_dns_servers_are_down() {
 #[tokio::test]
 async fn messages_that_need_no_result_are_not_checked() {
     let world = World::new(Vec::new()).await;
-    let never = recipient(Some(crate::base::smtp::Notify::NEVER));
+    let never = recipient(Some(crate::smtp::Notify::NEVER));
     let matters = |sender: Option<&str>, recipients: &[Recipient]| {
         world.authenticator.arrival(&sender.map(address), recipients).is_some()
     };
@@ -354,7 +340,7 @@ async fn messages_that_need_no_result_are_not_checked() {
 
 #[tokio::test]
 async fn a_client_is_named_only_by_a_host_name_that_leads_back() {
-    let name = |text: &str| crate::base::resolver::name::parse(text).unwrap();
+    let name = |text: &str| crate::resolver::name::parse(text).unwrap();
     let host = |ip: [u8; 4]| Zone::Has(vec![RData::A(std::net::Ipv4Addr::from(ip).into())]);
     let called = |text: &str| Zone::Has(vec![RData::PTR(PTR(name(text)))]);
     let zones = [

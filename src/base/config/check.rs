@@ -10,7 +10,7 @@ use super::{
     Certificate, Cluster, Config, Console, ConsoleAccess, Delivery, Limits, Log, LogFormat, Node,
     Service, SmarthostLogin, Smtp,
 };
-use crate::base::smtp::address::domain_to_ascii;
+use crate::smtp::address::domain_to_ascii;
 
 const NODE_NAME_BYTES_MAX: usize = 63;
 
@@ -146,7 +146,7 @@ fn smtp(section: &Section<'_>) -> Option<Smtp> {
 }
 
 fn cluster(section: &Section<'_>) -> Cluster {
-    section.only(&["listen", "advertise", "segmentation_offload"]);
+    section.only(&["listen", "advertise", "segmentation_offload", "skip_failed_commands"]);
     let listen = section.text("listen", socket_address);
     let advertise = section.text("advertise", node_address);
     if section.has("advertise") && !section.has("listen") {
@@ -157,7 +157,8 @@ fn cluster(section: &Section<'_>) -> Cluster {
         section.problem("listen", "is no address that others can reach; add cluster.advertise");
     }
     let segmentation_offload = section.flag("segmentation_offload").unwrap_or(true);
-    Cluster { listen, advertise, segmentation_offload }
+    let skip_failed_commands = section.flag("skip_failed_commands").unwrap_or(false);
+    Cluster { listen, advertise, segmentation_offload, skip_failed_commands }
 }
 
 fn http(section: &Section<'_>) -> (Option<SocketAddr>, Vec<IpNet>) {
@@ -221,6 +222,7 @@ fn delivery(section: &Section<'_>) -> Delivery {
         "allow_loopback_routes",
         "allowed_networks",
         "verify_domains",
+        "paused",
         "mx_port",
         "ca_file",
     ]);
@@ -232,6 +234,7 @@ fn delivery(section: &Section<'_>) -> Delivery {
         allow_loopback_routes: section.flag("allow_loopback_routes").unwrap_or(false),
         allowed_networks: section.texts("allowed_networks", network).unwrap_or_default(),
         verify_domains: section.flag("verify_domains").unwrap_or(true),
+        paused: section.flag("paused").unwrap_or(false),
         mx_port,
         ca_file: section.text("ca_file", path),
     }

@@ -52,6 +52,9 @@ limits! {
     /// Rejected or unknown commands in one session before 421, as in Postfix. It slows down
     /// dictionary attacks; a lower value hurts mailing lists with old addresses.
     session_errors_max: u32 = 20, 0..;
+    /// Commands such as NOOP and RSET since the last message, before each further one counts as an
+    /// error. The same as `smtpd_junk_command_limit` in Postfix.
+    session_junk_commands_max: u32 = 100, 1..;
     /// Messages in one session before 421, announced with MAILMAX (RFC 9422).
     session_messages_max: u32 = 25_000, 1..;
     /// Recipients of one message before 452. RFC 5321 section 4.5.3.1.8 requires at least 100.

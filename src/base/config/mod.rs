@@ -2,7 +2,7 @@
 //! in the replicated state.
 
 mod check;
-pub mod limits;
+pub(crate) mod limits;
 mod read;
 pub mod reload;
 #[cfg(test)]
@@ -76,6 +76,8 @@ pub struct Cluster {
     pub advertise: Option<mxfleet_cluster::NodeAddress>,
     /// UDP segmentation offload. Some network cards do not support it correctly.
     pub segmentation_offload: bool,
+    /// Skip a command that cannot be applied, instead of stopping Raft.
+    pub skip_failed_commands: bool,
 }
 
 /// The web console and the HTTP API.
@@ -163,6 +165,8 @@ pub struct Delivery {
     pub allowed_networks: Vec<IpNet>,
     /// Generated mail uses the route of a domain only while the domain is verified.
     pub verify_domains: bool,
+    /// Mail is accepted and queued, but not processed.
+    pub paused: bool,
     /// The port of servers found through MX records.
     pub mx_port: u16,
     /// Root certificates for customers' servers; `None` means the system's.

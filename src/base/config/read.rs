@@ -6,9 +6,6 @@ use std::time::Duration;
 
 use toml_edit::{Document, Item, TableLike};
 
-/// The only key with a unit in its name. Its value is a number.
-const IDLE_TIMEOUT_MS: &str = "connection_idle_timeout_ms";
-
 /// A problem in a configuration file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Problem {
@@ -89,11 +86,10 @@ impl<'s> Section<'s> {
     pub(super) fn only(&self, options: &[&str]) {
         let Some(table) = self.table else { return };
         for (key, item) in table.iter() {
-            let name = option_name(key);
-            if options.contains(&name) {
+            if options.contains(&key) {
                 continue;
             }
-            let hint = hint(name, options);
+            let hint = hint(key, options);
             let text = format!("there is no option {}; {hint}", join(&self.path, key));
             self.source.problem(self.line(key, item), text);
         }
@@ -205,9 +201,6 @@ impl<'s> Section<'s> {
 
     /// A duration such as `"90s"`.
     pub(super) fn duration(&self, option: &str) -> Option<Duration> {
-        if self.find(option)?.0 == IDLE_TIMEOUT_MS {
-            return self.number(option).map(Duration::from_millis);
-        }
         let parse = |text: &str| {
             mxfleet_cluster::parse_duration_ms(text)
                 .ok_or_else(|| "is not a duration such as 90s, 4h or 5d".to_owned())
@@ -231,18 +224,13 @@ impl<'s> Section<'s> {
 
     /// The key and value of an option.
     fn find(&self, option: &str) -> Option<(&'s str, &'s Item)> {
-        self.table?.iter().find(|(key, _)| option_name(key) == option)
+        self.table?.iter().find(|(key, _)| *key == option)
     }
 
     fn line(&self, key: &str, item: &Item) -> usize {
         let key_span = self.table.and_then(|table| table.key(key)).and_then(|key| key.span());
         key_span.or_else(|| item.span()).map_or(0, |span| line_of(self.source.text, span.start))
     }
-}
-
-/// The option that a key sets.
-fn option_name(key: &str) -> &str {
-    if key == IDLE_TIMEOUT_MS { "connection_idle_timeout" } else { key }
 }
 
 fn parse_size(text: &str) -> Option<u64> {

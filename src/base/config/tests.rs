@@ -123,10 +123,8 @@ format = "xml"
 }
 
 #[test]
-fn only_the_idle_timeout_may_have_its_unit_in_its_name() {
+fn a_key_with_a_unit_in_its_name_is_corrected() {
     let with = |line: &str| GOOD.replace("[limits]\n", &format!("[limits]\n{line}\n"));
-    let config = check(&with("connection_idle_timeout_ms = 500")).unwrap();
-    assert_eq!(config.limits.connection_idle_timeout, Duration::from_millis(500));
     let found = problems(&with("reply_timeout_ms = 500"));
     assert!(found[0].ends_with("did you mean reply_timeout?"), "{found:?}");
 }

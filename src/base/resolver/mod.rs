@@ -8,8 +8,8 @@ pub mod fuzzing;
 pub(crate) mod name;
 mod servers;
 mod system;
-#[cfg(test)]
-pub(crate) mod testing;
+#[cfg(any(test, feature = "testing"))]
+pub mod testing;
 #[cfg(test)]
 mod tests;
 mod watched;
@@ -23,8 +23,8 @@ use hickory_proto::op::Query;
 use hickory_proto::rr::{Name, RecordType};
 use tokio::sync::Semaphore;
 
-use crate::base::config::Limits;
-use crate::base::telemetry::metrics::METRICS;
+use crate::config::Limits;
+use crate::telemetry::metrics::METRICS;
 
 use answer::{Answer, ttl};
 use cache::{Cache, Cached, Key, Outcome};
@@ -54,7 +54,7 @@ const ROOT_TIMEOUT: Duration = Duration::from_secs(1);
 const ASSUMED_FOR: Duration = Duration::from_secs(60);
 
 /// The name servers in `/etc/resolv.conf`, or the one on this host.
-pub(crate) fn system_name_servers() -> Vec<SocketAddr> {
+pub fn system_name_servers() -> Vec<SocketAddr> {
     system::name_servers(&std::fs::read_to_string("/etc/resolv.conf").unwrap_or_default())
 }
 
@@ -136,21 +136,21 @@ impl Dns {
         self.servers.replies()
     }
 
-    /// The result of a lookup, unless it takes longer than `patience`. Then it goes on, so that the
+    /// The result of a lookup, unless it takes longer than `wait_max`. Then it goes on, so that the
     /// cache has its result the next time, unless `dns_background_lookups_max` others do.
     pub async fn within<T: Send + 'static>(
         &self,
-        patience: Duration,
+        wait_max: Duration,
         lookup: impl Future<Output = T> + Send + 'static,
     ) -> Option<T> {
         let Ok(permit) = Arc::clone(&self.background).try_acquire_owned() else {
-            return tokio::time::timeout(patience, Box::pin(lookup)).await.ok();
+            return tokio::time::timeout(wait_max, Box::pin(lookup)).await.ok();
         };
         let lookup = tokio::spawn(async move {
             let _permit = permit;
             lookup.await
         });
-        tokio::time::timeout(patience, lookup).await.ok()?.ok()
+        tokio::time::timeout(wait_max, lookup).await.ok()?.ok()
     }
 
     /// Whether a name exists, with records of any type (RFC 8020).
@@ -257,9 +257,9 @@ impl Dns {
             v6 = &mut v6 => (v6, v4.await),
             v4 = &mut v4 => {
                 let is_enough = v4.as_ref().is_ok_and(|found| !found.addresses().is_empty());
-                let patience = if is_enough { AAAA_TIMEOUT } else { self.timeout };
+                let wait_max = if is_enough { AAAA_TIMEOUT } else { self.timeout };
                 let late = |_| Ok(self.assume_none(host, RecordType::AAAA));
-                (tokio::time::timeout(patience, v6).await.unwrap_or_else(late), v4)
+                (tokio::time::timeout(wait_max, v6).await.unwrap_or_else(late), v4)
             }
         };
         let (v6, v4) = match (v6, v4) {

@@ -21,7 +21,7 @@ const ROUNDS: u32 = 3;
 /// The one over TCP, since some networks block UDP.
 const TCP_ROUND: u32 = 1;
 /// After this time the next server is asked as well.
-const PATIENCE: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a server is asked first after it has answered what others could not.
 const PREFERRED_FOR: Duration = Duration::from_secs(30);
 
@@ -85,7 +85,7 @@ impl Servers {
     async fn ask_in_order(&self, query: &Query, within: Duration) -> Result<Response, Failure> {
         let servers = self.in_order();
         let queries = ROUNDS * u32::try_from(servers.len()).unwrap_or(u32::MAX);
-        let patience = PATIENCE.min(within / queries.max(1));
+        let wait_max = TIMEOUT.min(within / queries.max(1));
         let turns =
             (0..ROUNDS).flat_map(|round| servers.iter().map(move |server| (round, *server)));
         let mut turns = turns.collect::<Vec<_>>().into_iter();
@@ -120,7 +120,7 @@ impl Servers {
                     Some(Err(_)) => {}
                     None => return Err(failure),
                 },
-                () = tokio::time::sleep(patience), if next.is_some() => {}
+                () = tokio::time::sleep(wait_max), if next.is_some() => {}
                 () = &mut deadline => return Err(failure),
             }
         }

@@ -1,4 +1,5 @@
 //! A DNS server for tests.
+#![allow(clippy::unwrap_used, clippy::panic, reason = "only tests use this")]
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -12,7 +13,7 @@ use tokio::net::{TcpListener, UdpSocket};
 
 /// The behavior for a name.
 #[derive(Clone)]
-pub(crate) enum Zone {
+pub enum Zone {
     /// Return these records for any type.
     Has(Vec<RData>),
     /// Return a failure.
@@ -22,21 +23,21 @@ pub(crate) enum Zone {
 }
 
 /// The bytes of the answer to a query over UDP or TCP, if any.
-pub(crate) type Respond = fn(&HashMap<String, Zone>, Message, Protocol) -> Option<Vec<u8>>;
+pub type Respond = fn(&HashMap<String, Zone>, Message, Protocol) -> Option<Vec<u8>>;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Protocol {
+pub enum Protocol {
     Udp,
     Tcp,
 }
 
 /// A DNS server on loopback that runs until the test ends, and the number of its queries.
-pub(crate) async fn serve(zones: HashMap<String, Zone>) -> (SocketAddr, Arc<AtomicUsize>) {
+pub async fn serve(zones: HashMap<String, Zone>) -> (SocketAddr, Arc<AtomicUsize>) {
     serve_by(zones, |zones, query, _| Some(answer(zones, query)?.to_vec().unwrap())).await
 }
 
 /// The same with other answers.
-pub(crate) async fn serve_by(
+pub async fn serve_by(
     zones: HashMap<String, Zone>,
     respond: Respond,
 ) -> (SocketAddr, Arc<AtomicUsize>) {

@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::sync::atomic::Ordering;
 
+use futures_util::FutureExt as _;
 use hickory_proto::op::{Message, ResponseCode};
 use hickory_proto::rr::RData;
 use hickory_proto::rr::rdata::{A, CNAME, MX, TXT};
@@ -92,12 +93,11 @@ async fn a_name_server_that_ignores_ipv6_delays_no_mail() {
         (!is_ignored).then(|| answer(zones, query).unwrap().to_vec().unwrap())
     })
     .await;
-    let dns = dns(&[server], Duration::from_secs(30));
-    let started = Instant::now();
-    for _ in 0..20 {
-        assert_eq!(dns.addresses("mail_1.acme.test").await.unwrap().len(), 1);
-    }
-    assert!(started.elapsed() < Duration::from_secs(3), "{:?}", started.elapsed());
+    let dns = dns(&[server], Duration::from_hours(1));
+    let first = tokio::time::timeout(Duration::from_secs(30), dns.addresses("mail_1.acme.test"));
+    assert_eq!(first.await.unwrap().unwrap().len(), 1);
+    let second = dns.addresses("mail_1.acme.test").now_or_never();
+    assert_eq!(second.expect("only the first lookup waits").unwrap().len(), 1);
     assert!(asked.load(Ordering::Relaxed) <= 3);
 }
 

@@ -9,11 +9,11 @@ use std::fmt;
 
 /// RFC 5321 section 4.5.3.1.1 requires 64 and recommends no limit. Return paths that encode another
 /// address (VERP, SRS) are often longer.
-pub const LOCAL_PART_BYTES_MAX: usize = 255;
+pub(crate) const LOCAL_PART_BYTES_MAX: usize = 255;
 /// For senders, as in Postfix.
 const SENDER_LOCAL_PART_BYTES_MAX: usize = 2048;
 /// RFC 5321 section 4.5.3.1.2.
-pub const DOMAIN_BYTES_MAX: usize = 255;
+pub(crate) const DOMAIN_BYTES_MAX: usize = 255;
 
 /// Why a text is not an address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -130,7 +130,7 @@ impl Address {
     }
 
     /// The same local part in another domain; `None` if that is no domain name.
-    pub fn in_domain(&self, domain: &str) -> Option<Self> {
+    pub(crate) fn in_domain(&self, domain: &str) -> Option<Self> {
         Self::parse(&format!("{}@{domain}", self.local_part()), true).ok()
     }
 

@@ -1,10 +1,10 @@
 //! The envelope of a message: sender, recipients and SMTP parameters.
 //!
-//! The spool stores it as JSON, which operators can read. New fields need `#[serde(default)]`, so
-//! that envelopes of older versions can be read.
+//! The spool stores it as JSON, which operators can read.
 
 use std::net::IpAddr;
 
+use mxfleet_cluster::{OwnerId, State};
 use serde::{Deserialize, Serialize};
 
 use super::address::Address;
@@ -38,9 +38,9 @@ pub struct Envelope {
     /// Set on mail that the relay wrote in response to another message, such as a bounce.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub generated: Option<Generated>,
-    /// Set on letters to customers.
+    /// Set on notifications to customers.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub is_letter: bool,
+    pub is_notification: bool,
     /// Header fields with which this relay reports the results of filters, each with its CRLF.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub filter_fields: String,
@@ -53,7 +53,7 @@ pub struct Envelope {
 
 impl Envelope {
     /// The Authentication-Results field.
-    pub fn results_field(&self) -> Option<String> {
+    pub(crate) fn results_field(&self) -> Option<String> {
         let domain = self.mail_from.as_ref().map_or("", Address::domain);
         Some(self.authentication.as_ref()?.field(domain))
     }
@@ -104,11 +104,25 @@ impl Envelope {
             envid: None,
             authentication: None,
             generated: None,
-            is_letter: false,
+            is_notification: false,
             filter_fields: String::new(),
             insertions: Vec::new(),
             origin: Origin { helo: host.to_owned(), received_at_us, ..Origin::default() },
         }
+    }
+
+    /// Record whose domains the recipients of generated mail are in. If it is written for a
+    /// `customer` that has given up such a domain, it is still that customer's.
+    #[must_use]
+    pub fn with_owners(mut self, state: &State, customer: Option<OwnerId>) -> Self {
+        for Recipient { address, owner, .. } in &mut self.recipients {
+            let former = state
+                .domains()
+                .former_owners(address.domain())
+                .find(|former| Some(*former) == customer);
+            *owner = former.or_else(|| Some(state.row_of(address.domain())?.owner));
+        }
+        self
     }
 
     /// The envelope of a callout, which has no message.
@@ -123,7 +137,7 @@ impl Envelope {
             envid: None,
             authentication: None,
             generated: None,
-            is_letter: false,
+            is_notification: false,
             filter_fields: String::new(),
             insertions: Vec::new(),
             origin: Origin::default(),
@@ -132,7 +146,7 @@ impl Envelope {
 
     /// Whether the relay wrote the message itself.
     pub fn is_generated(&self) -> bool {
-        self.generated.is_some() || self.is_letter
+        self.generated.is_some() || self.is_notification
     }
 
     /// What the message is, if it responds to mail to a role address.
@@ -205,7 +219,7 @@ pub enum Ret {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::smtp::DsnKind;
+    use crate::smtp::DsnKind;
 
     #[test]
     fn generated_mail_has_a_stable_form_in_the_spool() {

@@ -16,25 +16,25 @@ const WIRE_LINE_BYTES_MAX: usize = 900;
 const WORD_BYTES_MAX: usize = 45;
 
 /// The fields that every generated message has.
-pub(crate) struct Header<'a> {
+pub struct Header<'a> {
     /// An address in angle brackets, after an optional name.
-    pub(crate) from: &'a str,
-    pub(crate) to: &'a [&'a str],
-    pub(crate) subject: &'a str,
+    pub from: &'a str,
+    pub to: &'a [&'a str],
+    pub subject: &'a str,
     /// Microseconds since 1970.
-    pub(crate) at_us: u64,
+    pub at_us: u64,
     /// The Message-ID without angle brackets.
-    pub(crate) id: &'a str,
+    pub id: &'a str,
     /// Whether it answers another message. Either way, autoresponders do not reply to it (RFC 3834
     /// section 5).
-    pub(crate) is_reply: bool,
+    pub is_reply: bool,
     /// Whether characters outside ASCII are allowed.
-    pub(crate) utf8: bool,
+    pub utf8: bool,
 }
 
 impl Header<'_> {
     /// Append the fields. The caller adds its own, such as `Content-Type`, and the empty line.
-    pub(crate) fn write(&self, out: &mut String) {
+    pub fn write(&self, out: &mut String) {
         let utf8 = self.utf8;
         write(out, "From", self.from, utf8);
         // One address in each line, so that a long list is not cut.
@@ -51,7 +51,7 @@ impl Header<'_> {
 
 /// Append `name: value` as one field, folded. Control characters become `?`, so that the value
 /// cannot end the field; so do characters outside ASCII unless `utf8` allows them.
-pub(crate) fn write(out: &mut String, name: &str, value: &str, utf8: bool) {
+pub fn write(out: &mut String, name: &str, value: &str, utf8: bool) {
     let start = out.len();
     let _ = write!(out, "{name}:"); // writing to a String cannot fail
     let mut column = out.len() - start;
@@ -71,7 +71,7 @@ pub(crate) fn write(out: &mut String, name: &str, value: &str, utf8: bool) {
 
 /// Append lines of text as they go on the wire: dots stuffed, CRLF, none too long, and nothing that
 /// a terminal obeys.
-pub(crate) fn write_lines(out: &mut String, text: &str) {
+pub fn write_lines(out: &mut String, text: &str) {
     for line in text.lines().flat_map(wrapped) {
         if line.starts_with('.') {
             out.push('.');
@@ -96,7 +96,7 @@ fn wrapped(line: &str) -> Vec<&str> {
 }
 
 /// A text on one line: without control characters, of bounded length.
-pub(crate) fn clean(text: &str, utf8: bool) -> String {
+pub fn clean(text: &str, utf8: bool) -> String {
     let mut cleaned = String::with_capacity(text.len().min(VALUE_BYTES_MAX));
     for c in text.chars() {
         let c = match c {
@@ -130,7 +130,7 @@ fn pieces(word: &str) -> impl Iterator<Item = &str> {
 }
 
 /// Text as encoded words (RFC 2047).
-pub(crate) fn encoded_words(text: &str) -> String {
+pub fn encoded_words(text: &str) -> String {
     let (mut words, mut rest) = (Vec::new(), text);
     while !rest.is_empty() {
         let (word, more) = rest.split_at(rest.floor_char_boundary(WORD_BYTES_MAX));

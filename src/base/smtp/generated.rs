@@ -1,4 +1,5 @@
-//! Mail that the relay writes itself: bounces, mail to the operators and letters to customers.
+//! Mail that the relay writes itself: bounces, mail to the operators and notifications to
+//! customers.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

@@ -179,7 +179,7 @@ impl ReplyParser {
 }
 
 /// Parse the first reply in `bytes`.
-#[cfg(test)]
+#[cfg(any(test, feature = "testing"))]
 pub fn parse_reply(bytes: &[u8]) -> Result<Option<Reply>, Garbage> {
     ReplyParser::new(64 * 1024, 1024).push(bytes).map(|(_, reply)| reply)
 }

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::fmt::Write as _;
 
-use mxfleet_cluster::recipient_key;
+use mxfleet_cluster::{OwnerId, recipient_key};
 use serde::{Deserialize, Serialize};
 
 use super::{Address, xtext};
@@ -27,16 +27,32 @@ pub struct Recipient {
     /// and its customer, whichever rows are added later.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub wildcard: Option<Box<str>>,
+    /// The owner of the domain when the message was queued. No other customer receives it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub owner: Option<OwnerId>,
     /// The wildcard has the route `mx`, and this subdomain has other MX records than the wildcard.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_own_mx: bool,
+    /// It was accepted as an address of the fleet itself. A host that takes the message over has
+    /// another name, and could not find that out.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_local: bool,
 }
 
 impl Recipient {
     /// A recipient without parameters, in a domain that is the name of its row or has none.
     pub fn new(address: Address) -> Self {
-        let (notify, orcpt, original, wildcard) = (None, None, None, None);
-        Self { address, notify, orcpt, original, wildcard, has_own_mx: false }
+        let (notify, orcpt, original, wildcard, owner) = Default::default();
+        Self {
+            address,
+            notify,
+            orcpt,
+            original,
+            wildcard,
+            owner,
+            has_own_mx: false,
+            is_local: false,
+        }
     }
 
     /// The address that the client gave. Replies name this one.
@@ -47,11 +63,6 @@ impl Recipient {
     /// The name of the row that its mail belongs to, if the domain is a customer's.
     pub fn row(&self) -> &str {
         self.wildcard.as_deref().unwrap_or(self.address.domain())
-    }
-
-    /// [`Recipient::row`], unless that is the domain that the client gave.
-    pub fn indirect_row(&self) -> Option<&str> {
-        (self.wildcard.is_some() || self.original.is_some()).then(|| self.row())
     }
 
     /// Its key in the blacklist and in the results of callouts.
@@ -71,7 +82,7 @@ impl Recipient {
     pub fn with_local_part(&self, local: &str) -> Option<Self> {
         let address = Address::parse(&format!("{local}@{}", self.address.domain()), true).ok()?;
         let (wildcard, has_own_mx) = (self.wildcard.clone(), self.has_own_mx);
-        Some(Self { wildcard, has_own_mx, ..Self::new(address) })
+        Some(Self { wildcard, has_own_mx, owner: self.owner, ..Self::new(address) })
     }
 
     /// The ORCPT= for the next server: the client's, or else the address in an alias domain (RFC

@@ -5,16 +5,16 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
 use std::time::{Duration, Instant};
 
-use rustix::process::{Resource, Rlimit, Signal};
+use rustix::process::Resource;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader, Lines};
 use tokio::process::{ChildStdin, ChildStdout, Command};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
 use super::{Action, Outcome, Pending, Request};
+use crate::system::subprocess;
 
 /// Time for one answer, which may include opening and sweeping a full store.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
@@ -99,11 +99,8 @@ struct Child {
 
 impl Child {
     fn start(dir: &Path) -> io::Result<Self> {
-        // Unlike the program's path, this is the running version also after an upgrade.
-        let mut command = Command::new("/proc/self/exe");
-        command.arg0("mxfleet").arg("local-store").arg("--").arg(dir).kill_on_drop(true);
-        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-        let mut process = command.spawn()?;
+        let mut command = Command::from(subprocess::command("local-store"));
+        let mut process = command.arg("--").arg(dir).kill_on_drop(true).spawn()?;
         let pipes = process.stdin.take().zip(process.stdout.take());
         let (requests, answers) = pipes.ok_or(io::ErrorKind::BrokenPipe)?;
         Ok(Self { process, requests, answers: BufReader::new(answers).lines() })
@@ -136,17 +133,5 @@ impl Child {
 
 /// Limit what the child process can do to its host. It calls this itself.
 pub(super) fn confine() -> io::Result<()> {
-    rustix::process::set_parent_process_death_signal(Some(Signal::KILL))?;
-    for (resource, bytes) in
-        [(Resource::Data, MEMORY_BYTES_MAX), (Resource::Fsize, FILE_BYTES_MAX), (Resource::Core, 0)]
-    {
-        let bytes = Some(rustix::process::getrlimit(resource).current.unwrap_or(bytes).min(bytes));
-        rustix::process::setrlimit(resource, Rlimit { current: bytes, maximum: bytes })?;
-    }
-    // The other threads of sled would wait forever for one that has panicked.
-    std::panic::set_hook(Box::new(|panic| {
-        eprintln!("internal error: {}", panic.payload_as_str().unwrap_or_default());
-        std::process::exit(1);
-    }));
-    Ok(())
+    subprocess::confine(&[(Resource::Data, MEMORY_BYTES_MAX), (Resource::Fsize, FILE_BYTES_MAX)])
 }

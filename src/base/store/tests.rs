@@ -1,4 +1,4 @@
-//! Tests of the tables. The child process is tested in `tests/suite/operations/local_store.rs`.
+//! Tests of the tables. The child process is tested in `tests/system/operations/local_store.rs`.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

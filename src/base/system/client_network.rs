@@ -14,14 +14,14 @@ const IPV6: &[(u8, usize)] = &[(64, 1), (56, 2), (48, 4), (32, 16)];
 
 /// The networks of a client, smallest first, and the multiple of the limit for each. IPv4-mapped
 /// addresses count as IPv4.
-pub fn client_networks(ip: IpAddr) -> impl Iterator<Item = (IpNet, usize)> {
+pub(crate) fn client_networks(ip: IpAddr) -> impl Iterator<Item = (IpNet, usize)> {
     let ip = ip.to_canonical();
     let levels = if ip.is_ipv4() { IPV4 } else { IPV6 };
     levels.iter().map(move |(prefix, multiple)| (network(ip, *prefix), *multiple))
 }
 
 /// The network that usually belongs to one customer of a provider: IPv4 /24 or IPv6 /48.
-pub fn site_network(ip: IpAddr) -> IpNet {
+pub(crate) fn site_network(ip: IpAddr) -> IpNet {
     let ip = ip.to_canonical();
     network(ip, if ip.is_ipv4() { 24 } else { 48 })
 }

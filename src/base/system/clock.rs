@@ -7,7 +7,7 @@ use tokio::time::{Interval, MissedTickBehavior};
 
 /// Microseconds since 1970, UTC; 0 if the clock is before that.
 pub fn wall_us() -> u64 {
-    #[cfg(test)]
+    #[cfg(any(test, feature = "testing"))]
     if let Some(simulated_us) = super::simulated::wall_us() {
         return simulated_us;
     }
@@ -49,8 +49,8 @@ pub fn timestamp(at_ms: u64) -> Timestamp {
     Timestamp::from_millisecond(at_ms).unwrap_or(Timestamp::MAX)
 }
 
-/// The one format of a time for people, in pages, commands and letters: `2010-04-28 14:00 UTC`.
-/// Programs get RFC 3339.
+/// The one format of a time for people, in pages, commands and notifications: `2010-04-28 14:00
+/// UTC`. Programs get RFC 3339.
 pub fn moment(at_ms: u64) -> String {
     timestamp(at_ms).strftime(MOMENT).to_string()
 }

@@ -1,7 +1,7 @@
 //! Interfaces to the operating system: clock, random numbers, file permissions and the supervisor.
 //! Also limits that clients share: [`gate`] and [`quota`].
 
-pub mod client_network;
+pub(crate) mod client_network;
 pub mod clock;
 pub mod crypto;
 pub mod gate;
@@ -14,8 +14,9 @@ pub mod quota;
 pub mod random;
 pub mod rate;
 pub mod secret;
-#[cfg(test)]
+#[cfg(any(test, feature = "testing"))]
 pub mod simulated;
 pub mod source_address;
+pub mod subprocess;
 pub mod supervisor;
 pub mod text_file;

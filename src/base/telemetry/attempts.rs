@@ -6,7 +6,7 @@ use prometheus::{Histogram, IntCounter};
 
 use super::delivery_log::Delays;
 use super::metrics::METRICS;
-use crate::base::smtp::Enhanced;
+use crate::smtp::Enhanced;
 
 /// Large mail providers, whose faults affect many customers, by the ends of their servers' names.
 const PROVIDERS: &[(&str, &[&str])] = &[

@@ -20,14 +20,16 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use serde::Serialize;
+use mxfleet_cluster::OwnerId;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 
 use self::postfix::PostfixFormat;
 use super::line_writer::LineWriter;
 pub use super::line_writer::Target;
 use super::metrics::METRICS;
-use crate::base::smtp::{Address, Enhanced, Envelope, FailureKind, RejectionKind, is_unprintable};
-use crate::base::system::clock::wall_us;
+use crate::smtp::{Address, Enhanced, Envelope, FailureKind, RejectionKind, is_unprintable};
+use crate::system::clock::wall_us;
 
 /// Maximum length of a server's reply.
 const REPLY_BYTES_MAX: usize = 400;
@@ -68,6 +70,24 @@ impl Status {
             Self::Removed => "removed",
         }
     }
+}
+
+/// Why a recipient may receive a message twice. The trace stores the numbers.
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema, strum::FromRepr,
+)]
+#[serde(rename_all = "snake_case")]
+pub enum DuplicateCause {
+    /// The server received the whole message, and did not confirm it.
+    Unconfirmed = 1,
+    /// The node ended before it had recorded the result of a delivery.
+    Interrupted = 2,
+    /// The disk has lost results.
+    DiskRollback = 3,
+    /// Other hosts may have taken the message over, and cannot be asked.
+    HostUnreachable = 4,
+    /// A lost host may have delivered it before this one took it over.
+    Takeover = 5,
 }
 
 /// The delays of an attempt, in microseconds.
@@ -111,6 +131,8 @@ pub struct Attempt<'a> {
     pub reply: &'a str,
     /// Where and why it failed; `None` if it succeeded, or if this is no attempt.
     pub failure: Option<FailureKind>,
+    /// Set if the next delivery may be a duplicate. Without a `failure`, that is all it reports.
+    pub duplicate: Option<DuplicateCause>,
 }
 
 impl Attempt<'_> {
@@ -175,8 +197,8 @@ pub struct Rejection<'a> {
     pub kind: RejectionKind,
     /// Sender and recipient, if a recipient was rejected.
     pub addresses: Option<(&'a str, &'a str)>,
-    /// The row that the recipient belongs to, unless that is its domain.
-    pub row: Option<&'a str>,
+    /// The owner of the recipient's domain.
+    pub owner: Option<OwnerId>,
     /// Our reply.
     pub reply: &'a str,
 }

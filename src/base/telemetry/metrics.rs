@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use prometheus::core::Collector as _;
 use prometheus::{
-    Counter, Gauge, GaugeVec, Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec,
+    CounterVec, Gauge, GaugeVec, Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec,
     IntGauge, IntGaugeVec, Opts, Registry,
 };
 
@@ -25,8 +25,8 @@ macro_rules! kind {
     (counters) => {
         IntCounterVec
     };
-    (seconds_counter) => {
-        Counter
+    (seconds_counters) => {
+        CounterVec
     };
     (gauge) => {
         IntGauge
@@ -107,6 +107,8 @@ declare! {
 
     // The spool.
     spool_messages: gauges(&["state"]), "Messages in the spool by state: queued, held, quarantined";
+    spool_poison_message: gauges(&["id"]),
+        "1 for each of the 20 oldest messages that are held because they ended a node three times";
     spool_recipients: gauge(), "Recipients that still have to be delivered to";
     spool_oldest_message_age_seconds: gauge(), "Age of the oldest message in the spool";
     spool_bytes: gauge(), "Size of the spool's segment files";
@@ -123,6 +125,7 @@ declare! {
     spool_torn_tails_total: counter(), "Incomplete records removed from the spool at startup";
 
     // Outgoing mail.
+    delivery_paused: gauge(), "1 if this node was started with the option delivery.paused";
     delivery_attempts_total: counters(&["outcome", "reason", "provider"]),
         "Delivery attempts, one for each recipient, by outcome (delivered, deferred, failed), \
          reason, and mail provider";
@@ -195,6 +198,7 @@ declare! {
     // The fleet.
     raft_has_leader: gauge(), "1 if this node knows a leader that has a quorum";
     raft_is_leader: gauge(), "1 if this node is the leader";
+    raft_stopped: gauge(), "1 if Raft has stopped on this node, which relays from its last state";
     raft_term: gauge(), "Current Raft term; every election increases it";
     raft_leader_changes_total: counter(), "Leader changes seen by this node";
     raft_last_log_index: gauge(), "Index of the last entry in this node's Raft log";
@@ -211,6 +215,7 @@ declare! {
         "Time from appending to the Raft log until the entry is durable";
     raft_log_bytes: gauge(), "Size of the Raft log on disk";
     raft_snapshot_duration_seconds: histogram(SNAPSHOT_SECONDS), "Time to write a snapshot";
+    raft_snapshot_failing: gauge(), "1 if the last snapshot could not be written or read back";
     cluster_peers_refused_total: counters(&["reason"]),
         "Connections refused on the cluster port, by reason";
     cluster_version: gauge(), "Version of the formats and features that the fleet uses";
@@ -271,10 +276,11 @@ declare! {
         "Time of the last successful configuration load";
     certificate_expiry_timestamp_seconds: gauges(&["kind"]),
         "When the first certificate expires, by kind: smtp, cluster";
-    runtime_workers: gauge(), "Worker threads of the async runtime";
-    runtime_tasks: gauge(), "Live tasks in the async runtime";
-    runtime_queued_tasks: gauge(), "Tasks waiting for a worker thread";
-    runtime_busy_seconds_total: seconds_counter(), "Busy time of all worker threads";
+    panics_total: counter(), "Internal errors that the node has survived; its log has the details";
+    runtime_workers: gauges(&["runtime"]), "Worker threads by async runtime: main, inbound";
+    runtime_tasks: gauges(&["runtime"]), "Live tasks in each async runtime";
+    runtime_queued_tasks: gauges(&["runtime"]), "Tasks waiting for a worker thread";
+    runtime_busy_seconds_total: seconds_counters(&["runtime"]), "Busy time of the worker threads";
 }
 
 /// 0.1 ms to 4 s.
@@ -376,8 +382,8 @@ fn gauges(registry: &Registry, name: &str, help: &str, labels: &[&str]) -> IntGa
     register(registry, IntGaugeVec::new(opts(name, help), labels))
 }
 
-fn seconds_counter(registry: &Registry, name: &str, help: &str) -> Counter {
-    register(registry, Counter::with_opts(opts(name, help)))
+fn seconds_counters(registry: &Registry, name: &str, help: &str, labels: &[&str]) -> CounterVec {
+    register(registry, CounterVec::new(opts(name, help), labels))
 }
 
 fn seconds(registry: &Registry, name: &str, help: &str) -> Gauge {

@@ -10,12 +10,13 @@ use std::time::Duration;
 use tracing_subscriber::EnvFilter;
 
 use super::line_writer::{LineWriter, Target};
-use crate::base::config::LogFormat;
+use super::metrics::METRICS;
+use crate::config::LogFormat;
 
 /// The filter, unless `MXFLEET_LOG` sets another.
 ///
 /// Openraft logs an error for each call that a host does not answer, even if the host is only
-/// restarting. Alerts report hosts that stay down. If Raft stops, the node exits with an error.
+/// restarting. Alerts report hosts that stay down. If Raft stops, the node logs why.
 const DEFAULT_FILTER: &str = "warn,mxfleet=info,openraft=off";
 /// How long a process that ends waits for its last lines to be written.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
@@ -24,7 +25,8 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 #[derive(Debug, Clone)]
 pub struct NodeLog(Arc<LineWriter>);
 
-/// Start logging. `lines_max` lines may wait for a slow reader.
+/// Start logging. `lines_max` lines may wait for a slow reader. From now on, a panic is logged, and
+/// ends the process unless it is contained.
 pub fn start(format: LogFormat, lines_max: usize) -> io::Result<NodeLog> {
     let target = Target::Stream(Box::new(io::stderr()));
     // Nothing can report that this log is too slow, except the log itself when it works again.
@@ -49,7 +51,11 @@ pub fn start(format: LogFormat, lines_max: usize) -> io::Result<NodeLog> {
     std::panic::set_hook(Box::new(move |panic| {
         let trace = std::backtrace::Backtrace::capture();
         tracing::error!("{panic}\n{trace}");
+        if mxfleet_cluster::panics::is_contained() {
+            return METRICS.panics_total.inc();
+        }
         panics.flush();
+        std::process::abort();
     }));
     Ok(log)
 }

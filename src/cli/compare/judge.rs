@@ -3,11 +3,11 @@
 use std::net::IpAddr;
 
 use ipnet::IpNet;
+use mxfleet_admin::replay::Replayed;
+use mxfleet_base::smtp::Address;
 use mxfleet_cluster::{Route, Server};
 
 use super::messages::Delivery;
-use crate::base::smtp::Address;
-use crate::interface::admin::replay::Replayed;
 
 /// The causes that are not the name of a check.
 pub(super) const ROUTE: &str = "route";

@@ -2,8 +2,9 @@
 
 use std::collections::HashMap;
 
+use mxfleet_admin::replay::Envelope;
+
 use super::line::{Event, Line};
-use crate::interface::admin::replay::Envelope;
 
 /// Messages in one generation. A log may lack the end of any number of them, so older ones are
 /// forgotten; their later deliveries are compared without sender and client.

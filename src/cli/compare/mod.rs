@@ -16,16 +16,16 @@ use std::process::ExitCode;
 use anyhow::{Context as _, ensure};
 use clap::Args;
 use ipnet::IpNet;
+use mxfleet_admin::call::Call;
+use mxfleet_admin::client::AdminClient;
+use mxfleet_admin::explain::ExplainCall;
+use mxfleet_admin::replay::{ENVELOPES_MAX, Replayed};
 use serde::Deserialize;
 
 use self::messages::{Delivery, Messages, Seen};
 use self::report::Tally;
 use super::output::{StatusLine, clean, write_json, write_out};
 use super::{EXIT_DIFFERS, Output};
-use crate::interface::admin::call::Call;
-use crate::interface::admin::client::AdminClient;
-use crate::interface::admin::explain::ExplainCall;
-use crate::interface::admin::replay::{ENVELOPES_MAX, Replayed};
 
 /// The options of `compare`.
 #[derive(Debug, Args)]

@@ -5,6 +5,10 @@ use std::process::ExitCode;
 
 use anyhow::{bail, ensure};
 use clap::Args;
+use mxfleet_admin::client::AdminClient;
+use mxfleet_admin::desired::{Begun, Checked, DesiredCall, Mode, Row, Table};
+use mxfleet_admin::own::own;
+use mxfleet_admin::protocol::Changed;
 use serde::Serialize;
 
 use super::super::confirm::confirm;
@@ -13,16 +17,11 @@ use super::super::{EXIT_DIFFERS, Output, input};
 use super::call;
 use super::file::{self, Placed};
 use super::report::{Action, Item, counts};
-use crate::interface::admin::client::AdminClient;
-use crate::interface::admin::desired::{Begun, Checked, DesiredCall, Mode, Row, Table};
-use crate::interface::admin::own::own;
-use crate::interface::admin::protocol::Changed;
 
 /// A call has this many rows at most, and ends after this many recipients and senders.
 const PART_ROWS: usize = 1000;
 const PART_ENTRIES: usize = 50_000;
-/// With up to this many rows that differ, each change has a record in the audit log, and is
-/// printed. More would push other records out of the log.
+/// Up to this many changes are printed one by one.
 const ITEMIZED_MAX: usize = 100;
 
 /// The options of `apply`.
@@ -180,9 +179,9 @@ impl Check<'_> {
 }
 
 fn send(client: &AdminClient, rows: &[Row], mode: Mode, status: &StatusLine) -> anyhow::Result<()> {
-    let (is_itemized, mut done) = (rows.len() <= ITEMIZED_MAX, 0);
+    let mut done = 0;
     for part in parts(rows, |row| row) {
-        let apply = DesiredCall::Apply { rows: part.to_vec(), mode, is_itemized };
+        let apply = DesiredCall::Apply { rows: part.to_vec(), mode };
         match call::<Changed>(client, apply) {
             Ok(Changed { warning: None, .. }) => {}
             Ok(Changed { warning: Some(warning), .. }) => eprintln!("warning: {}", clean(&warning)),
@@ -234,8 +233,11 @@ fn consequence(items: &[Item]) -> String {
     };
     let (customers, domains) = (removed(Table::Customer), removed(Table::Domain));
     if customers + domains == 0 {
-        let what =
-            if removed(Table::Letter) > 0 { "templates or sender rules" } else { "sender rules" };
+        let what = if removed(Table::Notification) > 0 {
+            "templates or sender rules"
+        } else {
+            "sender rules"
+        };
         return format!("{what} are removed");
     }
     format!(

@@ -3,13 +3,13 @@
 
 use std::fmt::Write as _;
 
+use mxfleet_admin::client::AdminClient;
+use mxfleet_admin::desired::{Begun, DesiredCall, Row, Table};
 use serde::Serialize;
 use serde_json::Value;
 
 use super::super::output::write_out;
 use super::{SENDER_LISTS, TEMPLATE, call, fields, section};
-use crate::interface::admin::client::AdminClient;
-use crate::interface::admin::desired::{Begun, DesiredCall, Row, Table};
 
 const HEADER: &str = "# The desired state of a fleet. `mxfleet apply FILE` lets it take effect.";
 /// A longer list has a line for each entry.
@@ -50,8 +50,8 @@ fn text(rows: &[Row]) -> anyhow::Result<String> {
                 write!(settings, "\n{} = {}", key(name), toml(&value.as_str().into()))?;
             }
             Row::Sender { pattern, is_allowed } => senders.push((pattern.as_str(), *is_allowed)),
-            Row::Letter { name, template } => {
-                let (section, template) = (section(Table::Letter), lines(template));
+            Row::Notification { name, template } => {
+                let (section, template) = (section(Table::Notification), lines(template));
                 write!(sections, "\n\n[{section}.{}]\n{TEMPLATE} = {template}", key(name))?;
             }
             Row::Customer { id, values } => write_row(&mut sections, Table::Customer, id, values)?,

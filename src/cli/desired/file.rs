@@ -3,6 +3,9 @@
 
 use std::path::Path;
 
+use mxfleet_admin::desired::{Row, Table};
+use mxfleet_admin::domains::DomainValues;
+use mxfleet_base::config::hint;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 use toml_edit::{Document, Item, TableLike};
@@ -10,12 +13,9 @@ use toml_edit::{Document, Item, TableLike};
 use super::super::input;
 use super::super::output::error_text;
 use super::{SENDER_LISTS, TEMPLATE, fields, section};
-use crate::base::config::hint;
-use crate::interface::admin::desired::{Row, Table};
-use crate::interface::admin::domains::DomainValues;
 
 const TABLES: [Table; 5] =
-    [Table::Setting, Table::Sender, Table::Letter, Table::Customer, Table::Domain];
+    [Table::Setting, Table::Sender, Table::Notification, Table::Customer, Table::Domain];
 const RECIPIENTS: &str = "recipients";
 const RECIPIENTS_FILE: &str = "recipients_file";
 
@@ -82,7 +82,10 @@ impl Reader<'_> {
                 (Some(kind), Some(table)) => self.rows(kind, table),
                 (Some(_), None) => self.problem(line, format!("{name} must be a section [{name}]")),
                 (None, _) => {
-                    let hint = hint(name, &TABLES.map(section));
+                    let hint = match name {
+                        "letters" => "its name is now notifications".to_owned(),
+                        _ => hint(name, &TABLES.map(section)),
+                    };
                     self.problem(line, format!("there is no section {name}; {hint}"));
                 }
             }
@@ -176,8 +179,8 @@ impl Reader<'_> {
                 let values = Box::<DomainValues>::new(self.typed(&name, values, &places));
                 Row::Domain { name, values, lines }
             }
-            Table::Letter => match values.remove(TEMPLATE) {
-                Some(Value::String(template)) => Row::Letter { name, template },
+            Table::Notification => match values.remove(TEMPLATE) {
+                Some(Value::String(template)) => Row::Notification { name, template },
                 _ => return self.problem(line, format!("{name}: {TEMPLATE} must be a string")),
             },
             _ => Row::Customer { values: self.typed(&name, values, &places), id: name },

@@ -9,16 +9,16 @@ use serde::de::DeserializeOwned;
 
 pub(super) use self::apply::{ApplyArgs, apply};
 pub(super) use self::export::{export, key, toml};
-use crate::interface::admin::call::Call;
-use crate::interface::admin::client::AdminClient;
-use crate::interface::admin::customers::CustomerValues;
-use crate::interface::admin::desired::{DesiredCall, Table};
-use crate::interface::admin::domains::DomainValues;
+use mxfleet_admin::call::Call;
+use mxfleet_admin::client::AdminClient;
+use mxfleet_admin::customers::CustomerValues;
+use mxfleet_admin::desired::{DesiredCall, Table};
+use mxfleet_admin::domains::DomainValues;
 
 /// The lists in the section of senders, and whether their senders are allowed.
 const SENDER_LISTS: [(&str, bool); 2] = [("allowed", true), ("blocked", false)];
 
-/// The field of a letter.
+/// The field of a notification.
 const TEMPLATE: &str = "template";
 
 fn call<T: DeserializeOwned + 'static>(
@@ -33,7 +33,7 @@ fn section(table: Table) -> &'static str {
     match table {
         Table::Setting => "settings",
         Table::Sender => "senders",
-        Table::Letter => "letters",
+        Table::Notification => "notifications",
         Table::Customer => "customers",
         Table::Domain => "domains",
     }
@@ -43,7 +43,7 @@ fn section(table: Table) -> &'static str {
 fn fields(table: Table) -> &'static [&'static str] {
     match table {
         Table::Setting | Table::Sender => &["value"],
-        Table::Letter => &[TEMPLATE],
+        Table::Notification => &[TEMPLATE],
         Table::Customer => CustomerValues::FIELDS,
         Table::Domain => DomainValues::FIELDS,
     }

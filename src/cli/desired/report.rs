@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, HashSet};
 use std::fmt::Write as _;
 
+use mxfleet_admin::desired::{Difference, Key, Table};
+use mxfleet_admin::protocol::word;
 use serde::Serialize;
 use serde_json::Value;
 
 use super::{TEMPLATE, fields};
-use crate::interface::admin::desired::{Difference, Key, Table};
-use crate::interface::admin::protocol::word;
 
 /// Entries of a list that are shown by name.
 const ENTRIES_SHOWN: usize = 10;

@@ -7,12 +7,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use anyhow::Context as _;
+use mxfleet_base::system::clock;
 use serde::Serialize;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 
 use super::fleet_file::kept_address;
-use crate::base::system::clock;
 
 /// The preferred port.
 const FIRST_PORT: u16 = 2600;

@@ -3,22 +3,22 @@
 use std::net::{Ipv4Addr, SocketAddr};
 
 use anyhow::bail;
+use mxfleet_admin::call::Call;
+use mxfleet_admin::client::{AdminClient, ClientError};
+use mxfleet_admin::customers::{CustomerArgs, CustomerCall, CustomerValues};
+use mxfleet_admin::domains::{DomainArgs, DomainCall, DomainValues};
+use mxfleet_admin::hosts::{HostCall, HostRow};
+use mxfleet_admin::names::{NameCall, NameRow};
+use mxfleet_admin::operators::{LoginLinkRow, NewOperatorRow, OperatorCall};
+use mxfleet_admin::own::Own;
+use mxfleet_admin::protocol::{ApiError, CallOptions, Changed, ErrorKind};
+use mxfleet_admin::settings::SettingsCall;
 use mxfleet_cluster::NameStatus;
+use mxfleet_service::mx::records::preferences;
 use tokio::time::{Instant, sleep};
 
 use super::fleet_file::NodeEntry;
 use super::{LOOK_PAUSE, START_TIMEOUT, retry};
-use crate::interface::admin::call::Call;
-use crate::interface::admin::client::{AdminClient, ClientError};
-use crate::interface::admin::customers::{CustomerArgs, CustomerCall, CustomerValues};
-use crate::interface::admin::domains::{DomainArgs, DomainCall, DomainValues};
-use crate::interface::admin::hosts::{HostCall, HostRow};
-use crate::interface::admin::names::{NameCall, NameRow};
-use crate::interface::admin::operators::{LoginLinkRow, NewOperatorRow, OperatorCall};
-use crate::interface::admin::own::Own;
-use crate::interface::admin::protocol::{ApiError, CallOptions, Changed, ErrorKind};
-use crate::interface::admin::settings::SettingsCall;
-use crate::service::mx::records::preferences;
 
 pub(super) const OPERATOR: &str = "dev";
 const DEMO_CUSTOMER: &str = "demo";
@@ -121,7 +121,7 @@ async fn add_names(admin: &AdminClient, nodes: &[NodeEntry]) -> anyhow::Result<(
     Ok(())
 }
 
-/// Add a customer, unless it exists. Its letters go to the simulated server.
+/// Add a customer, unless it exists. Its notifications go to the simulated server.
 pub(super) async fn add_customer(
     admin: &AdminClient,
     id: &str,

@@ -5,12 +5,11 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
+use mxfleet_base::config::{self, Config};
+use mxfleet_base::system::pid_file;
+use mxfleet_base::system::private;
 use mxfleet_cluster::replace_file;
 use serde::Serialize;
-
-use crate::base::config::{self, Config};
-use crate::base::system::pid_file;
-use crate::base::system::private;
 
 /// The preferred ports, so that the printed examples are the same every time.
 const FIRST_SMTP_PORT: u16 = 2525;

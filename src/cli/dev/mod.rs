@@ -17,18 +17,17 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
+use mxfleet_admin::call::Call;
+use mxfleet_admin::client::{AdminClient, ClientError};
+use mxfleet_admin::cluster::{ClusterCall, TokenRow};
+use mxfleet_admin::protocol::{ApiError, CallOptions, ErrorKind};
+use mxfleet_admin::settings::{SettingRow, SettingsCall};
+use mxfleet_base::system::clock;
 use mxfleet_cluster::{Cluster, MemberRole, Status};
 use tokio::process::{Child, Command};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::base::system::clock;
-use crate::fleet;
-use crate::interface::admin::call::Call;
-use crate::interface::admin::client::{AdminClient, ClientError};
-use crate::interface::admin::cluster::{ClusterCall, TokenRow};
-use crate::interface::admin::protocol::{ApiError, CallOptions, ErrorKind};
-use crate::interface::admin::settings::{SettingRow, SettingsCall};
 use fleet_file::{CustomerServer, FleetFile, NodeEntry};
 
 /// Maximum time until a node answers on its admin socket.
@@ -120,7 +119,7 @@ async fn start_all<'a>(
     let mut settled = Vec::new();
     let mut new = Vec::new();
     for entry in entries {
-        let place = fleet::config(&entry.read_config()?);
+        let place = mxfleet_fleet::config(&entry.read_config()?);
         if place.is_member() { settled.push(entry) } else { new.push(entry) }
     }
     for entry in &settled {
@@ -144,7 +143,7 @@ async fn start_all<'a>(
 /// Create the fleet with this node, or join it through a running one.
 async fn enter_fleet(entry: &NodeEntry, through: Option<&NodeEntry>) -> anyhow::Result<()> {
     let config = entry.read_config()?;
-    let (place, name) = (fleet::config(&config), &entry.name);
+    let (place, name) = (mxfleet_fleet::config(&config), &entry.name);
     let Some(through) = through else {
         return Cluster::init(&place, name)
             .with_context(|| format!("cannot create a fleet with {name}"));

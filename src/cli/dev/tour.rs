@@ -115,7 +115,7 @@ fn moves(file: &FleetFile) -> [Step; 3] {
             ]),
         ),
         (
-            "Retire an MX name. The customer that uses it gets a letter",
+            "Retire an MX name. The customer that uses it gets a notification",
             vec![
                 format!("mxfleet migration plan --retire {old} --ends 30d"),
                 "mxfleet migration announce".to_owned(),

@@ -5,17 +5,17 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
+use mxfleet_admin::client::AdminClient;
+use mxfleet_admin::domains::DomainValues;
+use mxfleet_admin::own::Own;
+use mxfleet_base::system::clock;
+use mxfleet_base::system::random::random_u64;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 
 use super::demo;
 use super::samples::{self, CUSTOMERS, Envelope, PEOPLE, Server};
-use crate::base::system::clock;
-use crate::base::system::random::random_u64;
-use crate::interface::admin::client::AdminClient;
-use crate::interface::admin::domains::DomainValues;
-use crate::interface::admin::own::Own;
 
 /// A route on which nothing listens: the port of the obsolete discard service.
 const DOWN: &str = "127.0.0.1:9";

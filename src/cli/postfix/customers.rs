@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::bail;
+use mxfleet_admin::domain_name;
+use mxfleet_base::smtp::Address;
 use mxfleet_cluster::wildcard_parent;
 
 use super::domains::Rows;
 use super::notes::{Notes, Place};
-use crate::base::smtp::Address;
-use crate::interface::admin::domain_name;
 
 /// An ID has 64 bytes, of which some are left for a number that makes it unique.
 const ID_BYTES_MAX: usize = 64;

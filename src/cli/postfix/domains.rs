@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
+use mxfleet_admin::domain_name;
 use mxfleet_cluster::{Route, wildcard_parent};
 
 use super::address::UNKNOWN;
 use super::notes::{Notes, Place};
 use super::site::{Names, Site};
 use super::survey::{Row, Survey, Way};
-use crate::interface::admin::domain_name;
 
 /// Rows by their names in the fleet.
 pub(super) type Rows = BTreeMap<String, Row>;

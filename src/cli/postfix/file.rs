@@ -1,5 +1,6 @@
 //! Writes the result of a conversion as a file for `apply`. Pure.
 
+use std::collections::BTreeSet;
 use std::fmt::{self, Write as _};
 
 use mxfleet_cluster::{SenderRule, TlsPolicy};
@@ -51,10 +52,29 @@ impl Converted {
             let values = [("name", json!(customer.name)), ("contacts", json!(contacts))];
             section(&mut text, &format!("customers.{}", key(id)), values)?;
         }
+        let overlapping = self.overlapping();
         for (name, row) in &self.rows {
-            section(&mut text, &format!("domains.{}", key(name)), self.values(name, row))?;
+            let mut values = self.values(name, row);
+            values.push(("allow_overlap", json!(overlapping.contains(name).then_some(true))));
+            section(&mut text, &format!("domains.{}", key(name)), values)?;
         }
         Ok(text)
+    }
+
+    /// The names below a wildcard of another customer, and those wildcards.
+    fn overlapping(&self) -> BTreeSet<&String> {
+        let (customers, mut names) = (&self.customers.of_row, BTreeSet::new());
+        for (name, customer) in customers {
+            let wildcards = name
+                .match_indices('.')
+                .filter_map(|(at, _)| customers.get_key_value(&format!("*{}", name.get(at..)?)));
+            names.extend(
+                wildcards
+                    .filter(|(_, of)| *of != customer)
+                    .flat_map(|(wildcard, _)| [name, wildcard]),
+            );
+        }
+        names
     }
 
     fn values(&self, name: &str, row: &Row) -> Vec<(&'static str, Value)> {

@@ -2,15 +2,15 @@
 
 use std::net::IpAddr;
 
+use mxfleet_base::smtp::address::domain_to_ascii;
 use mxfleet_cluster::{Route, TlsPolicy};
 
 use super::address::UNKNOWN;
 use super::config::{Service, is_yes, words};
-use super::fate::Transport;
+use super::disposition::Transport;
 use super::notes::{MASTER_CF, Note, Place};
 use super::site::Site;
 use super::table::domain_keys;
-use crate::base::smtp::address::domain_to_ascii;
 
 const SMTP_PORT: u16 = 25;
 /// The transports of a standard `master.cf` that have a program of the same name.

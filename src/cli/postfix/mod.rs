@@ -1,6 +1,6 @@
 //! `mxfleet import postfix`: converts the configuration of Postfix to a file for `apply`.
 //!
-//! `programs`, `config`, `load` and `site` read it. `restrictions` and `fate` are a model of
+//! `programs`, `config`, `load` and `site` read it. `restrictions` and `disposition` are a model of
 //! Postfix. `survey`, `domains`, `senders` and `settings` ask that model, and find rows, rules and
 //! settings that give the same answers.
 //!
@@ -9,8 +9,8 @@
 mod address;
 mod config;
 mod customers;
+mod disposition;
 mod domains;
-mod fate;
 mod file;
 mod hop;
 mod load;

@@ -65,7 +65,8 @@ pub(super) fn list(config: &Config, notes: &mut Notes) {
     }
     if !config.get("relayhost").is_empty() {
         notes.insert(Place::parameter("relayhost").note(
-            "it is converted for relayed mail; for bounces and letters, set delivery.smarthost",
+            "it is converted for relayed mail; for bounces and notifications, set \
+             delivery.smarthost",
         ));
     }
     for service in config.all_services() {

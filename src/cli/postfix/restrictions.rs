@@ -9,7 +9,7 @@ use super::config::{Config, is_yes, unbraced, words};
 use super::networks;
 use super::notes::Place;
 use super::step::{Step, Subject, parse};
-use super::table::{Content, Found, Maps, domain_keys};
+use super::table::{Content, Maps, TableEntry, domain_keys};
 
 /// Classes that name further classes, so that one that names itself ends.
 const NESTING_MAX: usize = 20;
@@ -154,7 +154,7 @@ impl Restrictions {
     fn act<'a>(
         &'a self,
         list: &'a str,
-        Found { place, value }: Found,
+        TableEntry { place, value }: TableEntry,
         probe: Probe<'_>,
         walk: &mut Walk<'a>,
         depth: usize,
@@ -179,7 +179,7 @@ impl Restrictions {
         end
     }
 
-    fn find(&self, subject: Subject, table: &str, probe: Probe<'_>) -> Option<Found> {
+    fn find(&self, subject: Subject, table: &str, probe: Probe<'_>) -> Option<TableEntry> {
         let maps = self.tables.get(&(subject, table.to_owned()))?;
         match (subject, probe) {
             (Subject::Recipient, Probe::Recipient(address) | Probe::Foreign(address))
@@ -194,7 +194,7 @@ impl Restrictions {
                     let Content::Networks(rules) = &table.content else { return None };
                     let rule = rules.iter().find(|rule| rule.matches(network))?;
                     let place = Place::new(&table.name, &rule.key);
-                    Some(Found { place, value: rule.value.clone() })
+                    Some(TableEntry { place, value: rule.value.clone() })
                 });
                 in_cidr.or_else(|| maps.find(&networks::keys(network)))
             }

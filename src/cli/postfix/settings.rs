@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use mxfleet_base::config::Limits;
 use mxfleet_cluster::settings::{self, Setting};
 
 use super::address::UNKNOWN;
@@ -10,7 +11,6 @@ use super::notes::{Notes, Place};
 use super::restrictions::{Probe, Walk};
 use super::site::Site;
 use super::step::{Step, without_keys};
-use crate::base::config::Limits;
 
 /// An allowlist outweighs all blocklists.
 const ALLOWLIST_WEIGHT: i32 = -100;

@@ -6,14 +6,15 @@
 
 use std::collections::BTreeSet;
 
+use mxfleet_inbound::policy::list;
+
 use super::address::{UNKNOWN, parts};
-use super::fate::{Fate, Rewritten};
+use super::disposition::{Disposition, Rewritten};
 use super::hop::Hop;
 use super::notes::{Note, Notes, Place};
 use super::restrictions::Probe;
 use super::site::{Names, Site};
 use super::step::Step;
-use crate::inbound::policy::list;
 
 /// Where the mail of a row goes.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -35,7 +36,7 @@ pub(super) struct Row {
 /// What Postfix does with one local part.
 struct Case {
     local: String,
-    fate: Fate,
+    disposition: Disposition,
     /// For accepted mail: the entry that decides, and the way or why the fleet has none.
     way: Option<(Place, Result<Way, String>)>,
     /// What is not exact about that way.
@@ -60,7 +61,7 @@ impl<'a> Survey<'a> {
         let domain = name.replacen('*', UNKNOWN, 1);
         let others = Case::new(site, UNKNOWN, &domain);
         let mut domains = BTreeSet::from([&domain]);
-        if let Fate::Accepted(Rewritten { through, .. }) = &others.fate {
+        if let Disposition::Accepted(Rewritten { through, .. }) = &others.disposition {
             domains.extend(through);
         }
         let mut locals: BTreeSet<&String> = names.everywhere.iter().collect();
@@ -81,11 +82,11 @@ impl<'a> Survey<'a> {
             let open = class.recipients.open_table(domain);
             open.or_else(|| aliases.find_map(|maps| maps.open_table(domain)))
         });
-        let open = open.filter(|_| matches!(self.others.fate, Fate::Unknown));
+        let open = open.filter(|_| matches!(self.others.disposition, Disposition::Unknown));
         let accepts_any = open.is_some() || self.cases().any(|case| case.way.is_some());
         let is_named =
             class.is_some_and(|(class, place)| class.transport.is_some() && place.key == self.name);
-        let has_empty_list = is_named && matches!(self.others.fate, Fate::Unknown);
+        let has_empty_list = is_named && matches!(self.others.disposition, Disposition::Unknown);
         if !accepts_any && !has_empty_list {
             return None;
         }
@@ -184,7 +185,7 @@ impl<'a> Survey<'a> {
             Some(target) => format!("the fleet delivers to the same local part at {target}"),
             None => format!("the fleet delivers to the original address by {}", row.way.hop.route),
         };
-        let note = match (&case.fate, &case.way) {
+        let note = match (&case.disposition, &case.way) {
             (_, Some((_, Ok(way)))) if *way == row.way => return case.notes.clone(),
             (_, Some((place, Ok(Way { alias_of, hop })))) => {
                 let to = alias_of.as_ref().map(|to| format!(" to {to}")).unwrap_or_default();
@@ -195,7 +196,7 @@ impl<'a> Survey<'a> {
             (_, Some((place, Err(why)))) => {
                 place.note_on(&address, &format!("{why}; {}", instead()))
             }
-            (Fate::Rejected(place), None) => {
+            (Disposition::Rejected(place), None) => {
                 let user = self.site.addresses.user(local).and_then(exact_entry);
                 let has_user = |list: &BTreeSet<_>| user.is_some_and(|user| list.contains(&user));
                 if !row.recipients.as_ref().is_none_or(has_user) {
@@ -204,7 +205,7 @@ impl<'a> Survey<'a> {
                 place.note_on(&address, "Postfix rejects this address; the fleet accepts it")
             }
             // Only in tables of patterns, or in tables that cannot be listed.
-            (Fate::Unknown | Fate::Accepted(_), None) => return Vec::new(),
+            (Disposition::Unknown | Disposition::Accepted(_), None) => return Vec::new(),
         };
         vec![note]
     }
@@ -218,12 +219,14 @@ fn exact_entry(local: &str) -> Option<String> {
 
 impl Case {
     fn new(site: &Site, local: &str, domain: &str) -> Self {
-        let (fate, mut notes) = (site.fate(&format!("{local}@{domain}")), Vec::new());
-        let way = match &fate {
-            Fate::Accepted(rewritten) => Some(way(site, local, domain, rewritten, &mut notes)),
-            Fate::Unknown | Fate::Rejected(_) => None,
+        let (disposition, mut notes) = (site.disposition(&format!("{local}@{domain}")), Vec::new());
+        let way = match &disposition {
+            Disposition::Accepted(rewritten) => {
+                Some(way(site, local, domain, rewritten, &mut notes))
+            }
+            Disposition::Unknown | Disposition::Rejected(_) => None,
         };
-        Self { local: local.to_owned(), fate, way, notes }
+        Self { local: local.to_owned(), disposition, way, notes }
     }
 
     fn converted(&self) -> Option<&Way> {

@@ -46,7 +46,7 @@ pub(super) struct Queried {
 
 /// An entry of a table.
 #[derive(Debug)]
-pub(super) struct Found {
+pub(super) struct TableEntry {
     pub(super) place: Place,
     pub(super) value: String,
 }
@@ -90,11 +90,11 @@ pub(super) struct Maps(pub(super) Vec<Rc<Table>>);
 
 impl Maps {
     /// The entry for the first of these keys that has one. Only the first key is whole.
-    pub(super) fn find(&self, keys: &[impl AsRef<str>]) -> Option<Found> {
+    pub(super) fn find(&self, keys: &[impl AsRef<str>]) -> Option<TableEntry> {
         keys.iter().enumerate().find_map(|(at, key)| {
             self.0.iter().find_map(|table| {
                 let value = table.get(key.as_ref(), at == 0)?;
-                Some(Found { place: Place::new(&table.name, key.as_ref()), value })
+                Some(TableEntry { place: Place::new(&table.name, key.as_ref()), value })
             })
         })
     }

@@ -3,14 +3,15 @@
 use std::io::{ErrorKind, Write as _};
 use std::time::Duration;
 
+use mxfleet_admin::call::Call;
+use mxfleet_admin::client::AdminClient;
+use mxfleet_admin::protocol::OnHost;
+use mxfleet_admin::trace::story::time;
+use mxfleet_admin::trace::{FleetTrace, TraceCall};
+use mxfleet_reports::trace::TraceRow;
+
 use super::super::Output;
 use super::super::output::clean;
-use crate::interface::admin::call::Call;
-use crate::interface::admin::client::AdminClient;
-use crate::interface::admin::protocol::OnHost;
-use crate::interface::admin::trace::story::time;
-use crate::interface::admin::trace::{FleetTrace, TraceCall};
-use crate::reports::trace::TraceRow;
 
 /// Pause between two queries.
 const EVERY: Duration = Duration::from_secs(1);

@@ -2,14 +2,15 @@
 
 mod follow;
 
+use mxfleet_admin::call::Call;
+use mxfleet_admin::client::AdminClient;
+use mxfleet_admin::protocol::OnHost;
+use mxfleet_admin::trace::story::{Story, time};
+use mxfleet_admin::trace::{FleetTrace, TraceCall};
+use mxfleet_reports::trace::TraceRow;
+
 use super::Output;
 use super::output::{brief, counted, or_dash, write_json, write_out};
-use crate::interface::admin::call::Call;
-use crate::interface::admin::client::AdminClient;
-use crate::interface::admin::protocol::OnHost;
-use crate::interface::admin::trace::story::{Story, time};
-use crate::interface::admin::trace::{FleetTrace, TraceCall};
-use crate::reports::trace::TraceRow;
 
 /// The most characters of a reply in a list.
 const REPLY_CHARS_MAX: usize = 100;
@@ -136,8 +137,9 @@ fn text(story: &Story) -> String {
 
 #[cfg(test)]
 mod tests {
+    use mxfleet_reports::trace::Outcome;
+
     use super::*;
-    use crate::reports::trace::Outcome;
 
     #[test]
     fn an_empty_result_explains_what_was_searched() {

@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use mxfleet_base::smtp::{Cause, Envelope, FailureKind, Inserter};
+use mxfleet_spool::{Message, ReadError, RecipientState, TextReader};
 
-use crate::base::smtp::{Cause, Envelope, FailureKind, Inserter};
-use crate::delivery::client::{Text, TextError, TextSource};
-use crate::spool::{Message, ReadError, RecipientState, TextReader};
+use crate::client::{Text, TextError, TextSource};
 
 /// The part of a text that is searched for the end of its header.
 const HEADER_BYTES_MAX: usize = 64 * 1024;
@@ -56,7 +56,7 @@ impl LoadedMessage {
     }
 
     /// Whether the text is in memory.
-    pub fn is_in_memory(&self) -> bool {
+    pub(crate) fn is_in_memory(&self) -> bool {
         matches!(self.body, Body::Memory(_))
     }
 

@@ -7,12 +7,13 @@ mod send;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::base::smtp::{Cause, Reply, Response, Stage};
-use crate::base::system::clock::micros;
-use crate::base::telemetry::delivery_log::Delays;
-use crate::delivery::memory::Effect;
-use crate::delivery::verdict::{Facts, Scope, Verdict, judge};
-use crate::spool::{EntryId, Outcome, Queued};
+use mxfleet_base::smtp::{Cause, Reply, Response, Stage};
+use mxfleet_base::system::clock::micros;
+use mxfleet_base::telemetry::delivery_log::Delays;
+use mxfleet_spool::{EntryId, Outcome, Queued};
+
+use crate::health::Effect;
+use crate::verdict::{FailureContext, Scope, Verdict, judge};
 
 pub use message::LoadedMessage;
 pub use progress::{NextStep, Progress};
@@ -38,7 +39,7 @@ pub struct Attempt {
 
 impl Attempt {
     /// A result without an attempt, for a message of this age.
-    pub fn without_server(id: EntryId, message: Arc<LoadedMessage>, age: Duration) -> Self {
+    pub(crate) fn without_server(id: EntryId, message: Arc<LoadedMessage>, age: Duration) -> Self {
         let delays = Delays { due_us: micros(age), ..Delays::default() };
         Self {
             id,
@@ -85,7 +86,7 @@ impl RecipientResult {
     }
 
     /// The server received the message and did not confirm it.
-    pub fn is_unconfirmed(&self) -> bool {
+    pub(crate) fn is_unconfirmed(&self) -> bool {
         self.verdict.scope() == Some(Scope::Unconfirmed)
     }
 
@@ -128,7 +129,7 @@ pub struct AttemptResults {
 
 impl AttemptResults {
     /// Judge the responses of one server, with the facts about each recipient.
-    pub fn judge(responses: Vec<(u32, Response)>, facts: impl Fn(u32) -> Facts) -> Self {
+    pub fn judge(responses: Vec<(u32, Response)>, facts: impl Fn(u32) -> FailureContext) -> Self {
         let mut judged = Self::default();
         for (recipient, response) in responses {
             let verdict = match response {
@@ -176,7 +177,7 @@ mod tests {
         let untried = untried.iter().map(|recipient| (*recipient, Response::NotTried));
         AttemptResults::judge(
             (0..).zip(codes.iter().map(response)).chain(untried).collect(),
-            |_| Facts::NONE,
+            |_| FailureContext::NONE,
         )
     }
 

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use super::{AttemptResults, RecipientResult};
-use crate::delivery::memory::Effect;
-use crate::delivery::verdict::Scope;
+use crate::health::Effect;
+use crate::verdict::Scope;
 
 /// The most servers that may reject this relay before the attempt ends.
 const REJECTIONS_MAX: u32 = 2;
@@ -141,11 +141,12 @@ fn recipients_max(judged: &AttemptResults) -> Option<usize> {
 
 #[cfg(test)]
 mod tests {
+    use mxfleet_base::smtp::{Cause, Failure, Stage};
+
     use super::NextStep::{Finish, NextServer, SameServer};
     use super::*;
-    use crate::base::smtp::{Cause, Failure, Stage};
-    use crate::delivery::attempt::tests::replies;
-    use crate::delivery::verdict::{Facts, judge};
+    use crate::attempt::tests::replies;
+    use crate::verdict::{FailureContext, judge};
 
     #[test]
     fn the_replies_determine_who_gets_the_message_next() {
@@ -187,7 +188,7 @@ mod tests {
     fn an_attempt_ends_if_the_message_could_arrive_twice() {
         let mut lost = replies(&[451], &[]);
         let failure = Failure::broken(Stage::FinalDot, Cause::Closed, "lost connection");
-        lost.results.push(RecipientResult::new(1, judge(failure, &Facts::NONE)));
+        lost.results.push(RecipientResult::new(1, judge(failure, &FailureContext::NONE)));
         assert_eq!(Progress::new(&[0, 1], |_| 0).advance(&lost), Finish);
     }
 }

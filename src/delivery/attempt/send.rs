@@ -1,11 +1,11 @@
 //! Sends a message over an open connection.
 
 use futures_util::future::BoxFuture;
+use mxfleet_base::smtp::{Envelope, Response};
+use mxfleet_spool::EntryId;
 
 use super::LoadedMessage;
-use crate::base::smtp::{Envelope, Response};
-use crate::delivery::client::{Connection, Outgoing};
-use crate::spool::EntryId;
+use crate::client::{Connection, Outgoing};
 
 /// Replaces the return path of messages to domains whose servers send bounces later (VERP).
 pub trait ReturnPaths: Send + Sync + 'static {

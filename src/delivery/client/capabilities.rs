@@ -1,8 +1,7 @@
 //! The extensions that a server offers in its reply to EHLO (RFC 5321 section 4.1.1.1).
 
+use mxfleet_base::smtp::Reply;
 use mxfleet_cluster::{Extension, Extensions};
-
-use crate::base::smtp::Reply;
 
 /// The extensions that we use. A server without EHLO has none.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -4,12 +4,12 @@
 //! Parameters that came from a client (ENVID, ORCPT) are validated again, so that a stored value
 //! cannot end a command line.
 
+use mxfleet_base::smtp::{
+    BodyType, Cause, Enhanced, Envelope, Failure, Notify, Recipient, Ret, Stage,
+};
 use mxfleet_cluster::{Extension, Extensions};
 
 use super::capabilities::Capabilities;
-use crate::base::smtp::{
-    BodyType, Cause, Enhanced, Envelope, Failure, Notify, Recipient, Ret, Stage,
-};
 
 /// Maximum length of ENVID and ORCPT (RFC 3461 sections 4.4 and 4.2: 100 and 500).
 const PARAMETER_BYTES_MAX: usize = 500;
@@ -197,9 +197,10 @@ fn write_number(number: u64, out: &mut Vec<u8>) {
 
 #[cfg(test)]
 mod tests {
+    use mxfleet_base::smtp::Address;
+
     use super::*;
-    use crate::base::smtp::Address;
-    use crate::delivery::client::testing::envelope;
+    use crate::client::testing::envelope;
 
     fn full() -> Capabilities {
         Capabilities {
@@ -298,7 +299,7 @@ mod tests {
         envelope.smtputf8 = true;
         assert_eq!(check(&envelope, &plain, 1), Some(Enhanced(5, 6, 7)));
         assert_eq!(check(&envelope, &full(), 1), None);
-        let utf8 = crate::delivery::client::testing::envelope(&["jürgen@b.test"]);
+        let utf8 = crate::client::testing::envelope(&["jürgen@b.test"]);
         assert_eq!(check(&utf8, &plain, 1), Some(Enhanced(5, 6, 7)));
     }
 }

@@ -4,6 +4,10 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
+use mxfleet_base::smtp::{Cause, Enhanced, Failure, Reply, Stage};
+use mxfleet_base::system::clock;
+use mxfleet_base::system::source_address::{connect, source_for};
+use mxfleet_base::telemetry::metrics::METRICS;
 use mxfleet_cluster::Extension::{Ehlo, StartTls};
 use mxfleet_cluster::{Extensions, TlsPolicy};
 use tokio::net::TcpStream;
@@ -15,11 +19,7 @@ use super::socket::Socket;
 use super::tls::TlsFault;
 use super::wire::Wire;
 use super::{Client, Hop};
-use crate::base::smtp::{Cause, Enhanced, Failure, Reply, Stage};
-use crate::base::system::clock;
-use crate::base::system::source_address::{connect, source_for};
-use crate::base::telemetry::metrics::METRICS;
-use crate::delivery::memory::Workarounds;
+use crate::health::Workarounds;
 
 /// The pause that shows that a server with late replies has sent all of them.
 const SILENCE: Duration = Duration::from_secs(1);
@@ -119,14 +119,14 @@ impl Client {
                 Err(OpenError::Final(Failure { stage: Stage::Helo, .. }))
                     if workarounds.lacks(Ehlo) && no_ehlo.is_none() =>
                 {
-                    self.memory.forget_workarounds(&hop.key());
+                    self.health.forget_workarounds(&hop.key());
                     workarounds = workarounds.with(Ehlo);
                 }
                 Err(OpenError::Final(failure) | OpenError::Ehlo(failure)) => {
                     // Some servers allow one connection, and notice late that the last one ended.
                     let is_new = client.is_none() && workarounds != self.known_workarounds(hop);
                     if failure.stage <= Stage::Banner && is_new {
-                        self.memory.suppose(&hop.key(), workarounds, clock::now());
+                        self.health.suppose(&hop.key(), workarounds, clock::now());
                     }
                     return Err(no_ehlo.unwrap_or(failure));
                 }
@@ -144,7 +144,7 @@ impl Client {
                             Workarounds { old_tls: false, ..workarounds.without(StartTls) };
                     } else {
                         // Next time, begin with the best version again.
-                        self.memory.forget_workarounds(&hop.key());
+                        self.health.forget_workarounds(&hop.key());
                         return Err(tls_required(hop, Enhanced(4, 7, 5), &why));
                     }
                     no_tls = Some(why);

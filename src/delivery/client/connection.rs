@@ -6,9 +6,12 @@ mod retry;
 #[cfg(test)]
 mod tests;
 
-use mxfleet_cluster::TlsPolicy;
-
 use std::sync::Arc;
+
+use mxfleet_base::config::Limits;
+use mxfleet_base::smtp::{Address, Envelope, Failure, Response};
+use mxfleet_base::telemetry::metrics::METRICS;
+use mxfleet_cluster::TlsPolicy;
 
 use super::capabilities::Capabilities;
 use super::commands::Request;
@@ -17,10 +20,7 @@ use super::dialog::{Before, Ending, Transaction};
 use super::introduce::{Introduction, require_xclient};
 use super::wire::Wire;
 use super::{Client, Hop, Outgoing, Text};
-use crate::base::config::Limits;
-use crate::base::smtp::{Address, Envelope, Failure, Response};
-use crate::base::telemetry::metrics::METRICS;
-use crate::delivery::memory::Workarounds;
+use crate::health::Workarounds;
 
 /// An open connection to one server.
 #[derive(Debug)]
@@ -55,7 +55,7 @@ pub struct Connection {
 impl Client {
     /// Connect to a hop. An `Err` is the failure of every recipient of the message.
     pub async fn connect(&self, hop: &Hop) -> Result<Connection, Failure> {
-        self.memory.recall().await;
+        self.health.recall().await;
         let verified = self.login_for(hop).map(|_| Hop { tls: TlsPolicy::Require, ..hop.clone() });
         let hop = verified.as_ref().unwrap_or(hop);
         // In a box: this future is large, and most messages are sent over an open connection.

@@ -5,9 +5,10 @@
 
 use std::collections::VecDeque;
 
+use mxfleet_base::smtp::{Cause, Enhanced, Failure, Reply, Response, Stage};
+
 use super::capabilities::Capabilities;
 use super::commands::{self, Request};
-use crate::base::smtp::{Cause, Enhanced, Failure, Reply, Response, Stage};
 
 /// The most surplus replies that are read before the connection is given up.
 const SURPLUS_MAX: usize = 50;

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use mxfleet_base::smtp::{Address, Failure, Reply, Response, Stage, is_unprintable};
 use mxfleet_cluster::Extension::{Ehlo, StartTls};
 use mxfleet_cluster::TlsPolicy;
 use schemars::JsonSchema;
@@ -15,8 +16,7 @@ use super::socket::Socket;
 use super::tls::old_chain;
 use super::wire::Wire;
 use super::{Client, Hop};
-use crate::base::smtp::{Address, Failure, Reply, Response, Stage, is_unprintable};
-use crate::delivery::memory::Workarounds;
+use crate::health::Workarounds;
 
 /// Maximum length of a reply that is shown.
 const WORDS_MAX: usize = 300;

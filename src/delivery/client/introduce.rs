@@ -4,9 +4,8 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
+use mxfleet_base::smtp::{Cause, Enhanced, Failure, Origin, Stage};
 use mxfleet_cluster::SmtpOptions;
-
-use crate::base::smtp::{Cause, Enhanced, Failure, Origin, Stage};
 
 /// Maximum length of a command with its line end (RFC 5321 section 4.5.3.1.4).
 const COMMAND_BYTES_MAX: usize = 512;

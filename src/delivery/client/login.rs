@@ -8,14 +8,14 @@ use std::io::{self, Read as _};
 use std::path::Path;
 
 use data_encoding::BASE64;
+use mxfleet_base::config::SmarthostLogin;
+use mxfleet_base::smtp::{Cause, Enhanced, Failure, Stage};
 use mxfleet_cluster::TlsPolicy;
 
 use super::capabilities::Capabilities;
 use super::connect::IGNORE;
 use super::wire::Wire;
 use super::{Client, Hop};
-use crate::base::config::SmarthostLogin;
-use crate::base::smtp::{Cause, Enhanced, Failure, Stage};
 
 /// Far more than the API keys that providers use as passwords.
 const PASSWORD_BYTES_MAX: usize = 1024;

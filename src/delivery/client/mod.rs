@@ -30,21 +30,20 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use mxfleet_base::config::{Limits, SmarthostLogin};
+use mxfleet_base::resolver::Dns;
+use mxfleet_base::smtp::Envelope;
+use mxfleet_base::store::Store;
+use mxfleet_base::system::clock;
+use mxfleet_base::telemetry::metrics::METRICS;
 use mxfleet_cluster::{Cluster, SmtpOptions, TlsPolicy};
 use rustls::client::ResolvesClientCert;
 
-use crate::base::config::{Limits, SmarthostLogin};
-use crate::base::resolver::Dns;
-use crate::base::smtp::Envelope;
-
-use crate::base::store::Store;
-use crate::base::system::clock;
-use crate::base::telemetry::metrics::METRICS;
-use crate::delivery::memory::{ServerMemory, ServerName, Workarounds};
+use crate::health::{ServerHealth, ServerName, Workarounds};
 pub use connection::Connection;
 pub use examine::{DialogStep, Finding, Grade, Question};
 pub use login::read_password;
-pub(crate) use tls::verified;
+pub use tls::verified;
 pub use transcript::{Speaker, TranscriptLine};
 
 /// A server to deliver to.
@@ -134,7 +133,7 @@ pub struct Client {
     hostname: Arc<str>,
     limits: Arc<Limits>,
     tls: Arc<tls::Tls>,
-    memory: Arc<ServerMemory>,
+    health: Arc<ServerHealth>,
     /// For domains whose servers ask for a certificate.
     certificate: Option<Arc<dyn ResolvesClientCert>>,
     loops: Option<Arc<dyn LoopDetector>>,
@@ -156,7 +155,7 @@ impl Client {
             hostname: hostname.into(),
             limits,
             tls,
-            memory: Arc::default(),
+            health: Arc::default(),
             certificate: None,
             loops: None,
             dns: None,
@@ -174,7 +173,7 @@ impl Client {
     /// Keep what is learned about servers in this store.
     #[must_use]
     pub fn with_store(self, store: Store) -> Self {
-        Self { memory: Arc::new(ServerMemory::with_store(store)), ..self }
+        Self { health: Arc::new(ServerHealth::with_store(store)), ..self }
     }
 
     /// End connections at the greeting if `loops` recognizes it.
@@ -202,14 +201,14 @@ impl Client {
     }
 
     /// What this client and its clones have learned about servers.
-    pub fn memory(&self) -> &ServerMemory {
-        &self.memory
+    pub fn health(&self) -> &ServerHealth {
+        &self.health
     }
 
     /// What this node has learned about a server, and how long it will use that.
     pub fn known(&self, hop: &Hop) -> Option<(Workarounds, Duration)> {
         let now = clock::now();
-        self.memory.workarounds(&hop.key(), now).map(|(found, until)| (found, until - now))
+        self.health.workarounds(&hop.key(), now).map(|(found, until)| (found, until - now))
     }
 }
 

@@ -7,9 +7,6 @@ use std::time::Duration;
 
 use mxfleet_cluster::{SmtpOptions, TlsPolicy};
 use openssl::ssl::{Ssl, SslContext};
-use rcgen::{CertificateParams, KeyPair};
-use rustls::ServerConfig;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
@@ -18,34 +15,9 @@ use tokio_openssl::SslStream;
 use tokio_rustls::TlsAcceptor;
 
 use super::{Client, Hop, Outgoing, Roots, Text};
-use crate::base::config::Limits;
-use crate::base::smtp::{
-    Address, BodyType, Cause, Envelope, Failure, Recipient, Response, Stage, envelope::Origin,
-};
-
-/// An envelope from `sender@example.test` to these recipients.
-pub(crate) fn envelope(recipients: &[&str]) -> Envelope {
-    let recipient = |text: &&str| Recipient::new(Address::parse(text, true).unwrap());
-    Envelope {
-        mail_from: Some(Address::parse("sender@example.test", false).unwrap()),
-        recipients: recipients.iter().map(recipient).collect(),
-        body: BodyType::SevenBit,
-        smtputf8: false,
-        ret: None,
-        envid: None,
-        authentication: None,
-        generated: None,
-        is_letter: false,
-        filter_fields: String::new(),
-        insertions: Vec::new(),
-        origin: Origin {
-            ip: None,
-            helo: "client.example.test".to_owned(),
-            received_at_us: 0,
-            ..Origin::default()
-        },
-    }
-}
+use mxfleet_base::config::Limits;
+use mxfleet_base::smtp::{Cause, Envelope, Failure, Response, Stage};
+pub(crate) use mxfleet_base::testing::{acceptor, envelope, self_signed};
 
 /// What a scripted server received.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -70,25 +42,6 @@ impl From<TlsAcceptor> for Acceptor {
     fn from(acceptor: TlsAcceptor) -> Self {
         Self::Modern(acceptor)
     }
-}
-
-pub(crate) fn self_signed(name: &str) -> TlsAcceptor {
-    let key = KeyPair::generate().unwrap();
-    let certificate =
-        CertificateParams::new(vec![name.to_owned()]).unwrap().self_signed(&key).unwrap();
-    acceptor(certificate.der().clone(), &key)
-}
-
-pub(crate) fn acceptor(certificate: CertificateDer<'static>, key: &KeyPair) -> TlsAcceptor {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let key = PrivateKeyDer::try_from(key.serialize_der()).unwrap();
-    let config = ServerConfig::builder_with_provider(provider)
-        .with_safe_default_protocol_versions()
-        .unwrap()
-        .with_no_client_auth()
-        .with_single_cert(vec![certificate], key)
-        .unwrap();
-    TlsAcceptor::from(Arc::new(config))
 }
 
 impl Acceptor {

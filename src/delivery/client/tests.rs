@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use mxfleet_base::smtp::{Cause, Enhanced, Response};
 use mxfleet_cluster::SmtpOptions;
 use mxfleet_cluster::TlsPolicy::Opportunistic;
 
 use super::testing::{Server, client, client_with, envelope, outgoing, short};
 use super::*;
-use crate::base::smtp::{Cause, Enhanced, Response};
 
 const HELLO: &str = "> 220 mx\n< EHLO client.example.test\n> 250-mx\n> 250 PIPELINING\n";
 
@@ -278,9 +278,9 @@ async fn a_cancelled_delivery_leaves_no_usable_connection() {
     let mut connection = client().connect(&server.hop(Opportunistic)).await.unwrap();
     let envelope = envelope(&["a@example.test"]);
     // The timeout covers the whole reply to MAIL.
-    let patience = Duration::from_millis(50);
+    let wait_max = Duration::from_millis(50);
     let delivery = connection.deliver(outgoing(&envelope, &[0], "x\r\n"));
-    assert!(tokio::time::timeout(patience, delivery).await.is_err());
+    assert!(tokio::time::timeout(wait_max, delivery).await.is_err());
     assert!(!connection.is_usable());
     connection.quit().await;
     server.seen().await;

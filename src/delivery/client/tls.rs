@@ -22,10 +22,11 @@ use tokio_rustls::TlsConnector;
 pub(crate) use self::fault::TlsFault;
 use self::old::OldTls;
 pub(crate) use self::old::chain as old_chain;
+use mxfleet_base::system::crypto;
+use mxfleet_cluster::TlsPolicy;
+
 use super::socket::Socket;
 use super::{ClientError, Hop, Roots};
-use crate::base::system::crypto;
-use mxfleet_cluster::TlsPolicy;
 
 const NO_ROOTS: &str = "no root certificates to verify the server with";
 
@@ -151,7 +152,7 @@ fn config(
 }
 
 /// A configuration that requires a valid certificate for the server's name.
-pub(crate) fn verified(roots: &Roots) -> Result<Arc<ClientConfig>, ClientError> {
+pub fn verified(roots: &Roots) -> Result<Arc<ClientConfig>, ClientError> {
     let provider = crypto::provider();
     let config = ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&rustls::version::TLS13, &rustls::version::TLS12])

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use mxfleet_base::smtp::{Failure, Reply, Response, Stage};
 use parking_lot::Mutex;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -10,7 +11,6 @@ use tokio::time::timeout;
 use super::connect::{Observer, Progress};
 use super::examine::{BOUNCES_REJECTED, Grade, Question, grade_of, version};
 use super::{Client, Hop};
-use crate::base::smtp::{Failure, Reply, Response, Stage};
 
 /// Maximum number of recorded lines.
 const LINES_MAX: usize = 80;
@@ -149,11 +149,11 @@ impl Dialog {
 
 #[cfg(test)]
 mod tests {
+    use mxfleet_base::smtp::Address;
     use mxfleet_cluster::TlsPolicy;
 
     use super::super::testing::{Server, client};
     use super::*;
-    use crate::base::smtp::Address;
 
     const OFFER: &str = "> 220 mx\n< EHLO\n> 250-mx\n> 250 STARTTLS\n";
     const BROKEN: &str = "< STARTTLS\n> 220 go\n> this is not TLS at all";

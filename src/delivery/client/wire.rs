@@ -7,13 +7,13 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
+use mxfleet_base::config::Limits;
+use mxfleet_base::smtp::parse::reply_without_code;
+use mxfleet_base::smtp::{Cause, Failure, Garbage, Reply, ReplyParser, Stage};
 use tokio::io::{AsyncRead as _, AsyncReadExt as _, AsyncWrite as _, AsyncWriteExt as _, ReadBuf};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::socket::Socket;
-use crate::base::config::Limits;
-use crate::base::smtp::parse::reply_without_code;
-use crate::base::smtp::{Cause, Failure, Garbage, Reply, ReplyParser, Stage};
 
 /// Size of the receive buffer. The replies to one batch of commands fit into one read.
 const READ_BYTES: usize = 4096;

@@ -3,10 +3,10 @@
 //! [`suggest`] decides from the answers of a server whether to try again in another way. What
 //! helped is kept for a while in `memory`, so that the next connection starts with it.
 
+use mxfleet_base::smtp::{Cause, Enhanced, Failure, Reply, Stage};
 use mxfleet_cluster::{Extension, Extensions};
 
-use crate::base::smtp::{Cause, Enhanced, Failure, Reply, Stage};
-use crate::delivery::memory::Workarounds;
+use crate::health::Workarounds;
 
 /// A transaction whose text was not sent.
 #[derive(Debug, Clone, Copy)]

@@ -4,12 +4,12 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::time::{Duration, Instant};
 
+use mxfleet_base::system::clock::{self, millis, wall_ms};
 use mxfleet_cluster::{Finding, ServerProblem, State};
 
-use crate::base::system::clock::{self, millis, wall_ms};
-use crate::delivery::memory::problem_kind;
-use crate::delivery::schedule;
-use crate::delivery::worker::QueueManager;
+use crate::health::problem_kind;
+use crate::schedule;
+use crate::worker::QueueManager;
 
 impl QueueManager {
     /// What this host knows about the customers' servers that it delivers to. A problem counts once
@@ -18,18 +18,18 @@ impl QueueManager {
         let now_ms = wall_ms();
         let frozen = state.blacklist().frozen(now_ms).filter(|row| row.signs > 0);
         let frozen: BTreeSet<&str> = frozen.map(|row| row.domain).collect();
-        let mut found = self.memory().findings(&frozen, after, now_ms);
-        add_problems(&mut found, self.problems(now_ms), after, now_ms);
+        let mut found = self.health().findings(&frozen, after, now_ms);
+        add_problems(&mut found, self.problems(state, now_ms), after, now_ms);
         found
     }
 
     /// The domains with queued mail whose servers reject this relay, or have failed several probes.
-    fn problems(&self, now_ms: u64) -> Vec<(String, ServerProblem)> {
-        let (mut rejecting, now) = (self.memory().rejecting(), clock::now());
+    fn problems(&self, state: &State, now_ms: u64) -> Vec<(String, ServerProblem)> {
+        let (mut rejecting, now) = (self.health().rejecting(), clock::now());
         self.schedule(|schedule| {
             let queued = schedule::summary(schedule).filter(|row| row.messages > 0);
             let problems = queued.filter_map(|row| {
-                let domain = row.destination.relayed_domain()?;
+                let domain = row.destination.row(state).and(row.destination.relayed_domain())?;
                 let problem = rejecting.remove(domain).or_else(|| {
                     let failing = row.failing.filter(|failing| failing.dead)?;
                     let lasts_ms = millis(now.saturating_duration_since(failing.since));
@@ -75,7 +75,7 @@ impl Silence {
         });
         self.0.retain(|domain, _| domains.contains(domain));
         let is_silent = |domain: &String| {
-            let last_ms = queue.memory().last_reply_ms(domain);
+            let last_ms = queue.health().last_reply_ms(domain);
             let since = self.0.entry(domain.clone()).or_insert((now, last_ms));
             if since.1 != last_ms {
                 *since = (now, last_ms);

@@ -2,17 +2,18 @@
 
 use std::time::{Duration, Instant};
 
-use mxfleet_cluster::ServerProblem;
+use mxfleet_base::smtp::Destination;
+use mxfleet_base::system::clock::{self, timestamp};
+use mxfleet_base::system::queue_clock::Timeline;
+use mxfleet_base::telemetry::metrics::METRICS;
+use mxfleet_cluster::{OwnerId, ServerProblem};
+use mxfleet_spool::{EntryId, Message, Outcome};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::base::smtp::Destination;
-use crate::base::system::clock::{self, timestamp};
-use crate::base::system::queue_clock::Timeline;
-use crate::base::telemetry::metrics::METRICS;
-use crate::delivery::schedule::{self, Census, DestinationSummary, JobState, ServerSummary};
-use crate::delivery::worker::{OperateError, QueueManager};
-use crate::spool::{EntryId, Message, Outcome};
+use crate::route::RouteFailure;
+use crate::schedule::{self, Census, DestinationSummary, JobState, ServerSummary};
+use crate::worker::{OperateError, QueueManager};
 
 /// Messages that are listed under one lock.
 const PAGE: usize = 1000;
@@ -26,7 +27,6 @@ pub struct QueueSummary {
     /// Messages that an operator set aside.
     pub held: u64,
     /// Messages that would be lost with this host, if `spool.copies` is not off.
-    #[serde(default)]
     pub without_copy: u64,
     /// Bytes of the texts.
     pub bytes: u64,
@@ -52,8 +52,11 @@ pub struct QueueGauges {
 /// One destination at a glance.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct DestinationView {
-    /// The domain, or another text form of a [`Destination`].
+    /// The domain, or another text form of a [`Destination`]. It ends with `#OWNER` if the mail
+    /// waits because the domain has another owner now.
     pub domain: String,
+    /// The owner that the mail was queued for.
+    pub owner: Option<OwnerId>,
     pub state: DestinationState,
     /// Messages, those held and running included.
     pub messages: usize,
@@ -77,14 +80,12 @@ pub struct DestinationView {
     /// How long it has been failing.
     pub failing_seconds: Option<u64>,
     /// Since when the server has rejected this relay: milliseconds since 1970, UTC.
-    #[serde(default)]
     pub rejected_since_ms: Option<u64>,
     /// When it is probed next.
     pub next_probe_seconds: Option<u64>,
     /// What went wrong last with the destination itself.
     pub error: Option<String>,
     /// The last reply about the oldest message, if the destination itself works.
-    #[serde(default)]
     pub last_reply: Option<String>,
 }
 
@@ -243,7 +244,7 @@ impl QueueManager {
         let mut summary = self.summary();
         let answering = summary.destinations.iter_mut().filter(|found| found.error.is_none());
         for destination in answering.take(replies_max) {
-            let oldest = self.list(Some(&destination.domain.as_str().into()), None, 1).await?;
+            let oldest = self.list(Some(&destination.destination()), None, 1).await?;
             let recipients = oldest.into_iter().flat_map(|entry| entry.recipients);
             let mut waiting = recipients.filter(RecipientView::is_waiting);
             destination.last_reply = waiting.find_map(|recipient| recipient.last_reply);
@@ -260,9 +261,15 @@ impl QueueManager {
                 schedule::summary(schedule).filter(|summary| is_wanted(&summary.destination));
             wanted.map(|summary| view(summary, now, &timeline, after)).collect()
         });
-        let mut rejecting = self.memory().rejecting();
-        for view in found.iter_mut().filter(|view| view.messages > 0) {
-            if let Some(ServerProblem { since_ms, reply, .. }) = rejecting.remove(&view.domain) {
+        let (mut rejecting, state) = (self.health().rejecting(), self.state());
+        for view in &mut found {
+            let to = view.destination();
+            if to.has_changed_hands(&state) {
+                (view.domain, view.state) = (to.to_string(), DestinationState::Failing);
+                view.error = Some(RouteFailure::EarlierOwner(to.domain().into()).to_string());
+            } else if view.messages > 0
+                && let Some(ServerProblem { since_ms, reply, .. }) = rejecting.remove(&view.domain)
+            {
                 view.state = DestinationState::Rejected;
                 (view.rejected_since_ms, view.error) = (Some(since_ms), Some(reply));
             }
@@ -337,6 +344,12 @@ impl QueueManager {
     }
 }
 
+impl DestinationView {
+    pub fn destination(&self) -> Destination {
+        Destination::from(self.domain.as_str()).with_owner(self.owner)
+    }
+}
+
 fn entry(queue: &QueueManager, message: &Message) -> EntryView {
     let envelope = &message.envelope;
     let recipients = (0..message.states.len()).map(|index| recipient(queue, message, index));
@@ -393,7 +406,8 @@ fn view(
     let stuck = summary.stuck_since.map(|since| now.saturating_duration_since(since));
     let failing = summary.failing;
     DestinationView {
-        domain: summary.destination.to_string(),
+        domain: summary.destination.with_owner(None).to_string(),
+        owner: summary.destination.owner(),
         state: match &failing {
             None if stuck.is_some_and(|stuck| stuck >= stalled_after) => DestinationState::Stalled,
             None => DestinationState::Ok,

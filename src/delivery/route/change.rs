@@ -2,20 +2,23 @@
 
 use std::sync::Arc;
 
+use mxfleet_base::smtp::Destination;
 use mxfleet_cluster::{State, settings};
 
 /// Whether connections for a domain are the same in both states: they lead to the same servers,
 /// with the same TLS policy and SMTP options.
-pub fn is_unchanged(domain: &str, old: &State, new: &State) -> bool {
+pub(crate) fn is_unchanged(to: &Destination, old: &State, new: &State) -> bool {
     let [old, new] = [old, new].map(|state| {
-        let row = state.domains().target(state.row_of_queue(domain)?);
-        Some((&row.name, &row.route, &row.tls, &row.smtp))
+        let matched =
+            if to.relayed_domain().is_some() { to.row(state) } else { state.row_of(to.domain()) }?;
+        let (row, is_own) = (state.domains().target(matched), matched.takes_mail_of(to.owner()));
+        Some((is_own, &row.name, &row.route, &row.options.tls, row.options.smtp()))
     });
     old == new
 }
 
 /// Whether generated mail has the same smarthost in both states.
-pub fn has_same_smarthost(old: &State, new: &State) -> bool {
+pub(crate) fn has_same_smarthost(old: &State, new: &State) -> bool {
     let smarthost = settings::delivery::SMARTHOST.setting;
     old.settings().text(smarthost) == new.settings().text(smarthost)
 }
@@ -31,9 +34,9 @@ impl RouteInUse {
     }
 
     /// Whether the connection may still be used for the domain.
-    pub fn is_current(&mut self, domain: &str, now: Arc<State>) -> bool {
+    pub fn is_current(&mut self, to: &Destination, now: Arc<State>) -> bool {
         let is_current = Arc::ptr_eq(&self.0, &now)
-            || (is_unchanged(domain, &self.0, &now) && has_same_smarthost(&self.0, &now));
+            || (is_unchanged(to, &self.0, &now) && has_same_smarthost(&self.0, &now));
         if is_current {
             self.0 = now; // an old state uses memory
         }

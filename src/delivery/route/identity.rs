@@ -4,12 +4,12 @@ use std::collections::HashSet;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Instant;
 
+use mxfleet_base::smtp::GREETING;
+use mxfleet_base::system::public_address::AllowedAddresses;
+use mxfleet_base::system::source_address::routed_from;
 use mxfleet_cluster::{HostState, NameStatus, State};
 
 use super::aliases::Aliases;
-use crate::base::smtp::GREETING;
-use crate::base::system::public_address::AllowedAddresses;
-use crate::base::system::source_address::routed_from;
 
 /// The names and addresses of this node.
 #[derive(Debug, Clone, Default)]
@@ -104,7 +104,7 @@ impl FleetIdentity<'_> {
 
     /// Whether the text of a `220` from this port comes from a host of the fleet. As in Postfix,
     /// the hostname is enough only on port 25: other programs on a host use its name, too.
-    pub fn is_greeting(&self, text: &str, port: u16) -> bool {
+    pub(crate) fn is_greeting(&self, text: &str, port: u16) -> bool {
         let (name, rest) = text.split_once(' ').unwrap_or((text, ""));
         (port == SMTP_PORT || rest == GREETING) && self.is_hostname(name)
     }
@@ -119,7 +119,7 @@ impl FleetIdentity<'_> {
     }
 
     /// Whether mail may be sent to this address: it is valid and not in the fleet.
-    pub fn may_send_to(&self, address: SocketAddr) -> bool {
+    pub(crate) fn may_send_to(&self, address: SocketAddr) -> bool {
         self.own.may_be_a_server(address.ip()) && !self.is_reached_by(address)
     }
 }

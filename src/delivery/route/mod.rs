@@ -25,19 +25,20 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use mxfleet_base::config::Limits;
+use mxfleet_base::resolver::{Dns, LookupError};
+use mxfleet_base::smtp::{Cause, Destination, Enhanced, Failure, Stage};
+use mxfleet_base::system::random::random_u64;
 use mxfleet_cluster::{Cluster, Domain, Route, Server, SmtpOptions, State, TlsPolicy, settings};
 use tokio::task::JoinSet;
 
-use crate::base::config::Limits;
-use crate::base::resolver::{Dns, LookupError};
-use crate::base::smtp::{Cause, Destination, Enhanced, Failure, Stage};
-use crate::base::system::random::random_u64;
-use crate::delivery::client::{Hop, LoopDetector};
+use crate::client::{Hop, LoopDetector};
 
 pub use aliases::Aliases;
-pub use change::{RouteInUse, has_same_smarthost, is_unchanged};
+pub use change::RouteInUse;
+pub(crate) use change::{has_same_smarthost, is_unchanged};
 pub use identity::{FleetIdentity, HostIdentity, interface_addresses};
-pub use ownership::{Ownership, ownership_record, proof_name};
+pub use ownership::Ownership;
 use plan::{Exchanger, Located, PlanBounds, Target};
 pub use recipient::resolve;
 
@@ -54,6 +55,9 @@ pub enum RouteFailure {
     /// The domain belongs to no customer any more.
     #[error("domain {0} belongs to no customer")]
     NotServed(String),
+    /// The name has another customer than the one that the mail was queued for.
+    #[error("this mail waits, because it was queued for an earlier owner of {0}")]
+    EarlierOwner(String),
     /// A subdomain of a wildcard with the route `mx` is not in DNS. Anybody can make one up.
     #[error("the domain {0} has neither MX records nor an address")]
     NoSubdomain(String),
@@ -90,12 +94,15 @@ impl RouteFailure {
             Self::NoSubdomain(_) => Enhanced(5, 1, 2),
             Self::LoopsBack | Self::RouteLoopsBack(_) => Enhanced::LOOP,
             Self::Dns(_) => Enhanced(4, 4, 3),
-            Self::NotServed(_) | Self::NoAddress(_) | Self::NotPublic(_) => Enhanced(4, 4, 4),
+            Self::NotServed(_)
+            | Self::EarlierOwner(_)
+            | Self::NoAddress(_)
+            | Self::NotPublic(_) => Enhanced(4, 4, 4),
         }
     }
 
     /// Whether the mail would come back to the fleet.
-    pub fn is_loop(&self) -> bool {
+    pub(crate) fn is_loop(&self) -> bool {
         self.dsn() == Enhanced::LOOP
     }
 }
@@ -173,10 +180,12 @@ impl Router {
         let view = self.cluster.view();
         let domain = destination.mx_domain();
         if let Some(name) = destination.relayed_domain() {
-            let row =
-                view.row_of_queue(name).ok_or_else(|| RouteFailure::NotServed(name.into()))?;
+            let row = destination.row(&view).ok_or_else(|| match view.row_of(name) {
+                Some(_) => RouteFailure::EarlierOwner(name.into()),
+                None => RouteFailure::NotServed(name.into()),
+            })?;
             return match (self.by_route(row, domain, true, &view).await, destination) {
-                (Err(RouteFailure::NoAddress(host)), Destination::Subdomain(_))
+                (Err(RouteFailure::NoAddress(host)), Destination::Subdomain(..))
                     if host == domain && row.route == Route::Mx =>
                 {
                     Err(RouteFailure::NoSubdomain(host))
@@ -187,6 +196,9 @@ impl Router {
         let Some(row) = view.row_of(domain) else { return self.by_dns(domain, &view).await };
         match self.ownership_of(row, domain).await {
             Ok(Ownership::Mx | Ownership::Txt | Ownership::Assumed) => {
+                if destination.owner().is_some() && !row.takes_mail_of(destination.owner()) {
+                    return Err(RouteFailure::EarlierOwner(domain.into()));
+                }
                 self.by_route(row, domain, false, &view).await
             }
             Ok(Ownership::Unverified) => self.by_dns(domain, &view).await,
@@ -217,9 +229,11 @@ impl Router {
                 }
             })?,
         };
-        let smtp = SmtpOptions { xclient: has_client && row.smtp.xclient, ..row.smtp };
+        let smtp =
+            SmtpOptions { xclient: has_client && row.options.smtp().xclient, ..row.options.smtp() };
         let alias_of: Option<Arc<str>> = matched.alias_of().map(Arc::from);
-        let hop = |target| Hop { alias_of: alias_of.clone(), ..hop(target, &row.tls, smtp) };
+        let hop =
+            |target| Hop { alias_of: alias_of.clone(), ..hop(target, &row.options.tls, smtp) };
         Ok(targets.into_iter().map(hop).collect())
     }
 

@@ -1,22 +1,19 @@
-//! Whether a domain is its customer's. Anybody may be able to order any domain. That gives them no
-//! mail of senders, who follow DNS, and must not give them the mail that we generate.
+//! Whether generated mail may use a domain's route. Anybody may be able to order any domain, and
+//! must not get more of our mail than of any sender's, who follows DNS.
 //!
 //! DNS is asked for each connection, through the cache. So there is no state that could be out of
 //! date, no quorum is needed, and domains without generated mail cost nothing.
 
 use std::net::SocketAddr;
 
-use mxfleet_cluster::{Domain, State, domain_of, wildcard_parent};
+use mxfleet_cluster::{Domain, Proof, State, domain_of};
 
 use super::{Lookup, RouteFailure, Router, plan};
-
-/// The name below a domain whose TXT records prove control of it.
-const PROOF_LABEL: &str = "_mxfleet";
 
 /// What shows that a domain is its customer's.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Ownership {
-    /// An MX record leads to the fleet, with any preference.
+    /// An MX record leads to the fleet, with any preference. That does not show whose it is.
     Mx,
     /// A TXT record names the customer.
     Txt,
@@ -24,22 +21,6 @@ pub enum Ownership {
     Assumed,
     /// Nothing does.
     Unverified,
-}
-
-/// The TXT record that verifies a domain, as a line of a zone file.
-pub fn ownership_record(domain: &Domain) -> String {
-    format!("{}. IN TXT \"{}\"", proof_name(&domain.name), proof(domain))
-}
-
-/// The name whose TXT records prove control of a domain. The owner of a domain controls its
-/// subdomains, so a wildcard has the name of its parent.
-pub fn proof_name(domain: &str) -> String {
-    format!("{PROOF_LABEL}.{}", wildcard_parent(domain).unwrap_or(domain))
-}
-
-/// It names the customer, so that a record that is left over does not verify the next one.
-fn proof(domain: &Domain) -> String {
-    format!("customer={}", domain.customer)
 }
 
 impl Router {
@@ -69,9 +50,13 @@ impl Router {
         if by_mx == Ok(Ownership::Mx) {
             return by_mx;
         }
-        let texts = self.dns.texts(&proof_name(&domain.name)).await?;
-        let is_proven = texts.iter().any(|text| text.trim() == proof(domain));
+        let is_proven = self.is_published(&Proof::new(&domain.name, &domain.customer)).await?;
         if is_proven { Ok(Ownership::Txt) } else { by_mx }
+    }
+
+    /// Whether DNS has this record.
+    pub async fn is_published(&self, proof: &Proof) -> Result<bool, RouteFailure> {
+        Ok(self.dns.texts(&proof.name).await?.iter().any(|text| text.trim() == proof.text))
     }
 
     async fn ownership_by_mx(

@@ -1,15 +1,15 @@
 //! Finds the row and the queue of a recipient, and rewrites addresses in alias domains.
 
+use mxfleet_base::smtp::{Address, Recipient};
 use mxfleet_cluster::{Route, State};
 
 use super::Router;
-use crate::base::smtp::{Address, Recipient};
 
 /// The recipient that mail to this address is checked, queued and delivered for.
 pub fn resolve(state: &State, address: Address) -> Recipient {
     let mut to = Recipient::new(address);
-    let row = state.domains().has_indirect().then(|| state.row_of(to.address.domain())).flatten();
-    let Some(row) = row else { return to };
+    let Some(row) = state.row_of(to.address.domain()) else { return to };
+    to.owner = Some(row.owner);
     if let Some(target) = row.alias_of() {
         to.rewrite(target);
     } else if row.is_wildcard() {

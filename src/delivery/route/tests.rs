@@ -6,15 +6,15 @@ use std::time::Duration;
 
 use hickory_proto::rr::rdata::{A, AAAA, CNAME, MX};
 use hickory_proto::rr::{Name, RData};
+use mxfleet_base::resolver::testing::{Zone, serve};
+use mxfleet_base::system::public_address::AllowedAddresses;
+use mxfleet_base::testing::new_host;
 use mxfleet_cluster::{
     ClusterCommand, Command, Customer, CustomerCommand, CustomerStatus, Domain, DomainCommand,
-    HostCommand, NameCommand, RecipientPolicy, Request, SettingCommand,
+    HostCommand, NameCommand, Request, SettingCommand,
 };
 
 use super::*;
-use crate::base::resolver::testing::{Zone, serve};
-use crate::base::system::public_address::AllowedAddresses;
-use crate::fleet::tests::new_host;
 
 fn mx(preference: u16, host: &str) -> RData {
     RData::MX(MX::new(preference, Name::from_ascii(host).unwrap()))
@@ -45,17 +45,7 @@ async fn router(
         contacts: vec!["ops@acme.test".into()],
         status: CustomerStatus::Active,
     };
-    let domain = Domain {
-        name: "acme.test".into(),
-        customer: "acme".into(),
-        route: route.parse().unwrap(),
-        tls: TlsPolicy::Opportunistic,
-        connections_max: None,
-        copies: None,
-        smtp: SmtpOptions::default(),
-        recipients: RecipientPolicy::default(),
-        filter: Default::default(),
-    };
+    let domain = Domain::new("acme.test", "acme", route.parse().unwrap());
     let commands = [
         Command::Customer(CustomerCommand::Add(customer)),
         Command::Domain(DomainCommand::Add(domain)),
@@ -83,7 +73,12 @@ async fn router(
 
 async fn hops(route: &str, zones: &[(&str, Zone)]) -> Result<Vec<String>, RouteFailure> {
     let (router, _, _dir) = router(route, zones).await;
-    Ok(router.hops(&"acme.test".into()).await?.iter().map(Hop::relay).collect())
+    Ok(router
+        .hops(&Destination::of(&router.cluster.view(), "acme.test"))
+        .await?
+        .iter()
+        .map(Hop::relay)
+        .collect())
 }
 
 #[tokio::test]
@@ -217,7 +212,7 @@ async fn answers_are_cached_for_their_ttl() {
     ];
     let (router, asked, _dir) = router("mx", &zones).await;
     for _ in 0..100 {
-        router.hops(&"acme.test".into()).await.unwrap();
+        router.hops(&Destination::of(&router.cluster.view(), "acme.test")).await.unwrap();
     }
     assert_eq!(asked.load(Ordering::Relaxed), 3, "MX, AAAA and A");
 }
@@ -256,7 +251,7 @@ async fn other_hosts_of_the_fleet_are_no_better_servers() {
     ];
     let (router, _, _dir) = router("mx", &zones).await;
     add_host(&router).await;
-    let hops = router.hops(&"acme.test".into()).await.unwrap();
+    let hops = router.hops(&Destination::of(&router.cluster.view(), "acme.test")).await.unwrap();
     assert_eq!(hops.iter().map(|hop| hop.name.as_str()).collect::<Vec<_>>(), ["mail.acme.test"]);
 }
 
@@ -272,7 +267,11 @@ async fn addresses_of_other_hosts_are_loops() {
     ] {
         let (router, _, _dir) = router(route, &zones).await;
         add_host(&router).await;
-        assert_eq!(router.hops(&"acme.test".into()).await.unwrap_err(), failure, "{route}");
+        assert_eq!(
+            router.hops(&Destination::of(&router.cluster.view(), "acme.test")).await.unwrap_err(),
+            failure,
+            "{route}"
+        );
     }
 }
 

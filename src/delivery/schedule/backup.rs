@@ -11,7 +11,7 @@ use super::{Id, Permit, Schedule};
 
 /// If the jobs of a destination wait for a server that fails, let them wait for the first of its
 /// `servers` that works instead. The arguments are those of [`Schedule::enter`].
-pub fn avoid_failing<I: Id>(
+pub(crate) fn avoid_failing<I: Id>(
     schedule: &mut Schedule<I>,
     permit: &Permit,
     servers: &[SocketAddr],

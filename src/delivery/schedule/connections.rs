@@ -4,11 +4,12 @@ use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::time::Instant;
 
-use super::pace::{Pace, Setback};
+use mxfleet_base::smtp::Failure;
+
+use super::concurrency::{ConcurrencyWindow, Setback};
 use super::server::Server;
 use super::suspension::entropy;
 use super::{Id, Next, Permit, Schedule, Start};
-use crate::base::smtp::Failure;
 
 /// Messages that a connection may deliver while other destinations wait for a connection.
 const SHARED_MESSAGES_MAX: u32 = 20;
@@ -42,18 +43,18 @@ impl<I: Id> Schedule<I> {
         let queue = self.jobs.destinations.get(permit.number)?;
         let (limit, numbers) = (queue.limit, self.servers.find(servers, queue, share));
         let mut in_order: Vec<(usize, u32)> = numbers.iter().copied().enumerate().collect();
-        let hangs = |server: &Server| server.pace.hangs(now_ms);
+        let hangs = |server: &Server| server.concurrency.hangs(now_ms);
         in_order.sort_by_key(|(_, number)| self.servers.rows.get(*number).is_some_and(hangs));
         let (mut chosen, mut full, mut failing) = (None, None, None);
         for (at, number) in in_order {
             let Some(server) = self.servers.rows.get_mut(number) else { continue };
             let may_open = match number == old {
-                true => server.pace.may_try(permit.serial, now_ms),
+                true => server.concurrency.may_try(permit.serial, now_ms),
                 // An extra connection must not exceed the limit.
                 false => {
                     full.is_none()
                         && server.may_open(now_ms)
-                        && server.pace.connections < server.pace.connections_max()
+                        && server.concurrency.connections < server.concurrency.connections_max()
                 }
             };
             if may_open {
@@ -74,10 +75,10 @@ impl<I: Id> Schedule<I> {
             self.servers.occupy(number, permit.serial, now_ms);
             let connection = Connection { destination: permit.number, server: number };
             self.open.insert(permit.serial, connection);
-            self.servers.vacate(old, |server| server.pace.leave(permit.serial), now_ms);
+            self.servers.vacate(old, |server| server.concurrency.leave(permit.serial), now_ms);
         }
         if let Some(server) = self.servers.rows.get_mut(number).filter(|_| chosen.is_some()) {
-            server.pace.await_greeting(now_ms);
+            server.concurrency.await_greeting(now_ms);
         }
         let is_failing = self.servers.rows.get(number).is_some_and(Server::is_failing);
         let next = self.servers.soonest(&numbers).filter(|_| is_failing).unwrap_or(number);
@@ -95,8 +96,8 @@ impl<I: Id> Schedule<I> {
         let Some(destination) = self.jobs.destinations.get(number) else { return Next::Close };
         let server = server_at(&self.open, permit).and_then(|at| self.servers.rows.get(at));
         let Some(server) = server else { return Next::Close };
-        let pace = &server.pace;
-        let is_full = pace.connections >= pace.window();
+        let concurrency = &server.concurrency;
+        let is_full = concurrency.connections >= concurrency.window();
         let rivals_wait = is_full && server.waiting.len() > usize::from(destination.is_waiting);
         let others_wait = scarce && self.servers.ready.len() > usize::from(server.is_ready);
         let has_its_turn = carried >= SHARED_MESSAGES_MAX;
@@ -106,11 +107,16 @@ impl<I: Id> Schedule<I> {
         };
         let must_share =
             rivals_wait && destination.connections > 1 && server.waiting.iter().any(has_none);
-        if destination.pace().into_iter().chain([pace]).any(|pace| pace.connections > pace.window())
+        if destination
+            .concurrency()
+            .into_iter()
+            .chain([concurrency])
+            .any(|concurrency| concurrency.connections > concurrency.window())
             || must_share
             || (others_wait
                 && (has_its_turn
-                    || pace.connections as usize > self.servers.fair_share(self.connections_max)))
+                    || concurrency.connections as usize
+                        > self.servers.fair_share(self.connections_max)))
             || (rivals_wait && has_its_turn)
         {
             return Next::Close;
@@ -137,7 +143,7 @@ impl<I: Id> Schedule<I> {
     }
 
     /// An idle connection closes or has received a job.
-    pub fn stop_idling(&mut self, serial: u64) {
+    pub(crate) fn stop_idling(&mut self, serial: u64) {
         self.idle.remove(&serial);
         let Some(Connection { destination, server }) = self.open.get(&serial).copied() else {
             return;
@@ -152,57 +158,65 @@ impl<I: Id> Schedule<I> {
 
     /// The idle connection to close first if a server waits for a connection and the node has none
     /// left.
-    pub fn idle_in_the_way(&self) -> Option<u64> {
+    pub(crate) fn idle_in_the_way(&self) -> Option<u64> {
         let is_short = self.open.len() >= self.connections_max && !self.servers.ready.is_empty();
         self.idle.first().copied().filter(|_| is_short)
     }
 
     /// The server is ready for messages.
-    pub fn record_greeting(&mut self, permit: &Permit) {
+    pub(crate) fn record_greeting(&mut self, permit: &Permit) {
         let server = server_at(&self.open, permit).and_then(|at| self.servers.rows.get_mut(at));
         if let Some(server) = server {
-            server.pace.greeted();
+            server.concurrency.greeted();
         }
     }
 
     /// The server works for this destination, whatever it replied. If one of them failed before,
     /// everything that waited for it is due now.
-    pub fn record_success(&mut self, permit: &Permit, now: Instant) {
+    pub(crate) fn record_success(&mut self, permit: &Permit, now: Instant) {
         let now_ms = self.epoch.floor_ms(now);
         if let Some(destination) = self.jobs.destinations.get_mut(permit.number) {
             destination.deferred_since_ms = None;
-            if destination.pace_mut().is_some_and(|pace| pace.success(permit.serial, now_ms)) {
+            if destination
+                .concurrency_mut()
+                .is_some_and(|concurrency| concurrency.success(permit.serial, now_ms))
+            {
                 destination.wake_blocked(&mut self.jobs.slab, now_ms);
                 self.dead.remove(&permit.number);
             }
         }
-        record_answer(self, permit, |pace| pace.success(permit.serial, now_ms), now_ms);
+        record_answer(
+            self,
+            permit,
+            |concurrency| concurrency.success(permit.serial, now_ms),
+            now_ms,
+        );
     }
 
     /// The server answered, but accepted nothing and gave no reason that concerns a recipient. That
     /// may be about this destination, so others no longer wait if the server failed before.
-    pub fn record_deferral(&mut self, permit: &Permit, now: Instant) {
+    pub(crate) fn record_deferral(&mut self, permit: &Permit, now: Instant) {
         let now_ms = self.epoch.floor_ms(now);
         if let Some(destination) = self.jobs.destinations.get_mut(permit.number) {
             destination.deferred_since_ms.get_or_insert(now_ms);
         }
-        let record = |pace: &mut Pace| {
-            pace.answered(now_ms);
-            pace.failing().is_some() && pace.success(permit.serial, now_ms)
+        let record = |concurrency: &mut ConcurrencyWindow| {
+            concurrency.answered(now_ms);
+            concurrency.failing().is_some() && concurrency.success(permit.serial, now_ms)
         };
         record_answer(self, permit, record, now_ms);
     }
 
     /// The server cannot be reached, or does not greet. All its destinations may see `error`, so it
     /// must not contain the name that one of them has for the server.
-    pub fn record_failure(&mut self, permit: &Permit, error: &Failure, now: Instant) {
+    pub(crate) fn record_failure(&mut self, permit: &Permit, error: &Failure, now: Instant) {
         let now_ms = self.epoch.floor_ms(now);
         let entropy = entropy(self, permit);
         let Some(number) = server_at(&self.open, permit) else { return };
         let newest = self.serial;
-        self.servers.record(number, |pace, bounds| {
+        self.servers.record(number, |concurrency, bounds| {
             let failure = Setback { bounds, error, now_ms, entropy };
-            pace.failure(permit.serial, newest, &failure);
+            concurrency.failure(permit.serial, newest, &failure);
         });
         // The destination may wait for another server in the meantime.
         self.update(permit.number, now_ms);
@@ -216,13 +230,13 @@ impl<I: Id> Schedule<I> {
         let Some(Connection { server, .. }) = self.open.remove(&permit.serial) else { return };
         if let Some(destination) = self.jobs.destinations.get_mut(permit.number) {
             destination.connections -= 1;
-            if let Some(pace) = destination.pace_mut() {
-                pace.close(permit.serial, now_ms);
+            if let Some(concurrency) = destination.concurrency_mut() {
+                concurrency.close(permit.serial, now_ms);
             }
         }
         let close = |server: &mut Server| {
             server.closing.retain(|serial| *serial != permit.serial);
-            server.pace.close(permit.serial, now_ms);
+            server.concurrency.close(permit.serial, now_ms);
         };
         self.servers.vacate(server, close, now_ms);
         self.update(permit.number, now_ms);
@@ -265,11 +279,11 @@ impl<I: Id> Schedule<I> {
 fn record_answer<I: Id>(
     schedule: &mut Schedule<I>,
     permit: &Permit,
-    record: impl FnOnce(&mut Pace) -> bool,
+    record: impl FnOnce(&mut ConcurrencyWindow) -> bool,
     now_ms: u64,
 ) {
     let Some(number) = server_at(&schedule.open, permit) else { return };
-    if schedule.servers.record(number, |pace, _| record(pace)) == Some(true) {
+    if schedule.servers.record(number, |concurrency, _| record(concurrency)) == Some(true) {
         // During the probe, it waited for the next server, which may fail as well.
         schedule.lead(permit.number, number, now_ms);
         let waiting = schedule.servers.rows.get(number).map(|server| server.waiting.iter());
@@ -296,8 +310,8 @@ fn open_at<I: Id>(
     let destination = schedule.jobs.destinations.get_mut(number)?;
     schedule.serial += 1;
     destination.connections += 1;
-    if let Some(pace) = destination.pace_mut() {
-        pace.open(schedule.serial, now_ms);
+    if let Some(concurrency) = destination.concurrency_mut() {
+        concurrency.open(schedule.serial, now_ms);
     }
     let (serial, destination) = (schedule.serial, destination.destination.clone());
     schedule.open.insert(serial, Connection { destination: number, server });

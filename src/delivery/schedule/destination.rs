@@ -1,15 +1,15 @@
 //! The jobs of one destination, and which of them is started next.
 
-use mxfleet_cluster::HostId;
-
 use std::hash::Hash;
 use std::sync::Arc;
 
+use mxfleet_base::smtp::Destination;
+use mxfleet_cluster::HostId;
+
+use super::concurrency::ConcurrencyWindow;
 use super::heap::{Heap, Order};
 use super::job::{Lane, Slab};
-use super::pace::Pace;
 use super::terms::{Addressing, Limit};
-use crate::base::smtp::Destination;
 
 /// The order in which lanes with due jobs are served. Fresh mail gets half of the turns.
 const TURNS: [Lane; 4] = [Lane::Fresh, Lane::Waiting, Lane::Fresh, Lane::Backlog];
@@ -21,7 +21,7 @@ const DEFERRED_MIN: usize = 3;
 /// the backlog starts slowly.
 #[derive(Debug)]
 pub(super) struct Throttle {
-    pub(super) pace: Pace,
+    pub(super) concurrency: ConcurrencyWindow,
     /// The server at which it failed last, if that is worth naming.
     pub(super) relay: Option<Arc<str>>,
 }
@@ -42,6 +42,8 @@ pub(super) struct DestinationQueue {
     blocked: Heap,
     age: Heap,
     turn: usize,
+    /// When the last pause after an unconfirmed delivery ends.
+    pub(super) unconfirmed_until_ms: u64,
     pub(super) held: u32,
     pub(super) running: u32,
     pub(super) recipients: u64,
@@ -79,6 +81,7 @@ impl DestinationQueue {
             blocked: Heap::new(Order::Lane(Lane::Blocked)),
             age: Heap::new(Order::Age),
             turn: 0,
+            unconfirmed_until_ms: 0,
             held: 0,
             running: 0,
             recipients: 0,
@@ -148,27 +151,28 @@ impl DestinationQueue {
     }
 
     /// Its own window and failures, if it has been suspended.
-    pub(super) fn pace(&self) -> Option<&Pace> {
-        self.throttle.as_ref().map(|throttle| &throttle.pace)
+    pub(super) fn concurrency(&self) -> Option<&ConcurrencyWindow> {
+        self.throttle.as_ref().map(|throttle| &throttle.concurrency)
     }
 
-    pub(super) fn pace_mut(&mut self) -> Option<&mut Pace> {
-        self.throttle.as_mut().map(|throttle| &mut throttle.pace)
+    pub(super) fn concurrency_mut(&mut self) -> Option<&mut ConcurrencyWindow> {
+        self.throttle.as_mut().map(|throttle| &mut throttle.concurrency)
     }
 
     pub(super) fn is_suspended(&self) -> bool {
-        self.pace().is_some_and(|pace| pace.failing().is_some())
+        self.concurrency().is_some_and(|concurrency| concurrency.failing().is_some())
     }
 
     /// Whether it has a job for a new connection, and may have one. `is_probe`: its server fails.
     pub(super) fn needs_connection<K>(&self, slab: &Slab<K>, now_ms: u64, is_probe: bool) -> bool {
-        self.pace().is_none_or(|pace| pace.may_open(now_ms))
+        self.concurrency().is_none_or(|concurrency| concurrency.may_open(now_ms))
             && self.has_due(slab, now_ms, is_probe || self.is_suspended())
     }
 
     /// When it may need a connection if nothing changes before: a job or a probe is due.
     pub(super) fn next_alarm_ms<K>(&self, slab: &Slab<K>, now_ms: u64) -> Option<u64> {
-        let probe_ms = self.pace().and_then(Pace::failing).map(|failing| failing.probe_ms);
+        let probe_ms =
+            self.concurrency().and_then(ConcurrencyWindow::failing).map(|failing| failing.probe_ms);
         self.next_due_ms(slab).into_iter().chain(probe_ms).filter(|at_ms| *at_ms > now_ms).min()
     }
 

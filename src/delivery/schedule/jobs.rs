@@ -1,9 +1,10 @@
 //! The queued jobs and their destinations.
 
-use mxfleet_cluster::HostId;
-
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap, HashMap, HashSet};
 use std::time::Instant;
+
+use mxfleet_base::smtp::Destination;
+use mxfleet_cluster::HostId;
 
 use super::destination::DestinationQueue;
 use super::index::Index;
@@ -11,7 +12,6 @@ use super::job::{Lane, Place, Recipients, Slab};
 use super::summary::{JobState, JobSummary};
 use super::table::Table;
 use super::{Arrival, Epoch, Id, Ticket};
-use crate::base::smtp::Destination;
 
 /// All jobs, by destination.
 #[derive(Debug)]
@@ -212,9 +212,9 @@ impl<I: Id> Jobs<I> {
         sums
     }
 
-    /// A wildcard stands for all of its subdomains.
-    fn numbers_of(&self, wanted: &Destination) -> BTreeSet<u32> {
-        match wanted.is_wildcard() {
+    /// A wildcard stands for all of its subdomains, and a name without an owner for all owners.
+    pub(super) fn numbers_of(&self, wanted: &Destination) -> BTreeSet<u32> {
+        match wanted.is_pattern() {
             true => {
                 self.numbers.iter().filter(|(to, _)| wanted.includes(to)).map(|(_, n)| *n).collect()
             }

@@ -46,8 +46,8 @@ impl ServerLoad {
 
 fn load<I: Id>(jobs: &Jobs<I>, server: &Server, now_ms: u64) -> Option<ServerLoad> {
     let address = server.key.filter(|key| !key.is_generated)?.address;
-    let (pace, limit) = (&server.pace, server.pace.limit());
-    let busy = pace.connections as usize - server.idle.len();
+    let (concurrency, limit) = (&server.concurrency, server.concurrency.limit());
+    let busy = concurrency.connections as usize - server.idle.len();
     let mut needed = busy;
     for number in &server.waiting {
         if needed >= limit as usize {
@@ -59,13 +59,13 @@ fn load<I: Id>(jobs: &Jobs<I>, server: &Server, now_ms: u64) -> Option<ServerLoa
         }
     }
     // A failing server gets only a probe, and other hosts may be able to reach it.
-    let most = pace.failing().map_or(limit, |failing| u32::from(now_ms >= failing.probe_ms));
+    let most = concurrency.failing().map_or(limit, |failing| u32::from(now_ms >= failing.probe_ms));
     Some(ServerLoad {
         address,
         limit,
-        share: pace.share(),
-        connections: pace.connections,
+        share: concurrency.share(),
+        connections: concurrency.connections,
         needed: u32::try_from(needed).unwrap_or(most).min(most),
-        is_short: needed > busy && pace.is_short(),
+        is_short: needed > busy && concurrency.is_short(),
     })
 }

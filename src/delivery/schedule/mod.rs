@@ -16,16 +16,17 @@
 //! Then each gets a fair share. The destinations of one server take turns.
 
 mod backup;
+mod concurrency;
 mod connections;
 mod destination;
 mod heap;
+mod housekeeping;
 mod index;
 mod job;
 mod jobs;
 mod load;
 mod obstacle;
 mod operate;
-mod pace;
 pub mod retry;
 mod server;
 mod servers;
@@ -37,30 +38,31 @@ mod table;
 mod terms;
 #[cfg(test)]
 mod tests;
-mod upkeep;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, BinaryHeap, HashMap, VecDeque};
 use std::time::{Duration, Instant};
 
+use mxfleet_base::smtp::Destination;
+
+use concurrency::PaceBounds;
 use connections::Connection;
 use job::Lane;
-use pace::PaceBounds;
 use servers::Servers;
 
-use crate::base::smtp::Destination;
-
-pub use backup::avoid_failing;
+pub(crate) use backup::avoid_failing;
 pub use job::Recipients;
 pub use jobs::Jobs;
 pub use load::{ServerLoad, loads};
 pub use operate::Removal;
+pub(crate) use summary::census;
 pub use summary::{
     Census, Counts, DestinationSummary, FailingSummary, JobState, JobSummary, ServerSummary,
-    census, summary,
+    summary,
 };
 pub use suspended::Suspended;
-pub use suspension::{set_addressing, suspend};
+pub(crate) use suspension::set_addressing;
+pub use suspension::suspend;
 pub use sweep::Swept;
 pub use terms::{
     Addressing, Arrival, Bounds, DeferredBy, Due, Id, Limit, Next, Permit, Rest, Start, Ticket,
@@ -168,6 +170,13 @@ impl<I: Id> Schedule<I> {
         if let Some(Rest { recipients, due, deferred_by }) = rest {
             let is_repeated = self.jobs.is_repeated(ticket.slot);
             let (lane, due_ms) = match deferred_by {
+                DeferredBy::Unconfirmed => {
+                    let due_ms = self.epoch.ceil_ms(due);
+                    if let Some(queue) = self.jobs.destinations.get_mut(number) {
+                        queue.unconfirmed_until_ms = queue.unconfirmed_until_ms.max(due_ms);
+                    }
+                    (Lane::Waiting, due_ms)
+                }
                 _ if is_repeated => (Lane::Backlog, now_ms),
                 DeferredBy::Message => (Lane::Waiting, self.epoch.ceil_ms(due)),
                 DeferredBy::Server => (Lane::Blocked, self.epoch.ceil_ms(due)),
@@ -181,7 +190,7 @@ impl<I: Id> Schedule<I> {
     }
 
     /// Return a job that was not attempted. It stays due.
-    pub fn give_back(&mut self, ticket: Ticket<I>, now: Instant) {
+    pub(crate) fn give_back(&mut self, ticket: Ticket<I>, now: Instant) {
         self.put_back(ticket, Lane::Backlog, now);
     }
 

@@ -1,14 +1,14 @@
 //! Why the mail of a destination waits, in words that its customer may see.
 
+use super::concurrency::{ConcurrencyWindow, Failing};
 use super::destination::{DestinationQueue, Throttle};
-use super::pace::Failing;
 use super::server::Server;
 use super::table::Table;
 
 /// What the mail of a destination waits for: its server, or else its own suspension.
 pub(super) struct Obstacle<'a> {
     pub(super) failing: &'a Failing,
-
+    pub(super) concurrency: &'a ConcurrencyWindow,
     /// The destination's name for the server that fails.
     relay: Option<&'a str>,
 }
@@ -17,15 +17,15 @@ impl<'a> Obstacle<'a> {
     pub(super) fn of(queue: &'a DestinationQueue, servers: &'a Table<Server>) -> Option<Self> {
         let of_server = || {
             let server = servers.get(queue.server)?;
-            let failing = server.pace.failing()?;
+            let failing = server.concurrency.failing()?;
             let address = server.key.map(|key| key.address);
             let relay = queue.addressing.relays.iter().find(|(at, _)| Some(*at) == address);
             let relay = relay.map(|(_, relay)| relay.as_str());
-            Some(Self { failing, relay })
+            Some(Self { failing, concurrency: &server.concurrency, relay })
         };
         let own = || {
-            let Throttle { pace, relay } = queue.throttle.as_deref()?;
-            Some(Self { failing: pace.failing()?, relay: relay.as_deref() })
+            let Throttle { concurrency, relay } = queue.throttle.as_deref()?;
+            Some(Self { failing: concurrency.failing()?, concurrency, relay: relay.as_deref() })
         };
         of_server().or_else(own)
     }

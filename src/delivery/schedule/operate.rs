@@ -4,9 +4,10 @@ use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::time::Instant;
 
+use mxfleet_base::smtp::Destination;
+
 use super::job::{Lane, Place, Recipients};
 use super::{Id, Limit, Schedule};
-use crate::base::smtp::Destination;
 
 /// The result of [`Schedule::remove`].
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -34,13 +35,30 @@ impl<I: Id> Schedule<I> {
         counts
     }
 
+    /// A retry that cannot end the pause after an unconfirmed delivery: during one, it wakes only
+    /// what waits for a connection.
+    pub(crate) fn retry_for_client(&mut self, wanted: &Destination, now: Instant) {
+        let now_ms = self.epoch.floor_ms(now);
+        for number in self.jobs.numbers_of(wanted) {
+            let Some(queue) = self.jobs.destinations.get_mut(number) else { continue };
+            if queue.unconfirmed_until_ms <= now_ms {
+                let destination = queue.destination.clone();
+                self.retry_destination(&destination, now);
+                continue;
+            }
+            queue.wake_blocked(&mut self.jobs.slab, now_ms);
+            self.servers.probe_now(queue, now_ms);
+            self.update(number, now_ms);
+        }
+    }
+
     /// Everything is due now except held jobs. Returns the numbers of due and of held jobs.
     pub fn retry_all(&mut self, now: Instant) -> (usize, usize) {
         self.retry_where(|_| true, now)
     }
 
     /// The same for some destinations.
-    pub fn retry_where(
+    pub(crate) fn retry_where(
         &mut self,
         is_meant: impl Fn(&Destination) -> bool,
         now: Instant,
@@ -98,7 +116,7 @@ impl<I: Id> Schedule<I> {
     }
 
     /// New limits of connections for all destinations. `share`: as for [`Schedule::enter`].
-    pub fn set_limits(
+    pub(crate) fn set_limits(
         &mut self,
         limit: impl Fn(&Destination) -> Limit,
         share: impl Fn(SocketAddr, u32) -> u32,
@@ -112,7 +130,7 @@ impl<I: Id> Schedule<I> {
         }
         for (number, limit) in limits {
             if let Some(server) = self.servers.rows.get_mut(number) {
-                server.pace.set_limit(limit);
+                server.concurrency.set_limit(limit);
                 server.update_share(&share);
                 self.servers.update(number, self.epoch.floor_ms(now));
             }

@@ -9,8 +9,8 @@ pub fn pause(failures: u32, least: Duration, most: Duration, entropy: u64) -> Du
     // More doublings would exceed any sensible maximum.
     let doublings = failures.saturating_sub(1).min(20);
     let plain = least.saturating_mul(1 << doublings).min(most.max(least));
-    #[cfg(test)]
-    if crate::base::system::simulated::wall_us().is_some() {
+    #[cfg(feature = "testing")]
+    if mxfleet_base::system::simulated::wall_us().is_some() {
         return plain;
     }
     let spread = mix(entropy) % 401; // 0 ..= 400, in thousandths

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::net::SocketAddr;
 
-use super::pace::{Pace, PaceBounds};
+use super::concurrency::{ConcurrencyWindow, PaceBounds};
 use super::terms::Limit;
 
 /// What identifies a server. Generated mail has separate connections, so that it does not delay the
@@ -22,7 +22,7 @@ pub(super) struct ServerKey {
 pub(super) struct Server {
     /// `None` until a connection has found the server of its destination.
     pub(super) key: Option<ServerKey>,
-    pub(super) pace: Pace,
+    pub(super) concurrency: ConcurrencyWindow,
     /// Number of destinations that lead here.
     pub(super) destinations: usize,
     /// Those with due jobs. They take turns.
@@ -41,7 +41,7 @@ impl Server {
     pub(super) fn new(key: Option<ServerKey>, bounds: &PaceBounds, limit: Limit) -> Self {
         Self {
             key,
-            pace: Pace::new(bounds, limit),
+            concurrency: ConcurrencyWindow::new(bounds, limit),
             destinations: 0,
             waiting: VecDeque::new(),
             idle: Vec::new(),
@@ -52,20 +52,20 @@ impl Server {
     }
 
     pub(super) fn is_failing(&self) -> bool {
-        self.pace.failing().is_some()
+        self.concurrency.failing().is_some()
     }
 
     /// Limit the connections to the share of this host. Generated mail is not limited fleet-wide.
     pub(super) fn update_share(&mut self, share: impl Fn(SocketAddr, u32) -> u32) {
         if let Some(key) = self.key.filter(|key| !key.is_generated) {
-            self.pace.set_share(share(key.address, self.pace.limit()));
+            self.concurrency.set_share(share(key.address, self.concurrency.limit()));
         }
     }
 
     /// An idle connection to close, if there are more than allowed.
     pub(super) fn excess(&self) -> Option<u64> {
-        let open = (self.pace.connections as usize).saturating_sub(self.closing.len());
-        self.idle.first().copied().filter(|_| open > self.pace.connections_max() as usize)
+        let open = (self.concurrency.connections as usize).saturating_sub(self.closing.len());
+        self.idle.first().copied().filter(|_| open > self.concurrency.connections_max() as usize)
     }
 
     /// An idle connection to close if a destination waits and there is no place for another one.
@@ -76,13 +76,13 @@ impl Server {
 
     /// Whether a connection may be started.
     pub(super) fn may_open(&self, now_ms: u64) -> bool {
-        self.pace.may_open(now_ms) || self.extra_ms().is_some_and(|at_ms| at_ms <= now_ms)
+        self.concurrency.may_open(now_ms) || self.extra_ms().is_some_and(|at_ms| at_ms <= now_ms)
     }
 
     /// When another connection may be started although the window is full: not while one is idle,
     /// which can make room.
     fn extra_ms(&self) -> Option<u64> {
-        self.pace.extra_ms().filter(|_| self.idle.is_empty())
+        self.concurrency.extra_ms().filter(|_| self.idle.is_empty())
     }
 
     /// Whether something can be done here.
@@ -93,24 +93,24 @@ impl Server {
 
     /// Whether nothing uses the server and nothing must be remembered about it.
     pub(super) fn is_obsolete(&self, now_ms: u64) -> bool {
-        self.is_unused() && (self.key.is_none() || self.pace.remembered_until_ms() <= now_ms)
+        self.is_unused() && (self.key.is_none() || self.concurrency.remembered_until_ms() <= now_ms)
     }
 
     /// When the server must be updated if nothing changes before.
     pub(super) fn next_alarm_ms(&self) -> Option<u64> {
         if self.is_unused() {
-            return Some(self.pace.remembered_until_ms());
+            return Some(self.concurrency.remembered_until_ms());
         }
         if self.waiting.is_empty() {
             return None;
         }
-        match self.pace.failing() {
+        match self.concurrency.failing() {
             Some(failing) => (!failing.is_being_probed()).then_some(failing.probe_ms),
             None => self.extra_ms(),
         }
     }
 
     fn is_unused(&self) -> bool {
-        self.destinations == 0 && self.pace.connections == 0
+        self.destinations == 0 && self.concurrency.connections == 0
     }
 }

@@ -4,8 +4,8 @@ use std::cmp::Reverse;
 use std::collections::{BinaryHeap, HashMap, VecDeque};
 use std::net::SocketAddr;
 
+use super::concurrency::{ConcurrencyWindow, PaceBounds};
 use super::destination::DestinationQueue;
-use super::pace::{Pace, PaceBounds};
 use super::server::{Server, ServerKey};
 use super::table::Table;
 use super::{Id, Jobs, Limit};
@@ -54,7 +54,7 @@ impl Servers {
             let known = self.numbers.get(&key).copied();
             let number = known.unwrap_or_else(|| self.add(Some(key), limit));
             if let Some(server) = self.rows.get_mut(number) {
-                server.pace.add_limit(limit);
+                server.concurrency.add_limit(limit);
                 server.update_share(&share);
             }
             found.push(number);
@@ -81,7 +81,7 @@ impl Servers {
     pub(super) fn attach(&mut self, number: u32) {
         if let Some(server) = self.rows.get_mut(number) {
             server.destinations += 1;
-            self.dead += usize::from(server.pace.is_dead());
+            self.dead += usize::from(server.concurrency.is_dead());
         }
     }
 
@@ -90,7 +90,7 @@ impl Servers {
     pub(super) fn detach(&mut self, number: u32, waiting: Option<u32>, now_ms: u64) {
         if let Some(server) = self.rows.get_mut(number) {
             server.destinations -= 1;
-            self.dead -= usize::from(server.pace.is_dead());
+            self.dead -= usize::from(server.concurrency.is_dead());
             if let Some(destination) = waiting {
                 server.waiting.retain(|other| *other != destination);
             }
@@ -101,8 +101,8 @@ impl Servers {
     /// Count a connection to a server.
     pub(super) fn occupy(&mut self, number: u32, serial: u64, now_ms: u64) {
         if let Some(server) = self.rows.get_mut(number) {
-            self.connected += usize::from(server.pace.connections == 0);
-            server.pace.open(serial, now_ms);
+            self.connected += usize::from(server.concurrency.connections == 0);
+            server.concurrency.open(serial, now_ms);
         }
     }
 
@@ -110,7 +110,7 @@ impl Servers {
     pub(super) fn vacate(&mut self, number: u32, leave: impl FnOnce(&mut Server), now_ms: u64) {
         if let Some(server) = self.rows.get_mut(number) {
             leave(server);
-            self.connected -= usize::from(server.pace.connections == 0);
+            self.connected -= usize::from(server.concurrency.connections == 0);
         }
         self.update(number, now_ms);
     }
@@ -118,7 +118,7 @@ impl Servers {
     /// The first of these servers that accepts connections, or else the one that is probed first.
     /// Not one that is being probed: that may take minutes.
     pub(super) fn soonest(&self, numbers: &[u32]) -> Option<u32> {
-        let probe_ms = |number: u32| match self.rows.get(number)?.pace.failing() {
+        let probe_ms = |number: u32| match self.rows.get(number)?.concurrency.failing() {
             Some(failing) => (!failing.is_being_probed()).then_some(failing.probe_ms),
             None => Some(0),
         };
@@ -159,20 +159,23 @@ impl Servers {
 
     /// An operator wants a destination and its server to be probed now, if they fail.
     pub(super) fn probe_now(&mut self, queue: &mut DestinationQueue, now_ms: u64) {
-        let server = self.rows.get_mut(queue.server).map(|server| &mut server.pace);
-        server.into_iter().chain(queue.pace_mut()).for_each(|pace| pace.probe_now(now_ms));
+        let server = self.rows.get_mut(queue.server).map(|server| &mut server.concurrency);
+        server
+            .into_iter()
+            .chain(queue.concurrency_mut())
+            .for_each(|concurrency| concurrency.probe_now(now_ms));
     }
 
     /// Record a success or failure of a server.
     pub(super) fn record<R>(
         &mut self,
         number: u32,
-        change: impl FnOnce(&mut Pace, &PaceBounds) -> R,
+        change: impl FnOnce(&mut ConcurrencyWindow, &PaceBounds) -> R,
     ) -> Option<R> {
         let server = self.rows.get_mut(number)?;
-        self.dead -= if server.pace.is_dead() { server.destinations } else { 0 };
-        let result = change(&mut server.pace, &self.bounds);
-        self.dead += if server.pace.is_dead() { server.destinations } else { 0 };
+        self.dead -= if server.concurrency.is_dead() { server.destinations } else { 0 };
+        let result = change(&mut server.concurrency, &self.bounds);
+        self.dead += if server.concurrency.is_dead() { server.destinations } else { 0 };
         Some(result)
     }
 

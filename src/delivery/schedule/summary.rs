@@ -3,10 +3,11 @@
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
+use mxfleet_base::smtp::{Destination, Failure};
+
 use super::obstacle::Obstacle;
 use super::server::Server;
 use super::{Id, Schedule};
-use crate::base::smtp::{Destination, Failure};
 
 /// The state of a destination.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -127,9 +128,17 @@ impl<I: Id> Schedule<I> {
     }
 
     /// The last error of a destination that fails.
-    pub fn error_of(&self, destination: &Destination) -> Option<String> {
+    pub(crate) fn error_of(&self, destination: &Destination) -> Option<String> {
         let number = *self.jobs.numbers.get(destination)?;
         self.obstacle(number).map(|obstacle| obstacle.error())
+    }
+
+    /// When a dead destination, or its server, has failed last. One that only refuses further
+    /// connections is not dead.
+    pub fn last_failure(&self, destination: &Destination) -> Option<Instant> {
+        let number = *self.jobs.numbers.get(destination)?;
+        let Obstacle { failing, concurrency, .. } = self.obstacle(number)?;
+        (failing.is_dead() && !concurrency.is_in_use()).then(|| self.epoch.instant(failing.last_ms))
     }
 }
 
@@ -165,7 +174,11 @@ pub fn summary<I: Id>(schedule: &Schedule<I>) -> impl Iterator<Item = Destinatio
 }
 
 /// Count the destinations of a schedule; those that are stuck for `stalled_after` have stalled.
-pub fn census<I: Id>(schedule: &Schedule<I>, now: Instant, stalled_after: Duration) -> Census {
+pub(crate) fn census<I: Id>(
+    schedule: &Schedule<I>,
+    now: Instant,
+    stalled_after: Duration,
+) -> Census {
     let now_ms = schedule.epoch.floor_ms(now);
     let after_ms = super::ceil_ms(stalled_after);
     let mut census = Census::default();
@@ -183,12 +196,12 @@ pub fn census<I: Id>(schedule: &Schedule<I>, now: Instant, stalled_after: Durati
 
 fn server_summary(server: &Server) -> Option<ServerSummary> {
     let address = server.key?.address;
-    let (pace, limit) = (&server.pace, server.pace.limit());
+    let (concurrency, limit) = (&server.concurrency, server.concurrency.limit());
     Some(ServerSummary {
         address,
-        connections: pace.connections,
-        window: pace.window(),
-        share: pace.share().min(limit),
+        connections: concurrency.connections,
+        window: concurrency.window(),
+        share: concurrency.share().min(limit),
         limit,
     })
 }

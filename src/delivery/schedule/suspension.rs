@@ -2,19 +2,24 @@
 //!
 //! A server fails only if it cannot be reached or does not greet. Whatever happens after that may
 //! depend on the domain: its recipients, its TLS policy, its options. So it suspends only that
-//! destination, which is then probed as a server is (`pace.rs`), over connections that count at its
-//! server.
+//! destination, which is then probed as a server is (`concurrency.rs`), over connections that count
+//! at its server.
 
 use std::sync::Arc;
 use std::time::Instant;
 
+use mxfleet_base::smtp::Failure;
+
+use super::concurrency::{ConcurrencyWindow, Setback};
 use super::destination::Throttle;
-use super::pace::{Pace, Setback};
 use super::{Addressing, Id, Permit, Schedule};
-use crate::base::smtp::Failure;
 
 /// Record how a destination addresses its servers. Call this before [`Schedule::enter`].
-pub fn set_addressing<I: Id>(schedule: &mut Schedule<I>, permit: &Permit, addressing: Addressing) {
+pub(crate) fn set_addressing<I: Id>(
+    schedule: &mut Schedule<I>,
+    permit: &Permit,
+    addressing: Addressing,
+) {
     if let Some(destination) = schedule.jobs.destinations.get_mut(permit.number) {
         destination.addressing = addressing;
     }
@@ -31,12 +36,15 @@ pub fn suspend<I: Id>(
     let now_ms = schedule.epoch.floor_ms(now);
     let (entropy, bounds) = (entropy(schedule, permit), schedule.servers.bounds);
     let Some(destination) = schedule.jobs.destinations.get_mut(permit.number) else { return };
-    let new = || Throttle { pace: Pace::in_use(&bounds, destination.connections), relay: None };
+    let new = || Throttle {
+        concurrency: ConcurrencyWindow::in_use(&bounds, destination.connections),
+        relay: None,
+    };
     let mut throttle = destination.throttle.take().unwrap_or_else(|| Box::new(new()));
     let failure = Setback { bounds: &bounds, error, now_ms, entropy };
-    throttle.pace.failure(permit.serial, schedule.serial, &failure);
+    throttle.concurrency.failure(permit.serial, schedule.serial, &failure);
     throttle.relay = relay;
-    if throttle.pace.is_dead() {
+    if throttle.concurrency.is_dead() {
         schedule.dead.insert(permit.number);
     }
     destination.throttle = Some(throttle);

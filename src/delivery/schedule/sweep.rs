@@ -1,8 +1,9 @@
 //! Visits every job periodically, a few at a time.
 
+use mxfleet_base::smtp::Destination;
+
 use super::job::Lane;
 use super::{Id, Jobs, Ticket};
-use crate::base::smtp::Destination;
 
 /// The result of [`Jobs::sweep`].
 #[derive(Debug)]
@@ -17,7 +18,12 @@ pub struct Swept<I> {
 
 impl<I: Id> Jobs<I> {
     /// Visit the next `rows` jobs, or fewer if `most` of them are `wanted`. Held jobs are skipped.
-    pub fn sweep(&mut self, wanted: impl Fn(I) -> bool, rows: usize, most: usize) -> Swept<I> {
+    pub(crate) fn sweep(
+        &mut self,
+        wanted: impl Fn(I) -> bool,
+        rows: usize,
+        most: usize,
+    ) -> Swept<I> {
         let mut swept = Swept { taken: Vec::new(), running: Vec::new(), is_end: false };
         for _ in 0..rows {
             if swept.taken.len() >= most {

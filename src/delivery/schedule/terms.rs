@@ -4,11 +4,11 @@ use std::hash::Hash;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
+use mxfleet_base::smtp::Destination;
 use mxfleet_cluster::HostId;
+use mxfleet_spool::EntryId;
 
 use super::Recipients;
-use crate::base::smtp::Destination;
-use crate::spool::EntryId;
 
 /// Limits of the schedule.
 #[derive(Debug, Clone, Copy)]
@@ -115,6 +115,8 @@ pub enum DeferredBy {
     Message,
     /// The server: the message is due when it accepts mail again, and may be used to probe it.
     Server,
+    /// The server may have the message already. Only its pause limits the duplicates.
+    Unconfirmed,
 }
 
 /// Allows one connection. Return it with [`Schedule::closed`].

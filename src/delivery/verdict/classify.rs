@@ -22,10 +22,11 @@
 //! Every other 5xx is based on the message or on the relay that offers it: see `grounds.rs`. Before
 //! MAIL there is no message that it could be based on.
 
+use mxfleet_base::smtp::{Enhanced, Reply, Stage};
+
 use super::grounds::{Grounds, grounds};
 use super::normalize::normalize;
 use super::patterns::PATTERNS;
-use crate::base::smtp::{Enhanced, Reply, Stage};
 
 /// The class of a rejection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -299,10 +300,9 @@ fn provider_reply(code: u16, enhanced: Option<Enhanced>, text: &str) -> Option<&
         {
             Some("Exchange did not find the recipient")
         }
-        // Directory based edge blocking.
+        // Directory based edge blocking. Postfix uses the same words for a policy, but with 5.7.1.
         Some(Enhanced(_, 4, 1))
             if has("recipient address rejected: access denied")
-                && has(".protection.outlook.com")
                 && !has("all recipient addresses rejected") =>
         {
             Some("Exchange Online's directory does not have the recipient")

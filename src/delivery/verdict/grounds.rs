@@ -18,8 +18,9 @@
 //!
 //! The phrases are in `patterns.txt`.
 
+use mxfleet_base::smtp::{Enhanced, Stage};
+
 use super::patterns::PATTERNS;
-use crate::base::smtp::{Enhanced, Stage};
 
 /// What a permanent rejection is based on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]

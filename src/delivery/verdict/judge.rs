@@ -24,12 +24,13 @@
 
 use std::time::Duration;
 
+use mxfleet_base::smtp::{Cause, Enhanced, Failure, FailureKind, Reply, Stage};
+
 use super::classify::{Class, Classification, classify};
 use super::grounds::Grounds;
 use super::normalize::normalize;
 use super::patterns::PATTERNS;
 use super::{Reason, Scope, Verdict};
-use crate::base::smtp::{Cause, Enhanced, Failure, FailureKind, Reply, Stage};
 
 /// The attempt at which a rejection without a clear reason is final. By then the server has
 /// accepted other senders, or rejected them, or there are none.
@@ -40,7 +41,7 @@ const UNCONFIRMED_FACTOR: u32 = 6;
 
 /// What is known besides the failure itself.
 #[derive(Debug, Clone, Copy)]
-pub struct Facts {
+pub struct FailureContext {
     /// The number of this attempt for the recipient, from 1.
     pub attempt: u32,
     /// How the attempt before it failed.
@@ -60,7 +61,7 @@ pub struct Facts {
     pub is_smarthost: bool,
 }
 
-impl Facts {
+impl FailureContext {
     /// For a reply by itself, as in a test of a server.
     pub const NONE: Self = Self {
         attempt: 1,
@@ -81,7 +82,7 @@ enum Ruling {
 }
 
 /// What a failure means for its recipient: rules 3 to 13.
-pub fn judge(mut failure: Failure, facts: &Facts) -> Verdict {
+pub fn judge(mut failure: Failure, facts: &FailureContext) -> Verdict {
     let ruling = match &failure.reply {
         _ if lacks_extension(&failure) => match facts.has_other_server {
             true => Ruling::Retry(Scope::Unsupported), // 7
@@ -106,7 +107,7 @@ pub fn judge(mut failure: Failure, facts: &Facts) -> Verdict {
 }
 
 /// Rules 3 to 6.
-fn deferral(failure: &Failure, facts: &Facts) -> Ruling {
+fn deferral(failure: &Failure, facts: &FailureContext) -> Ruling {
     let kind = failure.kind();
     Ruling::Retry(match kind.stage {
         // It has probably delivered the message twice, and does not receive it a third time.
@@ -132,7 +133,7 @@ fn deferral(failure: &Failure, facts: &Facts) -> Ruling {
 }
 
 /// Rules 8 to 13.
-fn rejection(reply: &Reply, found: &Classification, facts: &Facts) -> Ruling {
+fn rejection(reply: &Reply, found: &Classification, facts: &FailureContext) -> Ruling {
     use Ruling::{Fail, Retry};
     let has_waited =
         facts.attempt >= UNCLEAR_ATTEMPTS_MAX && facts.has_watched && !facts.rejects_everybody;
@@ -152,7 +153,7 @@ fn rejection(reply: &Reply, found: &Classification, facts: &Facts) -> Ruling {
 /// Rule 2: whether a failure to connect is the same for every domain at this address, so that they
 /// wait together. From STARTTLS on, it depends on a domain's name for the server and its TLS
 /// policy.
-pub fn is_server_down(failure: &Failure, uses_ehlo: bool) -> bool {
+pub(crate) fn is_server_down(failure: &Failure, uses_ehlo: bool) -> bool {
     match failure.stage {
         Stage::Connect | Stage::Banner => true,
         Stage::Helo => uses_ehlo,
@@ -168,7 +169,10 @@ pub fn is_server_down(failure: &Failure, uses_ehlo: bool) -> bool {
 /// Rule 3: the pause before a message is sent again that a server received and did not confirm.
 /// `last` has the failure before this one and the pause after it, `usual` is the pause after a
 /// deferral.
-pub fn pause_after_unconfirmed(last: Option<(FailureKind, Duration)>, usual: Duration) -> Duration {
+pub(crate) fn pause_after_unconfirmed(
+    last: Option<(FailureKind, Duration)>,
+    usual: Duration,
+) -> Duration {
     let last = last.filter(|(failure, _)| failure.is_unconfirmed());
     last.map_or(usual, |(_, pause)| usual.max(pause.saturating_mul(UNCONFIRMED_FACTOR)))
 }
@@ -185,7 +189,7 @@ pub enum Later<'a> {
 }
 
 /// Rules 10, 14 and 15: the only ways in which a verdict changes.
-pub fn revise(verdict: &mut Verdict, later: Later<'_>) {
+pub(crate) fn revise(verdict: &mut Verdict, later: Later<'_>) {
     *verdict = match (&*verdict, later) {
         (Verdict::Retry { scope: Scope::Authentication, failure }, Later::Forged) => {
             Verdict::Fail { reason: Reason::OtherPermanent, failure: failure.clone() }

@@ -10,15 +10,16 @@ mod judge;
 mod normalize;
 mod patterns;
 
-use crate::base::smtp::failure::status_of;
-use crate::base::smtp::{Enhanced, Failure, Reply, Stage};
+use mxfleet_base::smtp::failure::status_of;
+use mxfleet_base::smtp::{Enhanced, Failure, Reply, Stage};
 
 pub use classify::{
     Class, Classification, classify, classify_deferral, classify_text, names_greylisting,
 };
 pub use dsn::{DsnRecipient, classify_dsn};
 pub use grounds::Grounds;
-pub use judge::{Facts, Later, is_server_down, judge, pause_after_unconfirmed, revise};
+pub use judge::{FailureContext, Later, judge};
+pub(crate) use judge::{is_server_down, pause_after_unconfirmed, revise};
 
 /// What an attempt means for one recipient.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -77,7 +78,7 @@ impl Verdict {
 
     /// Whether another server of the route may accept the recipient, without the risk that it
     /// receives the message twice.
-    pub fn may_try_next_server(&self) -> bool {
+    pub(crate) fn may_try_next_server(&self) -> bool {
         self.scope().is_some_and(|scope| scope != Scope::Unconfirmed)
     }
 }

@@ -294,7 +294,7 @@ fn starts_with(word: &str, text: &str, whole: bool) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::delivery::verdict::normalize::normalize;
+    use crate::verdict::normalize::normalize;
 
     fn finds(file: &str, text: &str) -> bool {
         Patterns::parse(file).unwrap().veto.find(&normalize(text).unwrap()).is_some()

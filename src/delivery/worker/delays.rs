@@ -5,19 +5,20 @@
 //! that a restart does not notify them again.
 
 use std::collections::HashSet;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use mxfleet_base::system::clock::{self, wall_us};
 use mxfleet_cluster::settings;
+use mxfleet_spool::EntryId;
 use tokio_util::sync::CancellationToken;
 
 use super::Engine;
 use super::delivery::LoadError;
 use super::interface::{DelayReport, Delayed};
 use super::state::Job;
-use crate::base::system::clock::{self, wall_us};
-use crate::delivery::attempt::Attempt;
-use crate::spool::EntryId;
+use crate::attempt::Attempt;
 
 /// How often a part of the queue is searched.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -85,7 +86,7 @@ impl DelaySearch {
             for (job, error) in jobs {
                 let id = job.ticket.id;
                 pass.missed.remove(&id);
-                if !self.report(job, error).await {
+                if !engine.parts.crashes.watch(id, pin!(self.report(job, error))).await {
                     pass.missed.insert(id);
                 }
             }
@@ -105,7 +106,7 @@ impl DelaySearch {
                 engine.update(|state, now| state.schedule.finish(job.ticket, None, now));
                 return true;
             }
-            Err(LoadError::Unreadable | LoadError::Unannounced) => {
+            Err(LoadError::Unreadable | LoadError::NoPermit) => {
                 self.return_to_wait(job);
                 return false;
             }

@@ -5,10 +5,15 @@
 //! message to the next server if the first one does not accept it. Then [`Engine::finish`] records
 //! the results and selects the next message.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use mxfleet_cluster::settings;
+use mxfleet_base::smtp::{Destination, Failure, Response};
+use mxfleet_base::system::clock::{self, micros};
+use mxfleet_base::telemetry::delivery_log::Delays;
+use mxfleet_cluster::{panics, settings};
+use mxfleet_spool::ReadError;
 use tokio::sync::oneshot;
 
 use super::maintenance::maintenance;
@@ -16,16 +21,12 @@ use super::results::record_server;
 use super::servers::{Open, Servers, Tried};
 use super::state::{Job, Next};
 use super::transfer::mark;
-use super::{Clearance, Engine};
-use crate::base::smtp::{Destination, Failure, Response};
-use crate::base::system::clock::{self, micros};
-use crate::base::telemetry::delivery_log::Delays;
-use crate::delivery::attempt::{self, Attempt, AttemptResults, LoadedMessage, NextStep, Progress};
-use crate::delivery::client::Hop;
-use crate::delivery::route::RouteInUse;
-use crate::delivery::schedule::{self, DeferredBy, Permit, Rest};
-use crate::delivery::verdict::{Reason, Scope, Verdict};
-use crate::spool::ReadError;
+use super::{DeliveryPermit, Engine};
+use crate::attempt::{self, Attempt, AttemptResults, LoadedMessage, NextStep, Progress};
+use crate::client::Hop;
+use crate::route::RouteInUse;
+use crate::schedule::{self, DeferredBy, Permit, Rest};
+use crate::verdict::{Reason, Scope, Verdict};
 
 /// The relay in the delivery log for mail that is not sent by SMTP.
 const LOCAL_RELAY: &str = "local";
@@ -40,27 +41,44 @@ pub(super) enum LoadError {
     /// The disk failed.
     Unreadable,
     /// Another host may take it over.
-    Unannounced,
+    NoPermit,
 }
 
 impl Engine {
     /// Deliver messages to one destination.
-    pub(super) async fn deliver(self: &Arc<Self>, permit: Permit, job: Job) {
+    pub(super) async fn deliver(self: &Arc<Self>, permit: Permit, mut job: Job) {
+        let (id, crashes) = (job.ticket.id, &self.parts.crashes);
         if let Some(maintenance) = maintenance(&self.parts.cluster, permit.destination()) {
-            self.wait_for_maintenance(&permit, job, maintenance).await;
-        } else if self.parts.local.accepts(permit.destination()) {
-            self.deliver_locally(&permit, job).await;
+            crashes.watch(id, pin!(self.wait_for_maintenance(&permit, job, maintenance))).await;
+        } else if self.is_local(permit.destination(), &mut job).await {
+            crashes.watch(id, pin!(self.deliver_locally(&permit, job))).await;
         } else {
             let route = RouteInUse::new(self.parts.cluster.view());
             match self.parts.router.hops(permit.destination()).await {
                 Ok(hops) => self.deliver_to_hops(&permit, route, hops, job).await,
                 Err(failure) => {
                     self.enter(&permit, &[]);
-                    self.fail_route(&permit, job, Failure::from(&failure)).await;
+                    let failure = Failure::from(&failure);
+                    crashes.watch(id, pin!(self.fail_route(&permit, job, failure))).await;
                 }
             }
         }
         self.update(|state, now| state.schedule.closed(permit, now));
+    }
+
+    /// Whether a job is for an address of this host, or of the one that has accepted it.
+    async fn is_local(&self, destination: &Destination, job: &mut Job) -> bool {
+        let has_row = |_| destination.row(&self.parts.cluster.view()).is_some();
+        if self.parts.local.accepts(destination) {
+            return true;
+        } else if destination.relayed_domain().is_none_or(has_row) {
+            return false;
+        }
+        // The caller loads it again if this fails.
+        let Ok(message) = self.load(job).await else { return false };
+        let recipients = &job.message.insert(message).envelope.recipients;
+        let is_local = |at: &u32| recipients.get(*at as usize).is_some_and(|to| to.is_local);
+        job.ticket.recipients.as_slice().iter().all(is_local)
     }
 
     /// Deliver messages until none is due.
@@ -74,13 +92,13 @@ impl Engine {
         let mut servers = Servers::new(self, permit, hops);
         let mut next = Some(first);
         while let Some(job) = next.take() {
-            let is_current =
-                route.is_current(permit.destination().domain(), self.parts.cluster.view());
+            let is_current = route.is_current(permit.destination(), self.parts.cluster.view());
             if !is_current || maintenance(&self.parts.cluster, permit.destination()).is_some() {
                 self.update(|state, now| state.give_back(job, now));
                 break;
             }
-            let after = self.offer(permit, &mut servers, job).await;
+            let (id, crashes) = (job.ticket.id, &self.parts.crashes);
+            let after = crashes.watch(id, pin!(self.offer(permit, &mut servers, job))).await;
             next = self.follow(permit, after).await;
         }
         servers.close().await;
@@ -103,10 +121,11 @@ impl Engine {
         let mut last: Option<(Attempt, AttemptResults)> = None;
         let origin = &message.envelope.origin;
         while let Some(server) = servers.next(self, permit, origin, &mut tried).await {
-            if last.is_none() && !self.announce(permit, &job, &message).await {
+            if last.is_none() && !self.declare_intent(permit, &job, &message).await {
                 let sent = servers.reusable(&tried, messages_max);
-                return self.skip(permit, job, &LoadError::Unannounced, sent);
+                return self.skip(permit, job, &LoadError::NoPermit, sent);
             }
+            panics::failpoint("deliver", || format!("{:?}", message.envelope.recipients));
             let (now, later) = progress.recipients(server.server);
             let (paths, connection) = (&*self.parts.return_paths, &mut server.connection);
             let responses = attempt::send(connection, paths, job.ticket.id, &message, now).await;
@@ -164,8 +183,8 @@ impl Engine {
             Ok(message) => message,
             Err(error) => return drop(self.skip(permit, job, &error, None)),
         };
-        if !self.announce(permit, &job, &message).await {
-            return drop(self.skip(permit, job, &LoadError::Unannounced, None));
+        if !self.declare_intent(permit, &job, &message).await {
+            return drop(self.skip(permit, job, &LoadError::NoPermit, None));
         }
         let (began, id) = (clock::now(), job.ticket.id);
         let queue = super::QueueManager { engine: Arc::clone(self) };
@@ -204,12 +223,12 @@ impl Engine {
     }
 
     /// A message is about to be sent. Returns `false` if it must wait.
-    async fn announce(&self, permit: &Permit, job: &Job, message: &LoadedMessage) -> bool {
+    async fn declare_intent(&self, permit: &Permit, job: &Job, message: &LoadedMessage) -> bool {
         let (id, recipients) = (job.ticket.id, job.ticket.recipients.as_slice());
-        match self.parts.holders.announce(id, permit.destination()).await {
-            Clearance::Send => {}
-            Clearance::Mark(doubt) => mark(self, id, &message.envelope, recipients, doubt),
-            Clearance::Wait => return false,
+        match self.parts.holders.declare_intent(id, permit.destination()).await {
+            DeliveryPermit::Send => {}
+            DeliveryPermit::Mark(cause) => mark(self, id, &message.envelope, recipients, cause),
+            DeliveryPermit::Wait => return false,
         }
         true
     }
@@ -246,7 +265,7 @@ impl Engine {
             LoadError::Unreadable => {
                 Some(self.parts.cluster.view().settings().get(settings::queue::RETRY_MIN))
             }
-            LoadError::Unannounced => Some(UNANNOUNCED_PAUSE),
+            LoadError::NoPermit => Some(UNANNOUNCED_PAUSE),
         };
         self.update(|state, now| {
             let recipients = job.ticket.recipients.clone();
@@ -313,9 +332,9 @@ impl Engine {
     ) -> Attempt {
         let (relay, began) = (Some(Arc::clone(&server.relay)), server.since.max(job.started));
         let domain = match permit.destination() {
-            Destination::Relayed(domain) => Some(Arc::clone(domain)),
-            Destination::Subdomain(names) => Some(Arc::from(&*names.0)),
-            Destination::Generated(_) | Destination::Webhook => None,
+            Destination::Relayed(domain, _) => Some(Arc::clone(domain)),
+            Destination::Subdomain(names, _) => Some(Arc::from(&*names.0)),
+            Destination::Generated(..) | Destination::Webhook => None,
         };
         let offers_dsn = server.connection.offers_dsn();
         let is_smarthost = server.connection.is_smarthost();

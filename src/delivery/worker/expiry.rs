@@ -1,20 +1,26 @@
 //! Ends deliveries after `queue.lifetime`.
+//!
+//! **Invariant:** a message expires only if it, or its server, has just failed after its lifetime.
+//! Age alone causes a last attempt. So nothing expires while this host withholds the attempt, for
+//! whatever reason.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use mxfleet_base::smtp::Destination;
+use mxfleet_base::system::clock::{self, wall_ms, wall_us};
 use mxfleet_cluster::settings;
+use mxfleet_spool::EntryId;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use super::Engine;
 use super::delivery::LoadError;
+use super::maintenance::maintenance;
 use super::state::Job;
-use crate::base::smtp::Destination;
-use crate::base::system::clock::{self, wall_ms};
-use crate::delivery::attempt::Attempt;
-use crate::delivery::schedule::{DeferredBy, Rest};
-use crate::spool::EntryId;
+use crate::attempt::{Attempt, LoadedMessage};
+use crate::schedule::{DeferredBy, Rest};
 
 /// How often the queue is searched.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -26,6 +32,8 @@ const LOCKS_MAX: usize = 64;
 const PARALLEL_MAX: usize = 16;
 /// How long an expired message that cannot be read is left alone.
 const UNREADABLE_PAUSE: Duration = Duration::from_mins(1);
+/// How long a failure shows that a server still fails: longer than a search of all destinations.
+const EVIDENCE_AGE_MAX: Duration = Duration::from_secs(10);
 
 /// Searches the queue for expired messages.
 pub(super) struct Expiry(pub(super) Arc<Engine>);
@@ -54,8 +62,10 @@ impl Expiry {
         let newest = timeline.before(lifetime);
         let is_expired = |destination: &Destination, id: EntryId| {
             // A domain's own lifetime is never shorter.
-            let lifetime = || view.incidents().lifetime(destination.relayed_domain());
-            id.time() <= newest && id.time() <= timeline.before(lifetime())
+            let lifetime = || view.incidents().lifetime(destination.row(&view));
+            id.time() <= newest
+                && id.time() <= timeline.before(lifetime())
+                && maintenance(&engine.parts.cluster, destination).is_none()
         };
         let mut locks =
             engine.lock().schedule.counts().destinations.div_ceil(CHECKED_MAX).min(LOCKS_MAX);
@@ -63,12 +73,7 @@ impl Expiry {
             locks -= 1;
             let expired = engine.update(|state, now| {
                 let expired = state.schedule.expired(is_expired, CHECKED_MAX).into_iter();
-                let jobs = expired.map(|(destination, ticket)| {
-                    let error = state.schedule.error_of(&destination);
-                    (error, ticket)
-                });
-                let jobs: Vec<_> = jobs.collect();
-                jobs.into_iter().map(|(error, ticket)| (state.job(ticket, now), error)).collect()
+                expired.map(|(destination, ticket)| (state.job(ticket, now), destination)).collect()
             });
             // Where some expired there may be more. Those that could not be ended are found again
             // in the next search.
@@ -77,23 +82,22 @@ impl Expiry {
     }
 
     /// Returns the number of jobs that ended.
-    async fn expire_all(&self, jobs: Vec<(Job, Option<String>)>) -> usize {
+    async fn expire_all(&self, jobs: Vec<(Job, Destination)>) -> usize {
         let mut running = JoinSet::new();
         let mut ended = 0;
-        for (job, error) in jobs {
+        for (job, destination) in jobs {
             if running.len() >= PARALLEL_MAX {
                 ended += usize::from(matches!(running.join_next().await, Some(Ok(true))));
             }
-            running.spawn(expire(Arc::clone(&self.0), job, error));
+            running.spawn(expire(Arc::clone(&self.0), job, destination));
         }
         ended
             + mxfleet_cluster::results_of(running).await.into_iter().filter(|ended| *ended).count()
     }
 }
 
-/// `destination_error`: the last error of the destination itself. Returns `false` if this must
-/// be repeated.
-async fn expire(engine: Arc<Engine>, mut job: Job, destination_error: Option<String>) -> bool {
+/// End a job that is older than its lifetime, or give it a last attempt. Returns whether it ended.
+async fn expire(engine: Arc<Engine>, mut job: Job, destination: Destination) -> bool {
     let message = match engine.load(&mut job).await {
         Ok(message) => message,
         Err(error) => {
@@ -111,13 +115,34 @@ async fn expire(engine: Arc<Engine>, mut job: Job, destination_error: Option<Str
     };
     let id = job.ticket.id;
     let age = engine.parts.clock.age(id.time());
+    let view = engine.parts.cluster.view();
+    let lifetime = view.incidents().lifetime(destination.row(&view));
+    let window = age.saturating_sub(lifetime).min(EVIDENCE_AGE_MAX);
+    let destination_error = engine.update(|state, now| {
+        let failed = state.schedule.last_failure(&destination)?;
+        state.schedule.error_of(&destination).filter(|_| now.duration_since(failed) <= window)
+    });
+    if destination_error.is_none() && !was_deferred_within(window, &job, &message) {
+        engine.update(|state, now| {
+            state.schedule.restore(job.ticket, now);
+            state.schedule.retry(id, &destination, now)
+        });
+        return false;
+    }
     let attempt = Attempt::without_server(id, Arc::clone(&message), age);
     // The last reply about the recipient explains more than an error of the destination.
     let error = |recipient: u32| {
         let reply = message.state(recipient).and_then(|state| state.last_reply.clone());
-        reply
-            .or_else(|| destination_error.clone())
-            .unwrap_or_else(|| "delivery was never attempted".to_owned())
+        reply.or_else(|| destination_error.clone()).unwrap_or_default()
     };
-    engine.expire_recipients(job.ticket, attempt, error).await
+    engine.parts.crashes.watch(id, pin!(engine.expire_recipients(job.ticket, attempt, error))).await
+}
+
+/// Whether an attempt has failed for each recipient of a job within the last `window`.
+fn was_deferred_within(window: Duration, job: &Job, message: &LoadedMessage) -> bool {
+    let period_us = wall_us().saturating_sub(clock::micros(window))..=wall_us();
+    job.ticket.recipients.as_slice().iter().all(|recipient| {
+        let state = message.state(*recipient).filter(|state| state.attempts > 0);
+        state.and_then(|state| state.at_us).is_some_and(|at_us| period_us.contains(&at_us))
+    })
 }

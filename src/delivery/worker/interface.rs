@@ -7,11 +7,12 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use futures_util::future::BoxFuture;
+use mxfleet_base::smtp::{Destination, Envelope, Failure};
+use mxfleet_base::telemetry::delivery_log::DuplicateCause;
+use mxfleet_spool::{EntryId, Message, Queued, RecoveredEntry, StatusUpdate};
 
 use super::QueueManager;
-use crate::base::smtp::{Destination, Envelope, Failure};
-use crate::delivery::attempt::{Attempt, AttemptResults, LoadedMessage, RecipientResult};
-use crate::spool::{EntryId, Message, Queued, RecoveredEntry, StatusUpdate};
+use crate::attempt::{Attempt, AttemptResults, LoadedMessage, RecipientResult};
 
 /// Reports the results of deliveries: bounces and the blacklist. It changes no result.
 pub trait Reporter: Send + Sync + 'static {
@@ -116,30 +117,27 @@ pub trait ConnectionShares: Send + Sync + 'static {
 pub trait Holders: Send + Sync + 'static {
     /// A server has accepted a connection, and a message is about to be sent over it. Completes
     /// when the holders know that, or do not answer.
-    fn announce<'a>(&'a self, id: EntryId, to: &'a Destination) -> BoxFuture<'a, Clearance>;
+    fn declare_intent<'a>(
+        &'a self,
+        id: EntryId,
+        to: &'a Destination,
+    ) -> BoxFuture<'a, DeliveryPermit>;
 
     /// No server of a destination has accepted a connection.
     fn unreachable(&self, destination: &Destination);
+
+    /// How often the node has ended while processing these messages. Completes when the other hosts
+    /// know that, or do not answer.
+    fn report_crashes(&self, counts: Vec<(EntryId, u8)>) -> BoxFuture<'_, ()>;
 }
 
 /// Whether a message may be sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Clearance {
+pub enum DeliveryPermit {
     /// No other host delivers it.
     Send,
     /// It is sent, and marked as a possible duplicate.
-    Mark(Doubt),
+    Mark(DuplicateCause),
     /// Another host may deliver it.
     Wait,
-}
-
-/// Why a recipient may receive a message twice, other than after a takeover.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Doubt {
-    /// The process ended before it had recorded the result of a delivery.
-    Interrupted,
-    /// The disk has lost results.
-    DiskWentBack,
-    /// Other hosts may have taken the message over, and cannot be asked.
-    Unanswered,
 }

@@ -3,15 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use mxfleet_base::smtp::{Destination, Enhanced, Failure};
+use mxfleet_base::system::clock::{self, moment, wall_ms};
 use mxfleet_cluster::Cluster;
 
 use super::Engine;
 use super::state::Job;
-use crate::base::smtp::{Destination, Enhanced, Failure};
-use crate::base::system::clock::{self, moment, wall_ms};
-use crate::delivery::attempt::AttemptResults;
-use crate::delivery::schedule::{DeferredBy, Permit, Recipients, Rest};
-use crate::delivery::verdict::{Scope, Verdict};
+use crate::attempt::AttemptResults;
+use crate::schedule::{DeferredBy, Permit, Recipients, Rest};
+use crate::verdict::{Scope, Verdict};
 
 /// Maintenance may end early, so a message waits no longer than this at a time.
 const WAIT_MAX: Duration = Duration::from_mins(15);
@@ -23,7 +23,7 @@ const NOT_ACCEPTING: Enhanced = Enhanced(4, 3, 2);
 pub(super) fn maintenance(cluster: &Cluster, destination: &Destination) -> Option<(Duration, u64)> {
     let now = cluster.clock(wall_ms()).agreed();
     let view = cluster.view();
-    let ends_ms = view.incidents().waiting(destination.relayed_domain()?).maintenance_until(now)?;
+    let ends_ms = view.incidents().maintenance_until(&destination.row(&view)?.name, now)?;
     Some((Duration::from_millis(ends_ms.saturating_sub(now.ms())), ends_ms))
 }
 

@@ -11,19 +11,21 @@
 //!
 //! **Invariant:** the lock is not held during I/O or an `await`.
 
+mod crashes;
 mod delays;
 mod delivery;
 mod expiry;
 mod interface;
 mod maintenance;
 mod operate;
+mod poison;
 mod recover;
 mod results;
 mod servers;
 mod state;
 mod suspended;
-#[cfg(test)]
-pub(crate) mod tests;
+#[cfg(feature = "testing")]
+pub mod testing;
 mod transfer;
 mod verdicts;
 
@@ -32,33 +34,35 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use mxfleet_base::config::Limits;
+use mxfleet_base::smtp::{Destination, Enhanced};
+use mxfleet_base::system::clock::{self, micros, wall_ms};
+use mxfleet_base::system::queue_clock::{QueueClock, Timeline};
+use mxfleet_base::system::random::random_u64;
+use mxfleet_base::telemetry::attempts;
+use mxfleet_base::telemetry::delivery_log::{
+    self, Acceptance, Delays, DeliveryLog, DuplicateCause, Status,
+};
+use mxfleet_base::telemetry::metrics::METRICS;
 use mxfleet_cluster::{Cluster, State, settings};
+use mxfleet_spool::{EntryId, Message, Queued, ReadError, Spool};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, Semaphore};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::base::config::Limits;
-use crate::base::smtp::{Destination, Enhanced};
-use crate::base::system::clock::{self, micros, wall_ms};
-use crate::base::system::queue_clock::{QueueClock, Timeline};
-use crate::base::system::random::random_u64;
-use crate::base::telemetry::attempts;
-use crate::base::telemetry::delivery_log::{self, Acceptance, Delays, DeliveryLog, Status};
-use crate::base::telemetry::metrics::METRICS;
-use crate::delivery::attempt::ReturnPaths;
-use crate::delivery::client::Client;
-use crate::delivery::memory::ServerMemory;
-use crate::delivery::route::{Router, has_same_smarthost, is_unchanged};
-use crate::delivery::schedule::{Arrival, Bounds, Due, Limit, Permit, Recipients, Schedule};
-use crate::spool::{EntryId, Message, Queued, ReadError, Spool};
-
+use crate::attempt::ReturnPaths;
+use crate::client::Client;
+use crate::health::ServerHealth;
+use crate::route::{Router, has_same_smarthost, is_unchanged};
+use crate::schedule::{Arrival, Bounds, Due, Limit, Permit, Recipients, Schedule};
 use delays::DelaySearch;
 use expiry::Expiry;
 
+pub use crashes::{Crashes, Exit};
 pub use interface::{
-    Clearance, ConnectionShares, DelayReport, Delayed, Doubt, Holders, LocalDelivery, Recovery,
+    ConnectionShares, DelayReport, Delayed, DeliveryPermit, Holders, LocalDelivery, Recovery,
     Reported, Reporter,
 };
 pub use operate::OperateError;
@@ -96,6 +100,8 @@ pub struct Parts {
     pub connections: Arc<dyn ConnectionShares>,
     /// Have copies of the messages.
     pub holders: Arc<dyn Holders>,
+    /// Finds poison messages.
+    pub crashes: Crashes,
     pub log: DeliveryLog,
     /// Limits of the configuration.
     pub limits: Arc<Limits>,
@@ -123,6 +129,10 @@ struct Engine {
 }
 
 impl QueueManager {
+    pub(crate) fn state(&self) -> Arc<State> {
+        self.engine.parts.cluster.view()
+    }
+
     /// Must be called in a tokio runtime. Deliveries begin with [`QueueManager::run`].
     pub fn new(parts: Parts) -> Self {
         attempts::create_series();
@@ -156,6 +166,7 @@ impl QueueManager {
     /// Deliver until `stop`; then let running transactions end, within `shutdown_timeout`.
     pub async fn run(&self, stop: CancellationToken) {
         let engine = &self.engine;
+        self.report_suspects().await;
         self.complete_interrupted().await;
         engine.update(|state, _| (state.is_running, state.is_recovered) = (true, true));
         let expiry = tokio::spawn(Expiry(Arc::clone(engine)).run(stop.clone()));
@@ -171,7 +182,9 @@ impl QueueManager {
                 () = tokio::time::sleep_until(alarm.into()) => engine.update(|_, _| ()),
                 () = engine.alarm.notified() => {}
                 _ = reread.tick() => {
-                    self.reread().await; engine.memory().expire(wall_ms());
+                    self.reread().await;
+                    self.forget_suspects();
+                    engine.health().expire(wall_ms());
                     self.save_clock().await;
                 }
                 Ok(()) = tables.changed() => {
@@ -185,6 +198,19 @@ impl QueueManager {
         let _ = expiry.await;
         let _ = delays.await;
         let _ = suspended.await;
+    }
+
+    /// In place of [`QueueManager::run`]: process no message until `stop`. Operators can still
+    /// list, hold and delete them.
+    pub async fn pause(&self, stop: CancellationToken) {
+        tracing::warn!("delivery is paused by the option delivery.paused; mail is only queued");
+        self.report_suspects().await;
+        let mut ticks = clock::ticks(REREAD_PAUSE);
+        while stop.run_until_cancelled(ticks.tick()).await.is_some() {
+            self.engine.update(|state, now| state.drop_stale(now));
+            self.save_clock().await;
+        }
+        self.engine.stop().await;
     }
 
     async fn save_clock(&self) {
@@ -204,6 +230,19 @@ impl QueueManager {
         read(&self.engine.lock().schedule)
     }
 
+    /// Start what is due. A test calls this after it has advanced the clock.
+    #[cfg(feature = "testing")]
+    pub fn start_due(&self) {
+        self.engine.update(|_, _| ());
+    }
+
+    /// The connections that are not idle.
+    #[cfg(feature = "testing")]
+    pub fn busy_connections(&self) -> usize {
+        let state = self.engine.lock();
+        state.schedule.counts().connections - state.idle_connections()
+    }
+
     /// The messages that were being delivered at any time since the last call, and those that are
     /// probably next, at the destinations that are `wanted`.
     pub fn take_active(&self, wanted: impl Fn(&Destination) -> bool) -> HashSet<EntryId> {
@@ -220,8 +259,8 @@ impl QueueManager {
     }
 
     /// What this host has learned about servers.
-    pub fn memory(&self) -> &ServerMemory {
-        self.engine.memory()
+    pub fn health(&self) -> &ServerHealth {
+        self.engine.health()
     }
 
     /// The time by which messages get older.
@@ -277,8 +316,8 @@ impl Engine {
         }
     }
 
-    fn memory(&self) -> &ServerMemory {
-        self.parts.client.memory()
+    fn health(&self) -> &ServerHealth {
+        self.parts.client.health()
     }
 
     fn apply_limits(self: &Arc<Self>) {
@@ -294,14 +333,23 @@ impl Engine {
     /// `known`, because the reason for the delay may be gone. Returns the current state.
     fn retry_rerouted(self: &Arc<Self>, known: &State) -> Arc<State> {
         let view = self.parts.cluster.view();
+        if !view.domains().has_same_owners(known.domains()) {
+            let owner = |state: &State, name: &str| state.domains().get(name).map(|row| row.owner);
+            self.health().forget(|name| owner(known, name) != owner(&view, name));
+        }
         let is_rerouted = |destination: &Destination| {
-            if matches!(destination, Destination::Generated(_)) && !has_same_smarthost(known, &view)
+            if matches!(destination, Destination::Generated(..))
+                && !has_same_smarthost(known, &view)
             {
                 return true;
             }
             let domain = destination.domain();
             // Mail of a new domain has just arrived, and nothing has delayed it.
-            known.row_of_queue(domain).is_some() && !is_unchanged(domain, known, &view)
+            let is_new = || {
+                known.row_of(domain).is_none()
+                    && known.domains().former_owners(domain).next().is_none()
+            };
+            !is_unchanged(destination, known, &view) && !is_new()
         };
         self.update(|state, now| state.schedule.retry_where(is_rerouted, now));
         view
@@ -377,6 +425,7 @@ impl Engine {
         recipient: u32,
         (status, dsn): (Status, Enhanced),
         text: &str,
+        duplicate: Option<DuplicateCause>,
     ) {
         let due_us = micros(self.parts.clock.age(message.id.time()));
         self.parts.log.attempt(&delivery_log::Attempt {
@@ -388,6 +437,7 @@ impl Engine {
             dsn,
             status,
             reply: text,
+            duplicate,
             failure: None,
         });
     }
@@ -405,10 +455,11 @@ impl Engine {
 
 /// Limits the connections to the server of a destination.
 fn limit(view: &State, destination: &Destination) -> Limit {
-    let Some(domain) = destination.relayed_domain() else {
+    if destination.relayed_domain().is_none() {
         return Limit::Default(GENERATED_CONNECTIONS_MAX);
-    };
-    let own = view.row_of_queue(domain).and_then(|row| view.domains().target(row).connections_max);
+    }
+    let own =
+        destination.row(view).and_then(|row| view.domains().target(row).options.connections_max);
     own.map_or_else(
         || {
             let default = view.settings().get(settings::delivery::CONNECTIONS_MAX);

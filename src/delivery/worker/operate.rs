@@ -3,15 +3,16 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use mxfleet_base::smtp::{Destination, Enhanced, Failure};
+use mxfleet_base::system::clock::wall_us;
+use mxfleet_base::telemetry::delivery_log::Status;
+use mxfleet_spool::{EntryId, Hold, Message, Outcome, ReadError, RecoveredEntry, StatusUpdate};
+
 use super::state::QueueState;
 use super::{Engine, QueueManager};
-use crate::base::smtp::{Destination, Enhanced, Failure};
-use crate::base::system::clock::wall_us;
-use crate::base::telemetry::delivery_log::Status;
-use crate::delivery::attempt::{Attempt, LoadedMessage, RecipientResult};
-use crate::delivery::schedule::{JobState, Removal};
-use crate::delivery::verdict::{Reason, Verdict};
-use crate::spool::{EntryId, Hold, Message, Outcome, ReadError, RecoveredEntry, StatusUpdate};
+use crate::attempt::{Attempt, LoadedMessage, RecipientResult};
+use crate::schedule::{JobState, Removal};
+use crate::verdict::{Reason, Verdict};
 
 const REMOVED: &str = "removed by an operator";
 const RETURNED: &str = "canceled by an operator";
@@ -48,11 +49,22 @@ impl QueueManager {
 
     /// The same for one destination.
     pub fn retry_destination(&self, destination: &Destination, by: &str) -> (usize, usize) {
-        self.engine.parts.log.operated(None, &format!("retry of {destination}"), by);
-        self.engine.update(|state, now| match destination.is_wildcard() {
+        self.engine.parts.log.operated(
+            None,
+            &format!("retry of {}", destination.with_owner(None)),
+            by,
+        );
+        self.engine.update(|state, now| match destination.is_pattern() {
             true => state.schedule.retry_where(|other| destination.includes(other), now),
             false => state.schedule.retry_destination(destination, now),
         })
+    }
+
+    /// Retry a domain because a client asks for it. Anybody can, so this causes no duplicates.
+    pub fn retry_for_client(&self, domain: &str, by: &str) {
+        self.engine.parts.log.operated(None, &format!("retry of {domain}"), by);
+        let destination = Destination::of(&self.state(), domain);
+        self.engine.update(|state, now| state.schedule.retry_for_client(&destination, now));
     }
 
     /// Make one message due at all its destinations. Returns `false` if it is held.
@@ -86,8 +98,10 @@ impl QueueManager {
 
     /// Release a held message. Returns `false` if it was not held.
     pub async fn release(&self, id: EntryId, by: &str) -> Result<bool, OperateError> {
-        let each =
-            |state: &mut QueueState, to: &Destination, now| state.schedule.release(id, to, now);
+        let each = |state: &mut QueueState, to: &Destination, now| {
+            self.crashes().release(id);
+            state.schedule.release(id, to, now)
+        };
         let is_changed = self.engine.for_each_destination(id, Some(Hold::No), each).await?;
         if is_changed {
             self.log(id, "released", by);
@@ -105,6 +119,7 @@ impl QueueManager {
                 *recipient,
                 (Status::Removed, Enhanced(5, 0, 0)),
                 &text,
+                None,
             );
         }
         let update = |recipient| StatusUpdate::Final {

@@ -1,17 +1,18 @@
 //! Messages that were found in the spool at startup, or came from another host.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use mxfleet_base::system::clock::wall_us;
+use mxfleet_base::telemetry::delivery_log::Status;
 use mxfleet_cluster::settings;
-
-use super::{Engine, QueueManager, limit};
-use crate::base::system::clock::wall_us;
-use crate::base::telemetry::delivery_log::Status;
-use crate::delivery::schedule::{Arrival, Due, Recipients, Removal};
-use crate::spool::{
+use mxfleet_spool::{
     EntryId, Message, Outcome, ReadError, RecoveredDestination, RecoveredEntry, StatusUpdate,
 };
+
+use super::{Engine, QueueManager, limit};
+use crate::schedule::{Arrival, Due, Recipients, Removal};
 
 /// Generated mail waits this long at startup if the message that it responds to is still queued.
 /// That message is completed first, so that another crash does not generate the mail again.
@@ -70,10 +71,13 @@ impl QueueManager {
 
     /// Record the results that are missing in the spool, and schedule the other recipients if the
     /// message was scheduled before, or is new.
-    pub(super) async fn complete(&self, mut message: Message, is_new: bool) {
+    pub async fn complete(&self, mut message: Message, is_new: bool) {
         let engine = &self.engine;
         let id = message.id;
-        let updates = engine.parts.recovery.complete(&message).await;
+        let updates = match engine.is_poison(id) {
+            true => Vec::new(),
+            false => self.crashes().watch(id, pin!(engine.parts.recovery.complete(&message))).await,
+        };
         for update in &updates {
             let StatusUpdate::Final { recipient, outcome, dsn, reply, .. } = update else {
                 continue;
@@ -82,7 +86,7 @@ impl QueueManager {
                 Outcome::Delivered => Status::Sent,
                 Outcome::Failed | Outcome::Suppressed | Outcome::Removed => Status::Bounced,
             };
-            engine.log_status(&message, *recipient, (status, *dsn), reply);
+            engine.log_status(&message, *recipient, (status, *dsn), reply, None);
             if let Some(state) = message.states.get_mut(*recipient as usize) {
                 state.outcome = Some(*outcome);
             }
@@ -118,12 +122,13 @@ impl Engine {
         let is_original_queued =
             original.is_some_and(|id: EntryId| self.parts.spool.hold_of(id).is_some());
         let pause = if is_original_queued { GENERATED_PAUSE } else { Duration::ZERO };
+        let is_held = entry.hold.is_held() || self.hold_if_poison(entry.id);
         self.update(|state, now| {
             for RecoveredDestination { destination, recipients, due_us } in &entry.destinations {
                 let Some(recipients) = Recipients::new(recipients) else { continue };
                 // Limited, in case the clock was turned back.
                 let wait = Duration::from_micros(due_us.saturating_sub(now_us));
-                let due = match entry.hold.is_held() {
+                let due = match is_held {
                     true => Due::Held,
                     false => Due::At(now + wait.min(retry_max.saturating_mul(2)).max(pause)),
                 };

@@ -4,22 +4,23 @@
 //! report without a record (which [`Recovery`](super::Recovery) completes) instead of a recipient
 //! that nobody learns of. A delivery is recorded at once, so that a crash repeats nothing.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use mxfleet_base::smtp::{Destination, Enhanced, Failure};
+use mxfleet_base::system::clock::{self, wall_us};
+use mxfleet_base::telemetry::attempts;
+use mxfleet_base::telemetry::delivery_log::{self, DuplicateCause, Status};
 use mxfleet_cluster::settings;
+use mxfleet_spool::{EntryId, Queued, StatusUpdate};
 
 use super::Engine;
 use super::state::{Job, Next, QueueState};
-use crate::base::smtp::{Destination, Enhanced, Failure};
-use crate::base::system::clock::{self, wall_us};
-use crate::base::telemetry::attempts;
-use crate::base::telemetry::delivery_log::{self, Status};
-use crate::delivery::attempt::{Attempt, AttemptResults, LoadedMessage, RecipientResult};
-use crate::delivery::memory::Effect;
-use crate::delivery::schedule::{DeferredBy, Permit, Recipients, Rest, Ticket, retry, suspend};
-use crate::delivery::verdict::{Later, Reason, Scope, Verdict, pause_after_unconfirmed, revise};
-use crate::spool::{EntryId, Queued, StatusUpdate};
+use crate::attempt::{Attempt, AttemptResults, LoadedMessage, RecipientResult};
+use crate::health::Effect;
+use crate::schedule::{DeferredBy, Permit, Recipients, Rest, Ticket, retry, suspend};
+use crate::verdict::{Later, Reason, Scope, Verdict, pause_after_unconfirmed, revise};
 
 /// Maximum length of a reply in the spool.
 const REPLY_BYTES_MAX: usize = 512;
@@ -83,11 +84,12 @@ impl Engine {
         let turn = Arc::clone(&self.reporting).acquire_owned().await;
         let engine = Arc::clone(self);
         let report = async move {
+            let (id, work) = (unrecorded.attempt.id, pin!(engine.report_and_conclude(unrecorded)));
             tokio::select! {
                 biased;
                 // At shutdown the message stays queued as if it had not been tried.
                 () = engine.aborting.cancelled() => {}
-                _ = engine.report_and_conclude(unrecorded) => {}
+                _ = engine.parts.crashes.watch(id, work) => {}
             }
             drop(turn);
         };
@@ -287,7 +289,7 @@ impl Engine {
             return false;
         };
         let view = self.parts.cluster.view();
-        let lifetime = view.incidents().lifetime(destination.relayed_domain());
+        let lifetime = view.incidents().lifetime(destination.row(&view));
         self.parts.cluster.is_current() && self.parts.clock.age(attempt.id.time()) >= lifetime
     }
 
@@ -300,7 +302,10 @@ impl Engine {
         let pause = retry::pause(attempts, min, max, attempt.id.micros() ^ u64::from(attempts));
         let pause = unconfirmed_pause(&attempt.message, results, pause);
         let due_us = wall_us().saturating_add(clock::micros(pause));
-        Retry { deferred_by: DeferredBy::Message, attempts, due: clock::now() + pause, due_us }
+        let is_unconfirmed = results.iter().any(RecipientResult::is_unconfirmed);
+        let deferred_by =
+            if is_unconfirmed { DeferredBy::Unconfirmed } else { DeferredBy::Message };
+        Retry { deferred_by, attempts, due: clock::now() + pause, due_us }
     }
 
     /// Log and count a result.
@@ -341,6 +346,7 @@ impl Engine {
             dsn: verdict.dsn(),
             status,
             reply: &reply,
+            duplicate: result.is_unconfirmed().then_some(DuplicateCause::Unconfirmed),
             failure: verdict.failure().map(Failure::kind),
         });
     }

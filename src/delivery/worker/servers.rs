@@ -5,14 +5,14 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
+use mxfleet_base::smtp::{Cause, Failure, Origin, Stage};
+use mxfleet_base::system::clock;
 use mxfleet_cluster::Extension;
 
 use super::Engine;
-use crate::base::smtp::{Cause, Failure, Origin, Stage};
-use crate::base::system::clock;
-use crate::delivery::client::{Connection, Hop};
-use crate::delivery::schedule::{self, Addressing, Permit};
-use crate::delivery::verdict::is_server_down;
+use crate::client::{Connection, Hop};
+use crate::schedule::{self, Addressing, Permit};
+use crate::verdict::is_server_down;
 
 /// The servers of a destination. At most one connection is open at a time.
 pub(super) struct Servers {
@@ -82,7 +82,7 @@ fn record_unavailable(
 
 /// An address has answered, or is down.
 fn note_connected(engine: &Engine, permit: &Permit, hop: &Hop, is_up: bool) {
-    engine.memory().addresses().connected(hop.address, is_up, clock::now());
+    engine.health().addresses().connected(hop.address, is_up, clock::now());
     engine.lock().schedule.record_greeting(permit); // it waits for none any more
 }
 
@@ -135,7 +135,7 @@ impl Servers {
             let server = untried[chosen?];
             let hop = &self.hops[server];
             let relay: Arc<str> = hop.relay().into();
-            engine.memory().addresses().connecting(hop.address, clock::now());
+            engine.health().addresses().connecting(hop.address, clock::now());
             let connected = engine.parts.client.connect(hop).await;
             let uses_ehlo = !hop.smtp.without.contains(Extension::Ehlo);
             let is_up =
@@ -174,7 +174,7 @@ impl Servers {
     fn untried(&self, engine: &Engine, tried: &Tried) -> Vec<usize> {
         let mut untried: Vec<usize> =
             (0..self.hops.len()).filter(|server| !tried.servers.contains(server)).collect();
-        let (mut failed, now) = (engine.memory().addresses(), clock::now());
+        let (mut failed, now) = (engine.health().addresses(), clock::now());
         let is_same = |one: &usize, next: &usize| self.hops[*one].server == self.hops[*next].server;
         for addresses in untried.chunk_by_mut(is_same) {
             addresses.sort_by_cached_key(|at| failed.rank(self.hops[*at].address, now));

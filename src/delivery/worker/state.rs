@@ -4,12 +4,12 @@ use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use mxfleet_base::smtp::Destination;
+use mxfleet_spool::{EntryId, Hold, Queued};
 use tokio::sync::oneshot;
 
-use crate::base::smtp::Destination;
-use crate::delivery::attempt::LoadedMessage;
-use crate::delivery::schedule::{self, Permit, Schedule, Start, Ticket};
-use crate::spool::{EntryId, Hold, Queued};
+use crate::attempt::LoadedMessage;
+use crate::schedule::{self, Permit, Schedule, Start, Ticket};
 
 /// A message to be delivered to the recipients at one destination.
 pub(super) struct Job {
@@ -195,7 +195,7 @@ impl QueueState {
         idle.into_iter().filter(|connection| self.stop_waiting(*connection)).count()
     }
 
-    #[cfg(test)]
+    #[cfg(feature = "testing")]
     pub(super) fn idle_connections(&self) -> usize {
         self.idle.len()
     }

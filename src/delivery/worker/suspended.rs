@@ -3,14 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use mxfleet_base::smtp::{Enhanced, Envelope};
+use mxfleet_base::system::clock;
+use mxfleet_base::telemetry::delivery_log::{Attempt, Delays, DeliveryLog, Status};
+use mxfleet_spool::EntryId;
 use tokio_util::sync::CancellationToken;
 
 use super::Engine;
-use crate::base::smtp::{Enhanced, Envelope};
-use crate::base::system::clock;
-use crate::base::telemetry::delivery_log::{Attempt, Delays, DeliveryLog, Status};
-use crate::delivery::schedule::Suspended;
-use crate::spool::EntryId;
+use crate::schedule::Suspended;
 
 /// How often they are searched.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -48,6 +48,7 @@ pub(super) fn log_suspended(
 ) {
     for recipient in recipients {
         log.attempt(&Attempt {
+            duplicate: None,
             id: &id.to_string(),
             envelope,
             recipient: *recipient,

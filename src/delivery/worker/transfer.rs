@@ -2,14 +2,17 @@
 
 use std::sync::Arc;
 
+use mxfleet_base::smtp::{Enhanced, Envelope};
+use mxfleet_base::system::clock::{micros, wall_us};
+use mxfleet_base::telemetry::delivery_log::{
+    Acceptance, Attempt, Delays, DuplicateCause, EarlierResult, Status,
+};
+use mxfleet_base::telemetry::metrics::METRICS;
+use mxfleet_spool::{EntryId, Message, Outcome, ReadError, RecipientState, SpoolError};
+
 use super::operate::OperateError;
-use super::{Doubt, Engine, QueueManager};
-use crate::base::smtp::{Enhanced, Envelope};
-use crate::base::system::clock::{micros, wall_us};
-use crate::base::telemetry::delivery_log::{Acceptance, Attempt, Delays, EarlierResult, Status};
-use crate::base::telemetry::metrics::METRICS;
-use crate::delivery::schedule::{JobState, Removal};
-use crate::spool::{EntryId, Message, Outcome, ReadError, RecipientState, SpoolError};
+use super::{Engine, QueueManager};
+use crate::schedule::{JobState, Removal};
 
 /// RFC 3463 section 3.4: other mail system status.
 const MAIL_SYSTEM: Enhanced = Enhanced(4, 3, 0);
@@ -90,7 +93,13 @@ impl QueueManager {
         for recipient in message.pending().destinations.iter().flat_map(|to| &to.recipients) {
             let (status, text) =
                 ((Status::Deferred, NO_ANSWER), format!("taken over from {host}{also}"));
-            self.engine.log_status(&message, *recipient, status, &text);
+            self.engine.log_status(
+                &message,
+                *recipient,
+                status,
+                &text,
+                is_possible.then_some(DuplicateCause::Takeover),
+            );
         }
         if !is_possible {
             self.adopt(id).await?;
@@ -99,9 +108,9 @@ impl QueueManager {
     }
 
     /// Record that the open recipients of a message may receive it twice.
-    pub fn mark(&self, message: &Message, doubt: Doubt) {
+    pub fn mark(&self, message: &Message, cause: DuplicateCause) {
         for to in message.pending().destinations {
-            mark(&self.engine, message.id, &message.envelope, &to.recipients, doubt);
+            mark(&self.engine, message.id, &message.envelope, &to.recipients, cause);
         }
     }
 }
@@ -112,20 +121,31 @@ pub(super) fn mark(
     id: EntryId,
     envelope: &Arc<Envelope>,
     recipients: &[u32],
-    doubt: Doubt,
+    cause: DuplicateCause,
 ) {
-    let who = match doubt {
-        Doubt::Interrupted => "this host was interrupted, and",
-        Doubt::DiskWentBack => "the disk of this host went back in time, and it",
-        Doubt::Unanswered => "a host that cannot be asked",
+    let who = match cause {
+        DuplicateCause::Interrupted => "this host was interrupted, and",
+        DuplicateCause::DiskRollback => "the disk of this host went back in time, and it",
+        DuplicateCause::Unconfirmed => "its server",
+        DuplicateCause::HostUnreachable | DuplicateCause::Takeover => "a host that cannot be asked",
     };
     let reply = &format!("possible duplicate: {who} may have delivered it already");
     let due_us = micros(engine.parts.clock.age(id.time()));
     let (id, delays) = (&id.to_string(), Delays { due_us, ..Delays::default() });
     for recipient in recipients.iter().copied() {
         let (relay, dsn, status) = (None, MAIL_SYSTEM, Status::Deferred);
-        let mark =
-            Attempt { id, envelope, recipient, relay, delays, dsn, status, reply, failure: None };
+        let mark = Attempt {
+            id,
+            envelope,
+            recipient,
+            relay,
+            delays,
+            dsn,
+            status,
+            reply,
+            duplicate: Some(cause),
+            failure: None,
+        };
         engine.parts.log.attempt(&mark);
     }
     METRICS.message_copies_total.with_label_values(&["possible_duplicate"]).inc();

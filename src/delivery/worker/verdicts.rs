@@ -3,19 +3,19 @@
 
 use std::time::Duration;
 
+use mxfleet_base::smtp::{Address, Response};
+use mxfleet_base::system::clock::wall_ms;
 use mxfleet_cluster::{State, domain_of};
+use mxfleet_spool::Queued;
 
 use super::Engine;
-use crate::base::smtp::{Address, Response};
-use crate::base::system::clock::wall_ms;
-use crate::delivery::attempt::{Attempt, AttemptResults, RecipientResult};
-use crate::delivery::memory::{Effect, Observation};
-use crate::delivery::verdict::{Facts, Later, Reason, Scope, Verdict, revise};
-use crate::spool::Queued;
+use crate::attempt::{Attempt, AttemptResults, RecipientResult};
+use crate::health::{Effect, Observation};
+use crate::verdict::{FailureContext, Later, Reason, Scope, Verdict, revise};
 
 impl Engine {
     /// Judge the responses of one server, and remember what they show about it. `sees_client` and
-    /// `has_other_server` are those of [`Facts`].
+    /// `has_other_server` are those of [`FailureContext`].
     pub(super) fn judge(
         &self,
         attempt: &Attempt,
@@ -23,19 +23,19 @@ impl Engine {
         sees_client: bool,
         has_other_server: impl Fn(u32) -> bool,
     ) -> AttemptResults {
-        let (memory, message) = (self.memory(), &attempt.message);
+        let (health, message) = (self.health(), &attempt.message);
         let domain = attempt.domain.as_deref();
         let sender = message.envelope.mail_from.as_ref().map_or("", Address::as_str);
         // Nobody repairs a stranger's server for our bounces, so they do not wait for that.
         let accepts_relay = domain.is_none()
             || responses.iter().any(|(_, one)| matches!(one, Response::Accepted { .. }));
-        let watched_since_ms = domain.and_then(|to| memory.watched_since_ms(to));
+        let watched_since_ms = domain.and_then(|to| health.watched_since_ms(to));
         let last_us = |recipient| message.state(recipient)?.at_us;
-        let mut judged = AttemptResults::judge(responses, |recipient| Facts {
+        let mut judged = AttemptResults::judge(responses, |recipient| FailureContext {
             attempt: message.attempts(recipient).saturating_add(1),
             last: message.last_failure(recipient),
             accepts_relay,
-            rejects_everybody: domain.is_some_and(|to| memory.would_reject_everybody(to, sender)),
+            rejects_everybody: domain.is_some_and(|to| health.would_reject_everybody(to, sender)),
             has_watched: watched_since_ms
                 .zip(last_us(recipient))
                 .is_some_and(|(since_ms, last_us)| since_ms <= last_us / 1000),
@@ -45,7 +45,7 @@ impl Engine {
         });
         let verdicts: Vec<&Verdict> = judged.results.iter().map(|result| &result.verdict).collect();
         judged.effect = match domain {
-            Some(domain) => memory.record(domain, sender, &verdicts, wall_ms()),
+            Some(domain) => health.record(domain, sender, &verdicts, wall_ms()),
             None => Effect::of(&verdicts),
         };
         judged
@@ -72,7 +72,7 @@ impl Engine {
             if reporter.is_forged(&attempt.message).await {
                 results.iter_mut().for_each(|result| revise(&mut result.verdict, Later::Forged));
             } else if let Some(domain) = &attempt.domain {
-                self.memory().record_spf_rejection(domain, failure, wall_ms());
+                self.health().record_spf_rejection(domain, failure, wall_ms());
             }
         }
         let reported = reporter.report(attempt, results).await;
@@ -105,7 +105,7 @@ impl Engine {
             bytes: message.bytes,
             took: Duration::from_micros(delays.connect_us.saturating_add(delays.transmit_us)),
         };
-        self.memory().observe(domain, &seen, now_ms);
+        self.health().observe(domain, &seen, now_ms);
     }
 }
 

@@ -11,13 +11,13 @@ mod tests;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
+use mxfleet_base::system::clock::wall_ms;
 use mxfleet_cluster::{CONNECTION_REPORTS_MAX, Cluster, Command, HostId};
+use mxfleet_delivery::schedule;
+use mxfleet_delivery::worker::{ConnectionShares, QueueManager};
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
-use crate::base::system::clock::wall_ms;
-use crate::delivery::schedule;
-use crate::delivery::worker::{ConnectionShares, QueueManager};
 use share::HostShares;
 
 /// Who changes the shares, for the audit log.

@@ -8,8 +8,7 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use mxfleet_cluster::{ConnectionReport, ConnectionShare, HostId, State};
-
-use crate::delivery::schedule::ServerLoad;
+use mxfleet_delivery::schedule::ServerLoad;
 
 /// A host asks for more connections after mail has waited for this time.
 const SHORT_FOR: Duration = Duration::from_secs(1);

@@ -1,10 +1,10 @@
 //! Three hosts whose views of the replicated state lag behind, and whose reports are delayed.
 
 use mxfleet_cluster::{ClusterCommand, HostCommand, HostId, NewHost, Request};
+use mxfleet_delivery::schedule::ServerLoad;
+use mxfleet_delivery::schedule::retry::mix;
 
 use super::*;
-use crate::delivery::schedule::ServerLoad;
-use crate::delivery::schedule::retry::mix;
 
 const HOSTS: usize = 3;
 

@@ -7,21 +7,27 @@
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, join_all};
+use mxfleet_base::smtp::Destination;
+use mxfleet_base::telemetry::delivery_log::DuplicateCause;
+use mxfleet_delivery::worker::{DeliveryPermit, Holders};
+use mxfleet_spool::EntryId;
 use tokio::time::timeout;
 
 use super::ledger::Announcement;
-use super::{Copies, Inner, restart};
-use crate::base::smtp::Destination;
-use crate::delivery::worker::{Clearance, Doubt, Holders};
-use crate::spool::EntryId;
+use super::messages::Call;
+use super::{Copies, Inner, detection, restart};
 
 /// How long a delivery waits for a holder; if that does not answer, later ones do not wait. A host
 /// that is cut off from the fleet notices it within this time.
 pub(super) const PATIENCE: Duration = Duration::from_secs(4);
 
 impl Holders for Copies {
-    fn announce<'a>(&'a self, id: EntryId, to: &'a Destination) -> BoxFuture<'a, Clearance> {
+    fn declare_intent<'a>(
+        &'a self,
+        id: EntryId,
+        to: &'a Destination,
+    ) -> BoxFuture<'a, DeliveryPermit> {
         Box::pin(async move {
             let inner = &self.inner;
             let announcement = inform_holders(inner, id).await;
@@ -37,7 +43,7 @@ impl Holders for Copies {
                 }
             }
             let clearance = clearance(inner, id, announcement);
-            if clearance != Clearance::Wait {
+            if clearance != DeliveryPermit::Wait {
                 inner.sending.lock().add(id, to, Instant::now());
                 if inner.restart.is_recorded(to) {
                     restart::record_unreachable(inner, false).await;
@@ -49,6 +55,19 @@ impl Holders for Copies {
 
     fn unreachable(&self, destination: &Destination) {
         self.inner.sending.lock().add_unreachable(destination, Instant::now());
+    }
+
+    /// A process that has just started does not know its holders yet, so it calls all hosts.
+    fn report_crashes(&self, counts: Vec<(EntryId, u8)>) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let (inner, call) = (&self.inner, &Call::Crashed { counts });
+            let report = |host| async move {
+                if !matches!(timeout(detection::TIMEOUT, inner.ask(host, call)).await, Ok(Ok(_))) {
+                    tracing::debug!(host, "a host has not received the counts of crashes");
+                }
+            };
+            join_all(inner.others().into_iter().map(report)).await;
+        })
     }
 }
 
@@ -78,25 +97,25 @@ async fn inform_holders(inner: &Inner, id: EntryId) -> Announcement {
     })
 }
 
-fn clearance(inner: &Inner, id: EntryId, announcement: Announcement) -> Clearance {
+fn clearance(inner: &Inner, id: EntryId, announcement: Announcement) -> DeliveryPermit {
     let is_unanswered = match announcement {
-        Announcement::Awaited | Announcement::Unverified => return Clearance::Wait,
+        Announcement::Awaited | Announcement::Unverified => return DeliveryPermit::Wait,
         // The holders of an older message may be unknown.
-        Announcement::Confirmed if !inner.restart.is_older(id) => return Clearance::Send,
+        Announcement::Confirmed if !inner.restart.is_older(id) => return DeliveryPermit::Send,
         Announcement::Confirmed => false,
         Announcement::Unanswered => true,
     };
     if inner.is_cut_off.load(Ordering::Relaxed) && inner.cluster.is_current() {
         inner.review.notify_one();
-        return Clearance::Wait; // it is back, but has not asked the others yet
+        return DeliveryPermit::Wait; // it is back, but has not asked the others yet
     }
     // A holder that is down does not stop mail, unless this host may be lost.
     if inner.is_sole_owner() {
-        return Clearance::Send;
+        return DeliveryPermit::Send;
     }
     match inner.marked_in_isolation.lock().as_mut().map(|marked| marked.insert(id)) {
-        Some(true) => Clearance::Mark(Doubt::Unanswered),
-        None if is_unanswered => Clearance::Wait,
-        Some(false) | None => Clearance::Send,
+        Some(true) => DeliveryPermit::Mark(DuplicateCause::HostUnreachable),
+        None if is_unanswered => DeliveryPermit::Wait,
+        Some(false) | None => DeliveryPermit::Send,
     }
 }

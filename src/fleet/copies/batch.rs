@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use mxfleet_cluster::HostId;
+use mxfleet_spool::{EntryId, Message};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
 use super::Inner;
 use super::messages::{Call, CallAnswer, Copied};
-use crate::fleet::messages::{PIECES, SentMessage, send_text};
-use crate::spool::{EntryId, Message};
+use crate::messages::{PIECES, SentMessage, send_text};
 
 /// The timeout for small messages. Clients wait meanwhile.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -89,7 +89,7 @@ impl Inner {
             std::mem::replace(&mut outgoing.is_sending, true)
         };
         if !is_sending {
-            tokio::spawn(Arc::clone(self).send_pending(holder));
+            self.runtime.spawn(Arc::clone(self).send_pending(holder));
         }
         let stops = |_| Err(NotStored::Message("the node stops".to_owned()));
         stored.await.unwrap_or_else(stops)

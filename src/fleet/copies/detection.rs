@@ -5,6 +5,8 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
+use mxfleet_base::system::clock::wall_ms;
+use mxfleet_base::telemetry::metrics::METRICS;
 use mxfleet_cluster::{Host, HostState, LossCommand};
 use mxfleet_cluster::{HostId, settings};
 use tokio::io::AsyncReadExt as _;
@@ -13,13 +15,13 @@ use tokio::time::{interval, timeout};
 
 use super::messages::{Call, CallAnswer};
 use super::{Inner, has_left};
-use crate::base::system::clock::wall_ms;
-use crate::base::telemetry::metrics::METRICS;
 
 /// How often the leader calls the other hosts.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// Time for an answer.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(2);
+/// On a slow disk, the leader's lease lapses now and then. A longer gap ends what it has observed.
+const LAPSE_MAX: Duration = Duration::from_secs(10);
 const SMTP_PORT: u16 = 25;
 /// For the audit log.
 const ACTOR: &str = "fleet";
@@ -28,7 +30,7 @@ impl Inner {
     /// As the leader, declare hosts lost that no host can reach.
     pub(super) async fn watch_hosts(&self) {
         let mut silent_since: HashMap<HostId, Instant> = HashMap::new();
-        let mut checks = interval(CHECK_EVERY);
+        let (mut checks, mut lapsed) = (interval(CHECK_EVERY), None);
         loop {
             checks.tick().await;
             let state = self.cluster.view();
@@ -38,8 +40,11 @@ impl Inner {
             let lost = lost.filter(|host| !is_retired(host));
             METRICS.hosts_lost.set(if leads { lost.count() as i64 } else { 0 });
             if !leads {
-                silent_since.clear();
+                lapsed.get_or_insert_with(Instant::now);
                 continue;
+            }
+            if lapsed.take().is_some_and(|since| since.elapsed() > LAPSE_MAX) {
+                silent_since.clear();
             }
             let lost_after = state.settings().get(settings::host::LOST_AFTER);
             let is_watched = |host: &&Host| {
@@ -51,7 +56,10 @@ impl Inner {
                     continue;
                 }
                 let since = *silent_since.entry(host.id).or_insert_with(Instant::now);
-                if since.elapsed() >= lost_after && !self.is_reached_by_any(host).await {
+                if since.elapsed() >= lost_after
+                    && !self.is_reached_by_any(host).await
+                    && self.cluster.is_leader()
+                {
                     silent_since.remove(&host.id);
                     self.declare_lost(host).await;
                 }

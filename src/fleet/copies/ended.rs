@@ -11,13 +11,12 @@ use std::ops::Range;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
+use mxfleet_base::telemetry::metrics::METRICS;
+use mxfleet_cluster::HostId;
+use mxfleet_spool::EntryId;
 use parking_lot::Mutex;
 
-use mxfleet_cluster::HostId;
-
 use super::entries::{self, BYTES, IdSlot};
-use crate::base::telemetry::metrics::METRICS;
-use crate::spool::EntryId;
 
 /// The record has this number of files, so that the oldest part can be deleted.
 const FILES_MAX: usize = 32;

@@ -4,8 +4,7 @@
 //! host that wrote it, so the entries of another host are invalid.
 
 use mxfleet_cluster::HostId;
-
-use crate::spool::EntryId;
+use mxfleet_spool::EntryId;
 
 /// The size of an entry: time, host of the queue ID, host that wrote it, and CRC-32.
 pub(super) const BYTES: usize = 16;

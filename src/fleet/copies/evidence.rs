@@ -3,11 +3,10 @@
 //!
 //! **Invariant:** that a host lacks a message is never a reason to delete it elsewhere.
 
+use mxfleet_base::telemetry::delivery_log::DuplicateCause;
 use mxfleet_cluster::HostId;
+use mxfleet_spool::Hold;
 use serde::{Deserialize, Serialize};
-
-use crate::delivery::worker::Doubt;
-use crate::spool::Hold;
 
 /// What the hosts that were asked know about a message, the weakest first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
@@ -115,7 +114,7 @@ pub(super) struct Survivor {
 }
 
 /// Why recipients may receive such a message twice.
-pub(super) fn doubt(survivor: Survivor) -> Option<Doubt> {
+pub(super) fn doubt(survivor: Survivor) -> Option<DuplicateCause> {
     let Survivor { was_being_sent, is_journal_short, disk_went_back, .. } = survivor;
     let is_possible = match survivor.activity {
         _ if was_being_sent || survivor.lacks_results => true,
@@ -123,5 +122,9 @@ pub(super) fn doubt(survivor: Survivor) -> Option<Doubt> {
         Some(Activity::AtRest) => false,
         Some(Activity::Unreported) | None => is_journal_short || disk_went_back,
     };
-    is_possible.then_some(if disk_went_back { Doubt::DiskWentBack } else { Doubt::Interrupted })
+    is_possible.then_some(if disk_went_back {
+        DuplicateCause::DiskRollback
+    } else {
+        DuplicateCause::Interrupted
+    })
 }

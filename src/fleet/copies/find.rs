@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use futures_util::future::join_all;
 use mxfleet_cluster::HostId;
+use mxfleet_spool::{EntryId, Hold};
 
 use super::Inner;
 use super::evidence::{Activity, Found};
 use super::messages::{Call, CallAnswer};
-use crate::spool::{EntryId, Hold};
 
 /// Messages in one call, whose answer must fit into its body.
 const IDS_MAX: usize = 50_000;

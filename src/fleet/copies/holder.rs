@@ -6,7 +6,10 @@ use std::sync::{Arc, Weak};
 use std::time::Instant;
 
 use futures_util::future::BoxFuture;
+use mxfleet_base::telemetry::metrics::METRICS;
 use mxfleet_cluster::{HostId, PeerHandler, PeerTail};
+use mxfleet_delivery::worker::QueueManager;
+use mxfleet_spool::{Draft, EntryId, Hold, Spool};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -14,10 +17,7 @@ use super::evidence::Activity;
 use super::messages::{Call, CallAnswer, Listed, Waiting};
 use super::postponed::Postponed;
 use super::{Inner, find, status};
-use crate::base::telemetry::metrics::METRICS;
-use crate::delivery::worker::QueueManager;
-use crate::fleet::messages::Texts;
-use crate::spool::{Draft, EntryId, Hold, Spool};
+use crate::messages::Texts;
 
 /// Messages in one answer.
 const LISTED_MAX: usize = 10_000;
@@ -120,6 +120,10 @@ impl Holder {
             }
             Call::Operated { held, released, ended } => {
                 self.operated(owner, [held, released, ended]).await
+            }
+            Call::Crashed { counts } => {
+                counts.into_iter().for_each(|(id, count)| self.queue.crashes().merge(id, count));
+                Ok(CallAnswer::Done)
             }
             Call::Deliver { ids, is_possible } => {
                 complete(self.rescue(owner, ids, is_possible)).await

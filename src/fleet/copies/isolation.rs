@@ -8,8 +8,12 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use mxfleet_base::system::clock::wall_ms;
+use mxfleet_base::telemetry::delivery_log::DuplicateCause;
 use mxfleet_cluster::settings::{self, CopyRule};
 use mxfleet_cluster::{Host, HostId, LossCommand, State};
+use mxfleet_delivery::worker::QueueManager;
+use mxfleet_spool::EntryId;
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -18,9 +22,6 @@ use super::announce::PATIENCE;
 use super::messages::Call;
 use super::protocol::{self, Contact, Duty, Loss};
 use super::{Inner, find, has_left, verify};
-use crate::base::system::clock::wall_ms;
-use crate::delivery::worker::{Doubt, QueueManager};
-use crate::spool::EntryId;
 
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// Messages that are taken out of the schedule at the same time.
@@ -36,7 +37,10 @@ impl Inner {
         let state = self.cluster.view();
         let has_copies = || {
             self.rule() != CopyRule::Off
-                || state.domains().iter().any(|row| row.copies.is_some_and(|r| r != CopyRule::Off))
+                || state
+                    .domains()
+                    .iter()
+                    .any(|row| row.options.copies.is_some_and(|r| r != CopyRule::Off))
         };
         let hosts = if is_current || has_copies() { state.hosts().iter().count() } else { 0 };
         protocol::is_sole_owner(is_current, self.loss(&state), hosts)
@@ -196,13 +200,14 @@ async fn give_up_taken_over(
     for host in hosts.iter().filter(|host| findings.is_missing(**host)) {
         require(*host, Err(findings.failures.concat()))?;
     }
-    let verified = verify::apply(inner, queue, &ids, &findings, Some(Doubt::Unanswered)).await;
+    let verified =
+        verify::apply(inner, queue, &ids, &findings, Some(DuplicateCause::HostUnreachable)).await;
     if verified.busy > 0 && !is_late {
         return Err("it is delivering messages that another host has taken over".to_owned());
     }
     let waiting = if is_complete { HashSet::new() } else { inner.waiting.lock().clone() };
     for id in waiting {
-        verify::mark(queue, id, Doubt::Unanswered).await;
+        verify::mark(queue, id, DuplicateCause::HostUnreachable).await;
     }
     let now = inner.cluster.view();
     let is_same = |host: &Host| {

@@ -4,8 +4,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::time::{Duration, Instant};
 
 use mxfleet_cluster::HostId;
-
-use crate::spool::EntryId;
+use mxfleet_spool::EntryId;
 
 /// A message counts as active until it was not delivered for this long. By then the spool has
 /// recorded the results.

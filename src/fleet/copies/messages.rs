@@ -4,14 +4,14 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use mxfleet_cluster::{Cluster, HostId, Topic};
+use mxfleet_reports::trace::FinalResults;
+use mxfleet_spool::{EntryId, RecipientState};
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 
 use super::evidence::{Activity, Found};
 use super::record::Takeover;
-use crate::fleet::messages::SentMessage;
-use crate::reports::trace::FinalResults;
-use crate::spool::{EntryId, RecipientState};
+use crate::messages::SentMessage;
 
 /// Messages in one call that changes them, so that it is answered in time.
 pub(super) const IDS_MAX: usize = 1000;
@@ -40,6 +40,8 @@ pub(super) enum Call {
     },
     /// An operator has changed these messages. Answer when that is on stable storage.
     Operated { held: Vec<EntryId>, released: Vec<EntryId>, ended: Vec<EntryId> },
+    /// How often the caller has ended while processing these messages.
+    Crashed { counts: Vec<(EntryId, u8)> },
     /// No host has these messages: deliver them. `is_possible`: they may have been delivered.
     Deliver { ids: Vec<EntryId>, is_possible: bool },
     /// These messages belong to another host now: keep the copies for it.

@@ -42,7 +42,7 @@ mod status;
 mod store;
 mod takeover;
 #[cfg(test)]
-pub(crate) mod tests;
+mod tests;
 mod transfer;
 mod verify;
 
@@ -55,6 +55,7 @@ use std::time::Duration;
 use mxfleet_cluster::settings::{self, CopyRule};
 use mxfleet_cluster::{Cluster, Host, HostId, HostState, Presence, Topic};
 use parking_lot::Mutex;
+use tokio::runtime::Handle;
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -76,12 +77,13 @@ use self::restart::Restart;
 use self::review::Review;
 use self::sending::Sending;
 pub use self::status::CopyStatus;
+use mxfleet_base::system::random::random_u64;
+use mxfleet_base::telemetry::metrics::METRICS;
+use mxfleet_delivery::worker::QueueManager;
+use mxfleet_reports::trace::Trace;
+use mxfleet_spool::{EntryId, Hold, Recovered, Replica, Spool};
+
 use self::transfer::Transfer;
-use crate::base::system::random::random_u64;
-use crate::base::telemetry::metrics::METRICS;
-use crate::delivery::worker::QueueManager;
-use crate::reports::trace::Trace;
-use crate::spool::{EntryId, Hold, Recovered, Replica, Spool};
 
 /// Large messages that are sent while they arrive. Others are sent when they are complete.
 const STREAMS_MAX: usize = 32;
@@ -113,6 +115,8 @@ pub struct Parts {
 }
 
 struct Inner {
+    /// Sends the copies. On that of flooded sessions, every holder would seem to time out.
+    runtime: Handle,
     cluster: Cluster,
     spool: Spool,
     /// The ID of this host.
@@ -164,13 +168,19 @@ struct Inner {
 }
 
 impl Copies {
+    #[cfg(any(test, feature = "testing"))]
+    pub(super) fn reviewed(self) -> Self {
+        self.inner.is_reviewed.store(true, Ordering::Relaxed);
+        self
+    }
+
     /// Copies of the messages in a spool that was just `recovered`.
     pub fn new(parts: Parts, recovered: &Recovered) -> Self {
         Self::open(parts, recovered.report().newest_us, recovered.writers())
     }
 
     /// `newest_us`: the time of the newest message on the disk. `writers`: the hosts that wrote it.
-    fn open(parts: Parts, newest_us: u64, writers: &BTreeSet<HostId>) -> Self {
+    pub(crate) fn open(parts: Parts, newest_us: u64, writers: &BTreeSet<HostId>) -> Self {
         let Parts { cluster, spool, node, dir, trace, ended_bytes_max } = parts;
         // An alert needs the value before the first increase.
         METRICS.message_copies_total.with_label_values(&["possible_duplicate"]);
@@ -189,6 +199,7 @@ impl Copies {
         }
         let copies = spool.with_hold(Hold::is_copy).into_iter();
         let inner = Arc::new(Inner {
+            runtime: Handle::current(),
             former: former_hosts(&cluster, &records, node, writers),
             activity: Mutex::new(copies.map(|(id, _)| (id, Activity::Unreported)).collect()),
             cluster,

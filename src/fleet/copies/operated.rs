@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use mxfleet_cluster::HostId;
+use mxfleet_spool::{EntryId, Hold};
 use tokio::time::timeout;
 
 use super::evidence::Found;
 use super::holder::Holder;
 use super::messages::{Call, CallAnswer, IDS_MAX};
 use super::{Copies, find};
-use crate::spool::{EntryId, Hold};
 
 /// Time for the answer of a holder. Somebody waits for it.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -66,6 +66,7 @@ impl Holder {
         [held, released, ended]: [Vec<EntryId>; 3],
     ) -> Result<CallAnswer, String> {
         self.check_not_lost(owner)?;
+        released.iter().for_each(|id| self.queue.crashes().release(*id));
         for (ids, held) in [(held, true), (released, false)] {
             for id in ids {
                 self.spool().update_copy(id, Some(owner), &[], Hold::Copy { owner, held });

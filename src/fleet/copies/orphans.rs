@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use mxfleet_cluster::HostId;
+use mxfleet_spool::{EntryId, Hold};
 
 use super::evidence::{self, Orphan};
 use super::ledger::Release;
 use super::messages::{Call, IDS_MAX};
 use super::{Inner, find};
-use crate::spool::{EntryId, Hold};
 
 /// Decide about copies at `holder`. After an error, this must be repeated.
 pub(super) async fn resolve(

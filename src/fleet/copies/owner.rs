@@ -4,9 +4,12 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use futures_util::future::BoxFuture;
+use mxfleet_base::smtp::Envelope;
+use mxfleet_base::telemetry::metrics::METRICS;
 use mxfleet_cluster::HostId;
 use mxfleet_cluster::State;
 use mxfleet_cluster::settings::{self, CopyRule};
+use mxfleet_spool::{EntryId, Queued, Replica, SpoolError, TextStream};
 use tokio::sync::mpsc;
 
 use super::Inner;
@@ -14,10 +17,7 @@ use super::batch::{NotStored, Source, timeout_of};
 use super::choice::{Fault, SLOW};
 use super::ledger::Release;
 use super::messages::Call;
-use crate::base::smtp::Envelope;
-use crate::base::telemetry::metrics::METRICS;
-use crate::fleet::messages::{PIECES, SentMessage};
-use crate::spool::{EntryId, Queued, Replica, SpoolError, TextStream};
+use crate::messages::{PIECES, SentMessage};
 
 /// Hosts that are tried for one message.
 const TRIES: usize = 2;
@@ -57,7 +57,7 @@ impl Replica for Replicator {
             if self.0.copy_new(queued, text, rule).await {
                 return Ok(());
             }
-            // Alerts and letters of this relay must leave when no other host answers.
+            // Alerts and notifications of this relay must leave when no other host answers.
             if rule == CopyRule::Require && !queued.envelope.is_generated() {
                 return Err(SpoolError::NotCopied);
             }
@@ -76,7 +76,7 @@ impl Replica for Replicator {
 pub(super) fn rule_for(state: &State, envelope: &Envelope) -> CopyRule {
     let default = state.settings().get(settings::spool::COPIES);
     let domains = envelope.recipients.iter().map(|recipient| recipient.row());
-    let own = domains.map(|domain| state.domains().get(domain).and_then(|row| row.copies));
+    let own = domains.map(|domain| state.domains().get(domain).and_then(|row| row.options.copies));
     own.map(|own| own.unwrap_or(default)).max().unwrap_or(default)
 }
 

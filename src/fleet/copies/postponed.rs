@@ -1,7 +1,7 @@
 //! After a takeover, possible duplicates are delivered last: most of them have arrived already, and
 //! the other messages have not. Pure.
 
-use crate::spool::EntryId;
+use mxfleet_spool::EntryId;
 
 /// Possible duplicates wait for this number of checks at most, since some have not arrived yet.
 const CHECKS_MAX: u32 = 30;

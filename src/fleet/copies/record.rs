@@ -5,11 +5,10 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use mxfleet_base::system::private;
 use mxfleet_cluster::HostId;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-
-use crate::base::system::private;
 
 /// The file with the hosts that had this disk before.
 const FORMER: &str = "former-hosts.json";

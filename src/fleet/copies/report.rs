@@ -14,17 +14,17 @@ use std::time::{Duration, Instant};
 use futures_util::StreamExt as _;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
+use mxfleet_base::telemetry::metrics::METRICS;
 use mxfleet_cluster::HostId;
 use mxfleet_cluster::settings::CopyRule;
+use mxfleet_delivery::worker::QueueManager;
+use mxfleet_spool::{EntryId, Spool};
 use tokio::time::{sleep, sleep_until, timeout};
 
 use super::Inner;
 use super::announce::PATIENCE;
 use super::ledger::{Release, SETTLED_AFTER};
 use super::messages::{Call, CallAnswer, IDS_MAX, Waiting};
-use crate::base::telemetry::metrics::METRICS;
-use crate::delivery::worker::QueueManager;
-use crate::spool::{EntryId, Spool};
 
 /// How often the ledger is compared with the deliveries.
 const EVERY: Duration = Duration::from_millis(50);

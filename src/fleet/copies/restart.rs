@@ -6,16 +6,16 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use mxfleet_base::smtp::Destination;
+use mxfleet_base::telemetry::metrics::METRICS;
+use mxfleet_delivery::schedule::JobState;
+use mxfleet_delivery::worker::QueueManager;
+use mxfleet_spool::EntryId;
 use parking_lot::Mutex;
 use tokio::time::sleep;
 
 use super::Inner;
 use super::record::{Records, Running};
-use crate::base::smtp::Destination;
-use crate::base::telemetry::metrics::METRICS;
-use crate::delivery::schedule::JobState;
-use crate::delivery::worker::QueueManager;
-use crate::spool::EntryId;
 
 /// How often the journal of deliveries is shortened, and new ends are written.
 const EVERY: Duration = Duration::from_secs(1);

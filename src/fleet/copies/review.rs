@@ -9,6 +9,8 @@ use std::time::{Duration, Instant};
 use futures_util::future::join_all;
 use mxfleet_cluster::settings::{self, CopyRule};
 use mxfleet_cluster::{Host, HostId, Presence, State};
+use mxfleet_delivery::worker::QueueManager;
+use mxfleet_spool::EntryId;
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -17,8 +19,6 @@ use super::ledger::Ledger;
 use super::listing::{Listing, list};
 use super::verify::{self, Reports};
 use super::{Inner, orphans};
-use crate::delivery::worker::QueueManager;
-use crate::spool::EntryId;
 
 /// How often the other hosts are asked whether they have restarted.
 const SURVEY_EVERY: Duration = Duration::from_secs(2);
@@ -44,7 +44,8 @@ struct Rules {
 
 impl Rules {
     fn of(state: &State) -> Self {
-        let own = state.domains().iter().filter_map(|row| Some((row.name.clone(), row.copies?)));
+        let own =
+            state.domains().iter().filter_map(|row| Some((row.name.clone(), row.options.copies?)));
         Self { default: state.settings().get(settings::spool::COPIES), domains: own.collect() }
     }
 

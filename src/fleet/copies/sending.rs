@@ -12,11 +12,11 @@ use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use mxfleet_base::smtp::Destination;
 use mxfleet_cluster::HostId;
+use mxfleet_spool::EntryId;
 
 use super::entries::{self, BYTES, IdSlot};
-use crate::base::smtp::Destination;
-use crate::spool::EntryId;
 
 /// Reserved in each of the two files, so that they can be written on a full disk.
 const RESERVED_BYTES: u64 = 256 * 1024;

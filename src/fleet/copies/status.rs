@@ -5,15 +5,15 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
+use mxfleet_base::system::clock::wall_ms;
+use mxfleet_base::telemetry::metrics::METRICS;
 use mxfleet_cluster::{HostId, Member, MemberState};
+use mxfleet_spool::Hold;
 use tokio::time::timeout;
 
 use super::messages::{Call, CallAnswer, Status};
 use super::record::Takeover;
 use super::{Copies, Inner, detection};
-use crate::base::system::clock::wall_ms;
-use crate::base::telemetry::metrics::METRICS;
-use crate::spool::Hold;
 
 /// How long a takeover is shown, in milliseconds.
 const SHOWN_MS: u64 = 86_400_000;

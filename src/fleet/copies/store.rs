@@ -2,15 +2,15 @@
 
 use std::time::{Duration, Instant};
 
+use mxfleet_base::telemetry::metrics::METRICS;
 use mxfleet_cluster::{Host, HostId};
+use mxfleet_spool::{Draft, EntryId, Hold};
 use tokio::time::timeout;
 
 use super::evidence::Activity;
 use super::holder::{Holder, Text};
 use super::messages::{CallAnswer, Copied};
-use crate::base::telemetry::metrics::METRICS;
-use crate::fleet::messages::Texts;
-use crate::spool::{Draft, EntryId, Hold};
+use crate::messages::Texts;
 
 /// How long a message waits for the end of its text, which another call brings.
 const TEXT_TIMEOUT: Duration = Duration::from_secs(5);

@@ -11,7 +11,10 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use mxfleet_base::system::clock::wall_ms;
+use mxfleet_base::telemetry::metrics::METRICS;
 use mxfleet_cluster::{HostId, Presence};
+use mxfleet_spool::{EntryId, Hold, ReadError, SpoolError};
 use tokio::time::{sleep, timeout};
 
 use super::evidence::{self, Orphan};
@@ -21,9 +24,6 @@ use super::messages::Call;
 use super::postponed::Postponed;
 use super::protocol::{Fate, fate};
 use super::record::Takeover;
-use crate::base::system::clock::wall_ms;
-use crate::base::telemetry::metrics::METRICS;
-use crate::spool::{EntryId, Hold, ReadError, SpoolError};
 
 /// How often this host checks whether the owners of its copies are lost.
 const CHECK_EVERY: Duration = Duration::from_secs(2);

@@ -1,18 +1,18 @@
 //! Calls that a holder refuses, and what it does with copies.
 
 use bytes::Bytes;
+use mxfleet_base::system::clock::wall_ms;
+use mxfleet_base::testing::{envelope, wait_until, with_host_2};
 use mxfleet_cluster::{Command, HostCommand, HostId, Request};
+use mxfleet_spool::RecipientState;
+use mxfleet_spool::sim_fs::{EIO, SimFs};
 use serde_json::json;
 
 use super::evidence::Found;
 use super::messages::{Call, CallAnswer, Copied, Waiting};
 use super::*;
-use crate::base::system::clock::wall_ms;
-use crate::delivery::worker::tests::{World, envelope, limits, wait_until};
-use crate::fleet::messages::{SentMessage, Texts};
-use crate::fleet::tests::with_host_2;
-use crate::spool::RecipientState;
-use crate::spool::sim_fs::{EIO, SimFs};
+use crate::messages::{SentMessage, Texts};
+use crate::testing::World;
 
 const TEXT: &[u8] = b"Subject: x\r\n\r\nhello\r\n";
 
@@ -22,23 +22,9 @@ async fn holder() -> (Arc<Holder>, World) {
 }
 
 async fn holder_on(fs: &SimFs) -> (Arc<Holder>, World) {
-    let dir = Arc::new(tempfile::tempdir().unwrap());
-    let world = World::on(Arc::new(fs.clone()), dir, Cluster::detached(), limits());
+    let world = World::on(fs);
     with_host_2(&world.cluster, &[]).await;
-    (Holder::new(settled(&world).inner, world.deliveries.clone()), world)
-}
-
-/// The copies of host 1, after a review.
-pub(crate) fn settled(world: &World) -> Copies {
-    let (cluster, spool) = (world.cluster.clone(), world.spool.clone());
-    let (dir, ended_bytes_max) = (world.dir.path().join("copies"), 1 << 20);
-    let copies = Copies::open(
-        Parts { cluster, spool, node: 1, dir, trace: world.trace.clone(), ended_bytes_max },
-        0,
-        &[].into(),
-    );
-    copies.inner.is_reviewed.store(true, Ordering::Relaxed);
-    copies
+    (Holder::new(world.copies().inner, world.deliveries.clone()), world)
 }
 
 fn message(micros: u64, bytes: u64) -> SentMessage {

@@ -12,7 +12,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::{StreamExt as _, stream};
+use mxfleet_base::system::clock::wall_ms;
+use mxfleet_base::telemetry::metrics::METRICS;
 use mxfleet_cluster::{Host, HostId};
+use mxfleet_delivery::worker::QueueManager;
+use mxfleet_spool::{EntryId, Hold, ReadError};
 use tokio::sync::Semaphore;
 use tokio::time::sleep;
 
@@ -22,10 +26,6 @@ use super::evidence::Activity;
 use super::holder::Holder;
 use super::messages::{Call, CallAnswer, Waiting};
 use super::report::{first_part, read_states};
-use crate::base::system::clock::wall_ms;
-use crate::base::telemetry::metrics::METRICS;
-use crate::delivery::worker::QueueManager;
-use crate::spool::{EntryId, Hold, ReadError};
 
 /// How often this host checks for work.
 const CHECK_EVERY: Duration = Duration::from_millis(500);

@@ -5,14 +5,15 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use futures_util::{StreamExt as _, stream};
+use mxfleet_base::telemetry::delivery_log::DuplicateCause;
 use mxfleet_cluster::HostId;
+use mxfleet_delivery::worker::QueueManager;
+use mxfleet_spool::{EntryId, Hold};
 
 use super::evidence::{self, Activity, Own, Survivor};
 use super::find::Findings;
 use super::messages::{Call, CallAnswer};
 use super::{Inner, find};
-use crate::delivery::worker::{Doubt, QueueManager};
-use crate::spool::{EntryId, Hold};
 
 /// Messages that are taken out of the schedule at the same time, so that they share a sync.
 const AT_ONCE: usize = 64;
@@ -46,7 +47,7 @@ pub(super) async fn apply(
     queue: &QueueManager,
     ids: &[EntryId],
     findings: &Findings,
-    doubt: Option<Doubt>,
+    doubt: Option<DuplicateCause>,
 ) -> Verified {
     let mut superseded = Vec::new();
     for id in ids.iter().copied() {
@@ -60,7 +61,7 @@ pub(super) async fn apply(
                 if let (true, Some(doubt)) = (is_possible, doubt) {
                     mark(queue, id, doubt).await;
                 } else if !findings.is_complete() && inner.ledger.lock().unverified.contains(&id) {
-                    mark(queue, id, Doubt::Unanswered).await;
+                    mark(queue, id, DuplicateCause::HostUnreachable).await;
                 }
                 inner.ledger.lock().unverified.remove(&id);
             }
@@ -117,7 +118,7 @@ pub(super) async fn check(inner: &Arc<Inner>, queue: &QueueManager, ids: &[Entry
     }
     // Later, a message may be active because this process delivers it.
     let was_interrupted = !inner.restart.was_clean() && !inner.ledger.lock().is_checked;
-    let doubt = was_interrupted.then_some(Doubt::Interrupted);
+    let doubt = was_interrupted.then_some(DuplicateCause::Interrupted);
     let Verified { superseded, .. } = apply(inner, queue, ids, &findings, doubt).await;
     if superseded > 0 && inner.is_sole_owner() {
         let evidence = format!("{superseded} of its messages have ended or moved to another host");
@@ -171,7 +172,7 @@ pub(super) async fn mark_survivors(
 }
 
 /// Mark a message as a possible duplicate.
-pub(super) async fn mark(queue: &QueueManager, id: EntryId, doubt: Doubt) {
+pub(super) async fn mark(queue: &QueueManager, id: EntryId, doubt: DuplicateCause) {
     // The next delivery reports a message that cannot be read.
     if let Ok(Some(message)) = queue.read(id).await {
         queue.mark(&message, doubt);

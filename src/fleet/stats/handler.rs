@@ -3,13 +3,13 @@
 use std::collections::HashMap;
 use std::io;
 
-use mxfleet_cluster::{Cluster, Domain, Host, HostId, State, Topic};
+use mxfleet_base::smtp::Destination;
+use mxfleet_cluster::{Cluster, Host, HostId, OwnerId, Topic};
+use mxfleet_delivery::worker::QueueManager;
+use mxfleet_reports::stats::{Changes, Period, Row, Scope, Stats};
 use serde::{Deserialize, Serialize};
 
-use crate::base::smtp::Destination;
-use crate::delivery::worker::QueueManager;
-use crate::fleet::peers::QueryHandler;
-use crate::reports::stats::{Changes, Period, Row, Scope, Stats};
+use crate::peers::QueryHandler;
 
 /// The customers and domains with the most mail that a sample has. An answer must not exceed 2 MiB.
 const SAMPLED_MAX: usize = 50_000;
@@ -17,7 +17,7 @@ const SAMPLED_MAX: usize = 50_000;
 /// Reads the statistics and the queue of this host.
 #[derive(Clone)]
 pub struct StatsHandler {
-    /// Has the customers of domains.
+    /// Has the hosts.
     pub cluster: Cluster,
     /// The rows on this host.
     pub stats: Stats,
@@ -28,8 +28,8 @@ pub struct StatsHandler {
 /// The mail that a graph is about.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Subject {
-    /// The ID of a customer; `None` stands for the fleet.
-    pub customer: Option<String>,
+    /// A customer; `None` stands for the fleet.
+    pub owner: Option<OwnerId>,
     /// The name of one of its domains.
     pub domain: Option<String>,
 }
@@ -62,13 +62,12 @@ pub struct StatsAnswer {
 impl Subject {
     /// The scope of its rows.
     pub fn scope(&self) -> Scope {
-        self.customer.as_ref().map_or(Scope::FLEET, |id| Scope::of(id, self.domain.as_deref()))
+        self.owner.map_or(Scope::FLEET, |id| Scope::of(id, self.domain.as_deref()))
     }
 
-    fn includes(&self, row: Option<&Domain>) -> bool {
-        let Some(customer) = &self.customer else { return true };
-        let is_named = |row: &Domain| self.domain.as_ref().is_none_or(|name| *name == row.name);
-        row.is_some_and(|row| row.customer == *customer && is_named(row))
+    fn includes(&self, to: &Destination) -> bool {
+        to.relayed_domain().is_some_and(|name| self.domain.as_ref().is_none_or(|own| own == name))
+            && (self.owner.is_none() || self.owner == to.owner())
     }
 }
 
@@ -97,10 +96,10 @@ impl StatsHandler {
                 if scope != Scope::FLEET {
                     answer.rows.extend(self.stats.read(scope, period, now_ms)?);
                 }
-                let queued = self.queued(&state, &subject).map(|(_, recipients)| recipients);
-                answer.queued = vec![(scope, queued.sum())];
+                let queued = self.queue.destinations(|to| subject.includes(to));
+                answer.queued = vec![(scope, queued.iter().map(|view| view.recipients).sum())];
             }
-            StatsQuery::Sample => answer.queued = self.sample(&state),
+            StatsQuery::Sample => answer.queued = self.sample(),
             StatsQuery::Changes { after, by } => {
                 let keeps = state.hosts().get(by).is_some_and(Host::is_in_service);
                 answer.changes = self.stats.changes(after, keeps.then_some(by))?;
@@ -109,26 +108,15 @@ impl StatsHandler {
         Ok(answer)
     }
 
-    /// The recipients of mail from clients in the queue of this host, by destination.
-    fn queued<'a>(
-        &self,
-        state: &'a State,
-        subject: &Subject,
-    ) -> impl Iterator<Item = (Option<&'a Domain>, u64)> + use<'a> {
-        let row = move |to: &Destination| to.relayed_domain().map(|name| state.row_of_queue(name));
-        let found = self.queue.destinations(|to| row(to).is_some_and(|row| subject.includes(row)));
-        found.into_iter().filter_map(move |view| {
-            Some((row(&Destination::from(view.domain.as_str()))?, view.recipients))
-        })
-    }
-
-    fn sample(&self, state: &State) -> Vec<(Scope, u64)> {
+    fn sample(&self) -> Vec<(Scope, u64)> {
         let mut sums = HashMap::<Scope, u64>::new();
-        let all = self.queued(state, &Subject { customer: None, domain: None });
-        for (row, recipients) in all.filter(|(_, recipients)| *recipients > 0) {
-            let own = row.into_iter().flat_map(|row| {
-                [None, Some(row.name.as_str())].map(|domain| Scope::of(&row.customer, domain))
-            });
+        let all = self.queue.destinations(|to| to.relayed_domain().is_some());
+        for view in all.iter().filter(|view| view.recipients > 0) {
+            let (to, recipients) = (view.destination(), view.recipients);
+            let own = to
+                .owner()
+                .into_iter()
+                .flat_map(|owner| [None, Some(to.domain())].map(|domain| Scope::of(owner, domain)));
             own.chain([Scope::FLEET]).for_each(|of| *sums.entry(of).or_default() += recipients);
         }
         let mut sums: Vec<_> = sums.into_iter().collect();

@@ -15,11 +15,10 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 pub use self::handler::{StatsAnswer, StatsHandler, StatsQuery, Subject};
-use super::peers::QueryAll;
-use crate::reports::stats::{Scope, Stats};
+use mxfleet_reports::stats::{Scope, Stats};
 
-/// The cluster version of the first program with statistics.
-pub const STATS_SINCE: u16 = 5;
+use super::peers::QueryAll;
+
 /// A crash loses the counts of this time, as it does the records of the trace.
 const WRITE_EVERY: Duration = Duration::from_millis(500);
 /// The pause between two rounds of copying.
@@ -56,8 +55,7 @@ async fn write(hosts: &QueryAll<StatsHandler>) {
 async fn copy(hosts: &QueryAll<StatsHandler>, node: HostId) {
     loop {
         let state = hosts.local().cluster.view();
-        let has_stats = |host: &&Host| host.id != node && host.protocol_version >= STATS_SINCE;
-        let mut before: Vec<&Host> = state.hosts().iter().filter(has_stats).collect();
+        let mut before: Vec<&Host> = state.hosts().iter().filter(|host| host.id != node).collect();
         before.sort_by_key(|host| node.wrapping_sub(host.id));
         let (mut sources, mut pause) = (0, COPY_EVERY);
         for host in before {
@@ -98,8 +96,7 @@ async fn sample(hosts: &QueryAll<StatsHandler>) {
     let cluster = &hosts.local().cluster;
     loop {
         sleep(SAMPLE_EVERY).await;
-        let is_upgraded = cluster.view().hosts().cluster_version() >= Some(STATS_SINCE);
-        if is_upgraded && cluster.is_current() && !cluster.is_leader() {
+        if cluster.is_current() && !cluster.is_leader() {
             continue;
         }
         let mut replies = hosts.ask(&StatsQuery::Sample, TIMEOUT).receiver;

@@ -7,11 +7,11 @@
 
 use std::collections::{HashMap, VecDeque};
 
+use mxfleet_base::smtp::Recipient;
+use mxfleet_base::system::clock::wall_ms;
 use mxfleet_cluster::State;
 
 use super::{Callout, Finding};
-use crate::base::smtp::Recipient;
-use crate::base::system::clock::wall_ms;
 
 /// Domains with doubts at the same time. In others, only mail corrects a listing.
 const DOMAINS_MAX: usize = 500;
@@ -72,7 +72,7 @@ impl Callout {
     pub(super) fn doubt(&self, recipient: &Recipient) {
         let (parts, domain) = (&self.inner.parts, recipient.row());
         let view = parts.cluster.view();
-        if view.blacklist().has_trusted(domain) || view.return_paths().uses_verp(domain) {
+        if view.blacklist().has_trusted(domain) || view.domains().uses_verp(domain) {
             return;
         }
         let keys_max = parts.limits.blacklist_checks_waiting_max;

@@ -23,17 +23,16 @@ mod verifier;
 use std::sync::Arc;
 use std::time::Instant;
 
+use mxfleet_base::config::Limits;
+use mxfleet_base::smtp::{Destination, Recipient};
+use mxfleet_base::system::clock;
+use mxfleet_base::system::random::random_u64;
+use mxfleet_base::telemetry::metrics::METRICS;
 use mxfleet_cluster::{Cluster, RecipientObservation, Verification, settings};
+use mxfleet_delivery::client::Client;
+use mxfleet_delivery::route::Router;
+use mxfleet_reports::blacklist::{Observations, Trigger};
 use parking_lot::Mutex;
-
-use crate::base::config::Limits;
-use crate::base::smtp::Recipient;
-use crate::base::system::clock;
-use crate::base::system::random::random_u64;
-use crate::base::telemetry::metrics::METRICS;
-use crate::delivery::client::Client;
-use crate::delivery::route::Router;
-use crate::reports::blacklist::{Observations, Occasion};
 
 use doubts::Doubts;
 use outage::Outages;
@@ -41,7 +40,7 @@ use queue::{Queue, Queued};
 use recheck::RecheckQueue;
 
 /// Whether deliveries to a domain fail at the moment.
-pub type IsFailing = Arc<dyn Fn(&str) -> bool + Send + Sync>;
+pub type IsFailing = Arc<dyn Fn(&Destination) -> bool + Send + Sync>;
 
 /// What callouts depend on.
 pub struct Parts {
@@ -142,18 +141,18 @@ impl Callout {
         };
         let inner = Arc::new(inner);
         let weak = Arc::downgrade(&inner);
-        inner.parts.observations.verify_with(move |recipient, occasion| {
+        inner.parts.observations.verify_with(move |recipient, trigger| {
             let Some(callout) = weak.upgrade().map(|inner| Self { inner }) else { return };
-            match occasion {
-                Occasion::Extension => callout.recheck(recipient),
-                Occasion::Rejection => callout.doubt(recipient),
+            match trigger {
+                Trigger::Extension => callout.recheck(recipient),
+                Trigger::Rejection => callout.doubt(recipient),
             }
         });
         Self { inner }
     }
 
     /// [`Router::share_queue`], within `callout_timeout`.
-    pub async fn share_queue(&self, recipient: &mut Recipient) {
+    pub(crate) async fn share_queue(&self, recipient: &mut Recipient) {
         let Parts { router, limits, .. } = &self.inner.parts;
         // After a timeout the recipient keeps a queue of its own.
         let _ = tokio::time::timeout(limits.callout_timeout, router.share_queue(recipient)).await;
@@ -166,7 +165,7 @@ impl Callout {
     /// another callout, and only then the answer can be [`Answer::AcceptsAll`].
     pub async fn ask(&self, recipient: &Recipient, needs_proof: bool) -> Answer {
         let key = recipient.key();
-        let (result, finding) = match self.cached(&key) {
+        let (result, finding) = match self.cached(&key, recipient.row()) {
             Some(true) => ("cached", Finding::Valid),
             Some(false) => ("cached", Finding::Unknown),
             None => {
@@ -219,13 +218,16 @@ impl Callout {
         recipient.with_any_extension(delimiters).iter().for_each(|any| self.recheck(any));
     }
 
-    /// The result of an earlier callout, of this node or another.
-    fn cached(&self, key: &str) -> Option<bool> {
-        let pending = self.inner.parts.observations.get(key);
-        if let Some(RecipientObservation::Answered { is_known, .. }) = pending {
+    /// The result of an earlier callout, of this node or another, unless the domain has changed.
+    fn cached(&self, key: &str, row: &str) -> Option<bool> {
+        let parts = &self.inner.parts;
+        let (pending, view) = (parts.observations.get(key), parts.cluster.view());
+        if let Some(RecipientObservation::Answered { is_known, version, .. }) = pending
+            && version == view.domains().version(row)
+        {
             return is_known;
         }
-        match self.inner.parts.cluster.view().recipients().verification(key, clock::wall_ms()) {
+        match view.recipients().verification(key, clock::wall_ms()) {
             Verification::Passes => Some(true),
             Verification::Unknown => Some(false),
             Verification::Ask => None,
@@ -235,7 +237,7 @@ impl Callout {
     /// `key`: that of the recipient, or the name of its row if the recipient is a random one.
     async fn verify(&self, recipient: &Recipient, key: String) -> Finding {
         let inner = &self.inner;
-        if (inner.parts.is_failing)(recipient.row()) {
+        if (inner.parts.is_failing)(&recipient.destination()) {
             return Finding::Unreachable;
         }
         let queued = inner.queue.lock().push(recipient, key, Instant::now());

@@ -8,15 +8,15 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use mxfleet_base::smtp::Recipient;
+use mxfleet_base::system::clock::wall_ms;
+use mxfleet_base::system::quota::Window;
 use mxfleet_cluster::{Finding, settings};
+use mxfleet_delivery::check::ServerCheck;
 use tokio::sync::watch;
 use tokio::time::timeout_at;
 
 use super::Callout;
-use crate::base::smtp::Recipient;
-use crate::base::system::clock::wall_ms;
-use crate::base::system::quota::Window;
-use crate::delivery::check::ServerCheck;
 
 const HOUR: Duration = Duration::from_hours(1);
 
@@ -101,11 +101,11 @@ impl Outages {
 impl Callout {
     /// Whether a recipient that is not known may be accepted: its server works, or few others were
     /// accepted. Returns within `callout_timeout`.
-    pub async fn admits_unknown(&self, recipient: &Recipient) -> bool {
+    pub(crate) async fn admits_unknown(&self, recipient: &Recipient) -> bool {
         let parts = &self.inner.parts;
         let most = parts.cluster.view().settings().get(settings::outage::UNKNOWN_PER_HOUR);
         let most = usize::try_from(most).unwrap_or(usize::MAX);
-        let is_failing = (parts.is_failing)(recipient.row());
+        let is_failing = (parts.is_failing)(&recipient.destination());
         let admission =
             self.inner.outages.lock().admit(recipient.row(), most, is_failing, Instant::now());
         match admission {
@@ -134,7 +134,7 @@ impl Callout {
                 .view()
                 .incidents()
                 .is_down(recipient.row(), cluster.clock(wall_ms()).agreed())
-            || (inner.parts.is_failing)(recipient.row())
+            || (inner.parts.is_failing)(&recipient.destination())
     }
 
     async fn check_server(self, recipient: Recipient) {

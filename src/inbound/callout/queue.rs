@@ -4,10 +4,10 @@ use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::Instant;
 
+use mxfleet_base::smtp::Recipient;
 use tokio::sync::{Notify, oneshot};
 
 use super::Finding;
-use crate::base::smtp::Recipient;
 
 /// All domains with callouts, verifiers, or a server that was unreachable recently.
 #[derive(Debug)]

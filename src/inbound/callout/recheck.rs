@@ -15,14 +15,14 @@ use std::collections::{HashMap, HashSet, VecDeque};
 use std::hash::BuildHasher as _;
 use std::time::{Duration, Instant};
 
+use mxfleet_base::config::Limits;
+use mxfleet_base::smtp::{Address, Recipient};
+use mxfleet_base::system::clock;
+use mxfleet_base::telemetry::metrics::METRICS;
 use mxfleet_cluster::{Domain, Route, address_of_key};
+use mxfleet_delivery::route::resolve;
 
 use super::{Callout, Finding};
-use crate::base::config::Limits;
-use crate::base::smtp::{Address, Recipient};
-use crate::base::system::clock;
-use crate::base::telemetry::metrics::METRICS;
-use crate::delivery::route::resolve;
 
 /// Maximum number of servers with recipients to verify.
 const SERVERS_MAX: usize = 500;
@@ -129,11 +129,11 @@ impl RecheckQueue {
 impl Callout {
     /// Verify a recipient in the background, usually a listed one whose mail was just rejected.
     /// Returns at once, and is cheap when the queue of its server is full.
-    pub fn recheck(&self, recipient: &Recipient) {
+    pub(crate) fn recheck(&self, recipient: &Recipient) {
         let view = self.inner.parts.cluster.view();
         let Some(domain) = view.domains().get(recipient.row()) else { return };
         // Such a server accepts any recipient and reports failures later.
-        if view.return_paths().uses_verp(&domain.name) {
+        if view.domains().uses_verp(&domain.name) {
             return;
         }
         let mut queue = self.inner.rechecks.lock();

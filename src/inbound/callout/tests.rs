@@ -1,11 +1,12 @@
 //! The queue, and the meaning of replies. For real servers see
-//! `tests/suite/smtp/callout.rs`.
+//! `tests/process/smtp/callout.rs`.
 
 use std::time::{Duration, Instant};
 
+use mxfleet_base::smtp::{Address, Cause, Enhanced, Failure, Recipient, Reply, Response, Stage};
+
 use super::queue::{Queue, Queued};
 use super::{Finding, verifier};
-use crate::base::smtp::{Address, Cause, Enhanced, Failure, Recipient, Reply, Response, Stage};
 
 fn recipient(n: usize) -> Recipient {
     Recipient::new(Address::parse(&format!("u{n}@acme.test"), false).unwrap())

@@ -3,16 +3,16 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use mxfleet_base::smtp::{Address, Cause, Destination, Recipient, Response, Stage};
+use mxfleet_base::system::clock;
+use mxfleet_base::telemetry::metrics::METRICS;
 use mxfleet_cluster::RecipientObservation;
+use mxfleet_delivery::client::Connection;
+use mxfleet_delivery::route::RouteInUse;
+use mxfleet_delivery::verdict::{Class, classify};
+use mxfleet_reports::blacklist::excerpt;
 
 use super::{Finding, Inner};
-use crate::base::smtp::{Address, Cause, Destination, Recipient, Response, Stage};
-use crate::base::system::clock;
-use crate::base::telemetry::metrics::METRICS;
-use crate::delivery::client::Connection;
-use crate::delivery::route::RouteInUse;
-use crate::delivery::verdict::{Class, classify};
-use crate::reports::blacklist::excerpt;
 
 /// Make callouts until there have been none for a while, or the server is unreachable.
 pub(super) async fn run(inner: Arc<Inner>, destination: Destination) {
@@ -116,7 +116,7 @@ impl Verifier {
     /// Send the commands on the connection, or on a new one; `None` if no server can be reached.
     async fn send(&mut self, recipient: &Address) -> Option<Response> {
         let view = self.inner.parts.cluster.view();
-        let is_current = self.route.is_current(self.destination.domain(), Arc::clone(&view));
+        let is_current = self.route.is_current(&self.destination, Arc::clone(&view));
         if !is_current || !self.connection.as_mut().is_some_and(Connection::is_usable) {
             (self.connection, self.route) = (None, RouteInUse::new(view));
             self.connection = self.connect().await;

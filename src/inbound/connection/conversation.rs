@@ -10,6 +10,11 @@ use std::time::Duration;
 
 use bytes::{Buf as _, BytesMut};
 use futures_util::poll;
+use mxfleet_base::smtp::canned::{self, Canned};
+use mxfleet_base::smtp::command::Rcpt;
+use mxfleet_base::smtp::{Recipient, Reply};
+use mxfleet_base::system::clock::wall_ms;
+use mxfleet_base::system::gate::Pass;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -19,15 +24,10 @@ use super::deadline::{Deadline, Interrupt};
 use super::intake::Intake;
 use super::message::Message;
 use super::wire::Wire;
-use super::{Inbound, proxy};
-use crate::base::smtp::canned::{self, Canned};
-use crate::base::smtp::command::Rcpt;
-use crate::base::smtp::{Recipient, Reply};
-use crate::base::system::clock::wall_ms;
-use crate::base::system::gate::Pass;
-use crate::inbound::filter::{Link, Screening};
-use crate::inbound::policy::{Decision, OUTAGE};
-use crate::inbound::session::{Facts, Framed, LineReader, Outbox, Session, SessionAction};
+use super::{Inbound, proxy, turn};
+use crate::filter::{Link, Screening};
+use crate::policy::{Decision, OUTAGE};
+use crate::session::{Framed, LineContext, LineReader, Outbox, Session, SessionAction};
 
 /// Size of the read buffer for commands.
 const INPUT_BYTES_MIN: usize = 8 * 1024;
@@ -128,6 +128,7 @@ where
         let limits = self.inbound.limits();
         self.greet(untested).await?;
         loop {
+            turn::count_command().await;
             let framed = self.lines.next(
                 &self.input,
                 limits.command_bytes_max,
@@ -195,7 +196,7 @@ where
     /// Handle one command line of `bytes` bytes, CRLF included.
     async fn line(&mut self, bytes: usize) -> Result<(), End> {
         let now = self.start_command_timeout();
-        let facts = Facts {
+        let facts = LineContext {
             now: now.into_std(),
             buffered: self.input.len() > bytes,
             writable: self.inbound.intake.is_writable(),
@@ -375,6 +376,7 @@ where
                 if !self.deadline.is_stopping() {
                     *due = extended(*due, bytes, limits.data_rate_min, limits.data_timeout);
                 }
+                turn::count_bytes(bytes).await;
                 if self.input.len() >= self.input_bytes {
                     self.input_bytes = (2 * self.input_bytes).min(INPUT_BYTES_MAX);
                 }
@@ -469,6 +471,7 @@ where
             self.wire.shutdown().await?;
             let mut left = LINGER_BYTES_MAX;
             while end == End::Close && left > 0 {
+                turn::count_bytes(self.input.len()).await;
                 self.input.clear();
                 match self.wire.read_buf(&mut self.input).await? {
                     0 => break,

@@ -3,10 +3,9 @@
 
 use std::sync::LazyLock;
 
+use mxfleet_base::telemetry::metrics::METRICS;
 use prometheus::IntCounter;
 use rustls::ProtocolVersion;
-
-use crate::base::telemetry::metrics::METRICS;
 
 /// The codes of all our replies.
 const CODES: [u16; 19] =

@@ -9,10 +9,9 @@ use std::pin::{Pin, pin};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use mxfleet_base::system::gate::Pass;
 use tokio::time::{Instant, Sleep};
 use tokio_util::sync::WaitForCancellationFuture;
-
-use crate::base::system::gate::Pass;
 
 /// Why waiting was interrupted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

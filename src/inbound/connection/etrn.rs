@@ -10,12 +10,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
+use mxfleet_base::config::Limits;
+use mxfleet_base::smtp::canned::{self, Canned};
+use mxfleet_base::system::quota::Quota;
 use mxfleet_cluster::State;
 use parking_lot::Mutex;
-
-use crate::base::config::Limits;
-use crate::base::smtp::canned::{self, Canned};
-use crate::base::system::quota::Quota;
 
 /// The period of `etrn_per_network_max`.
 const PERIOD: Duration = Duration::from_mins(1);

@@ -5,10 +5,10 @@ use std::{fmt, io};
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use mxfleet_base::smtp::Envelope;
+use mxfleet_spool::{Queued, Spool, TextReader};
 
-use crate::base::smtp::Envelope;
-use crate::inbound::filter::Pieces;
-use crate::spool::{self, Queued, Spool, TextReader};
+use crate::filter::Pieces;
 
 /// The spool does not accept mail: its disk is full or fails.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -67,18 +67,18 @@ impl Pieces for SpoolPieces {
 }
 
 impl Intake for Spool {
-    type Draft = spool::Draft;
+    type Draft = mxfleet_spool::Draft;
 
     fn is_writable(&self) -> bool {
         Self::is_writable(self)
     }
 
-    fn begin(&self, declared_bytes: u64) -> Result<spool::Draft, Full> {
+    fn begin(&self, declared_bytes: u64) -> Result<mxfleet_spool::Draft, Full> {
         Self::begin(self, declared_bytes).map_err(|_| Full)
     }
 }
 
-impl Draft for spool::Draft {
+impl Draft for mxfleet_spool::Draft {
     type Queued = Queued;
 
     fn id(&self) -> impl fmt::Display + Send + Sync + 'static {

@@ -3,18 +3,18 @@
 use std::io;
 
 use futures_util::future::BoxFuture;
+use mxfleet_base::authentication::{Authenticator, Client, Evidence};
+use mxfleet_base::smtp::canned::{self, Canned};
+use mxfleet_base::smtp::dots::Unstuffer;
+use mxfleet_base::smtp::{Authentication, Envelope, Recipient, ReversePath};
+use mxfleet_base::system::clock;
 use tokio::time::Instant;
 
 use super::Inbound;
 use super::intake::{Draft, Intake};
-use crate::base::authentication::{Authenticator, Client, Evidence};
-use crate::base::smtp::canned::{self, Canned};
-use crate::base::smtp::dots::Unstuffer;
-use crate::base::smtp::{Authentication, Envelope, Recipient, ReversePath};
-use crate::base::system::clock;
-use crate::inbound::filter::{Arrived, Filters, Pieces, Refusal, Screening, Source};
-use crate::inbound::policy::IncomingMessage;
-use crate::inbound::session::{Incoming, OwnFields, Text};
+use crate::filter::{Arrived, Filters, Pieces, Refusal, Screening, Source};
+use crate::policy::IncomingMessage;
+use crate::session::{Incoming, OwnFields, Text};
 
 /// A message being received.
 pub(super) struct Message<D> {

@@ -1,5 +1,5 @@
 //! Accepts connections within their limits, and connects each socket with a
-//! [`Session`](crate::inbound::session::Session).
+//! [`Session`](crate::session::Session).
 
 mod conversation;
 mod counters;
@@ -16,6 +16,7 @@ mod recipient_limits;
 mod role_quota;
 mod serving;
 mod tls;
+mod turn;
 mod wire;
 
 use std::io::Write as _;
@@ -24,6 +25,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ipnet::IpNet;
+use mxfleet_cluster::panics;
 use parking_lot::Mutex;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -37,16 +39,17 @@ pub use pem::{Pem, PemError};
 pub use serving::{Serving, ServingState};
 pub use tls::{CertificateFiles, CertificatePair, TlsError, TlsIdentity};
 
-use crate::base::authentication::{Authenticator, Client};
-use crate::base::config::Limits;
-use crate::base::smtp::canned::{self, Canned};
-use crate::base::smtp::{Address, Recipient, RejectionKind, RejectionLog, Reply, rejections};
-use crate::base::system::gate::{Busy, Gate, Pass, Rules};
-use crate::base::telemetry::delivery_log::{DeliveryLog, Rejection};
-use crate::base::telemetry::metrics::METRICS;
-use crate::inbound::filter::{Filters, Link, Screening};
-use crate::inbound::policy::{Policy, SpoolShares};
-use crate::inbound::session::{ServerIdentity, Session};
+use mxfleet_base::authentication::{Authenticator, Client};
+use mxfleet_base::config::Limits;
+use mxfleet_base::smtp::canned::{self, Canned};
+use mxfleet_base::smtp::{Address, Recipient, RejectionKind, RejectionLog, Reply, rejections};
+use mxfleet_base::system::gate::{Busy, Gate, Pass, Rules};
+use mxfleet_base::telemetry::delivery_log::{DeliveryLog, Rejection};
+use mxfleet_base::telemetry::metrics::METRICS;
+
+use crate::filter::{Filters, Link, Screening};
+use crate::policy::{Policy, SpoolShares};
+use crate::session::{ServerIdentity, Session};
 use counters::COUNTERS;
 use etrn::Etrn;
 use message::Filtered;
@@ -155,7 +158,7 @@ impl<I: Intake> Inbound<I> {
             tls: session.is_secured(),
             kind: RejectionKind { name: check, command: "RCPT", is_error: false },
             addresses: Some((from, to.map_or("postmaster", |to| to.given().as_str()))),
-            row: to.and_then(Recipient::indirect_row),
+            owner: to.and_then(|to| to.owner),
             reply: &reply.to_string(),
         });
     }
@@ -171,7 +174,7 @@ impl<I: Intake> Inbound<I> {
         let (filters, sender) = (self.filters.as_ref()?, session.sender());
         let refusal =
             filters.recipient(screening, client, sender, session.recipients(), recipient).await?;
-        Some((refusal.reply, refusal.check))
+        Some((refusal.reply, refusal.check.into()))
     }
 
     /// Whether a milter rejects or defers this recipient.
@@ -185,7 +188,7 @@ impl<I: Intake> Inbound<I> {
         let (helo, mail) = (session.helo()?, session.mail_command()?);
         let refusal =
             self.filters.as_ref()?.milters(screening, link, helo, mail, recipient).await?;
-        Some((refusal.reply, refusal.check))
+        Some((refusal.reply, refusal.check.into()))
     }
 
     /// Log a message that a filter has rejected, for each recipient.
@@ -199,9 +202,13 @@ impl<I: Intake> Inbound<I> {
                 client: session.ip(),
                 helo: session.helo(),
                 tls: session.is_secured(),
-                kind: RejectionKind { name: refusal.check, command: "DATA", is_error: false },
+                kind: RejectionKind {
+                    name: refusal.check.into(),
+                    command: "DATA",
+                    is_error: false,
+                },
                 addresses: Some((from, recipient.given().as_str())),
-                row: recipient.indirect_row(),
+                owner: recipient.owner,
                 reply: &refusal.reply.to_string(),
             });
         }
@@ -218,7 +225,7 @@ impl<I: Intake> Inbound<I> {
                 tls: session.is_secured(),
                 kind: rejections::kind(reply),
                 addresses: None,
-                row: None,
+                owner: None,
                 reply: &reply.to_string(),
             });
         }
@@ -257,7 +264,7 @@ impl<I: Intake> Inbound<I> {
                 tls,
                 kind,
                 addresses,
-                row: None,
+                owner: None,
                 reply: &reply,
             });
         }
@@ -296,7 +303,7 @@ pub async fn serve<I: Intake>(
         tokio::time::timeout(drain, async { while sessions.join_next().await.is_some() {} });
     if drained.await.is_err() {
         let late = sessions.len();
-        tracing::warn!(target: "mxfleet::inbound", "{late} sessions did not end in time");
+        tracing::warn!("{late} sessions did not end in time");
         sessions.shutdown().await;
     }
 }
@@ -317,6 +324,7 @@ async fn accept_until<I: Intake>(
             () = &mut stopped => return,
             accepted = listener.accept() => accepted,
         };
+        turn::count_command().await;
         while sessions.try_join_next().is_some() {}
         match accepted {
             Ok((stream, peer)) => {
@@ -328,7 +336,7 @@ async fn accept_until<I: Intake>(
                 // Without file descriptors or memory, a retry at once would only waste the CPU time
                 // that the sessions need to end.
                 if !std::mem::replace(&mut failing, true) {
-                    tracing::error!(target: "mxfleet::inbound", "accept failed: {error}");
+                    tracing::error!("accept failed: {error}");
                 }
                 let pause = inbound.limits().accept_pause;
                 tokio::select! {
@@ -366,7 +374,7 @@ fn admit<I: Intake>(
         Ok(pass) => {
             let (inbound, stop, link) = (Arc::clone(inbound), stop.clone(), link(&stream, peer));
             sessions.spawn(async move {
-                conversation::converse(&inbound, stream, link, &pass, &stop).await;
+                converse(&inbound, stream, link, &pass, &stop).await;
             });
         }
         Err(reply) => inbound.turn_away(ip, stream, reply),
@@ -381,8 +389,8 @@ async fn serve_proxied<I: Intake>(
     place: OwnedSemaphorePermit,
     stop: CancellationToken,
 ) {
-    let (own, patience) = (link(&stream, peer), inbound.limits().proxy_header_timeout);
-    let reading = tokio::time::timeout(patience, proxy::read(&mut stream, own));
+    let (own, wait_max) = (link(&stream, peer), inbound.limits().proxy_header_timeout);
+    let reading = tokio::time::timeout(wait_max, proxy::read(&mut stream, own));
     let start = stop.run_until_cancelled(reading).await;
     drop(place);
     let (client, reply) = match start {
@@ -398,13 +406,27 @@ async fn serve_proxied<I: Intake>(
         Some(Ok(Start::Header { link, has_more: false })) => {
             match inbound.enter(link.client.ip().to_canonical()) {
                 Ok(pass) => {
-                    return conversation::converse(&inbound, stream, link, &pass, &stop).await;
+                    return converse(&inbound, stream, link, &pass, &stop).await;
                 }
                 Err(reply) => (link.client, reply),
             }
         }
     };
     inbound.turn_away(client.ip().to_canonical(), stream, reply);
+}
+
+/// A panic ends only this session. Its client tries the other hosts next, with the same input.
+async fn converse<I: Intake>(
+    inbound: &Inbound<I>,
+    stream: TcpStream,
+    link: Link,
+    pass: &Pass,
+    stop: &CancellationToken,
+) {
+    let session = std::pin::pin!(conversation::converse(inbound, stream, link, pass, stop));
+    if let Err(panic) = panics::contain_future(session).await {
+        tracing::error!(client = %pass.ip(), "closing a session: {panic}");
+    }
 }
 
 fn link(stream: &TcpStream, client: SocketAddr) -> Link {

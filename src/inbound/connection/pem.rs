@@ -3,11 +3,10 @@
 use std::path::{Path, PathBuf};
 
 use data_encoding::BASE64;
+use mxfleet_base::system::text_file;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use x509_parser::certificate::X509Certificate;
 use x509_parser::parse_x509_certificate;
-
-use crate::base::system::text_file;
 
 /// Characters of base64 in a line (RFC 7468).
 const LINE: usize = 64;

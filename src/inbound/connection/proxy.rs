@@ -7,12 +7,12 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use ipnet::IpNet;
+use mxfleet_base::config::Limits;
 use proxy_header::{Error, ParseConfig, Protocol, ProxyHeader};
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use crate::base::config::Limits;
-use crate::inbound::filter::Link;
+use crate::filter::Link;
 
 /// The longest header. Balancers add a few hundred bytes about TLS or their networks at most.
 const HEADER_BYTES_MAX: u64 = 4096;

@@ -5,16 +5,17 @@ use std::task::Poll;
 
 use bytes::Buf as _;
 use futures_util::poll;
+use mxfleet_base::smtp::canned;
+use mxfleet_base::smtp::command::Chunk;
+use mxfleet_base::telemetry::metrics::METRICS;
+use mxfleet_cluster::panics;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::Instant;
 
 use super::conversation::{Conversation, End};
 use super::intake::{Draft, Intake};
 use super::message::{Message, NotAccepted};
-use crate::base::smtp::canned;
-use crate::base::smtp::command::Chunk;
-use crate::base::telemetry::metrics::METRICS;
-use crate::inbound::session::{Incoming, SessionAction};
+use crate::session::{Incoming, SessionAction};
 
 impl<S, I> Conversation<'_, '_, '_, S, I>
 where
@@ -138,6 +139,7 @@ where
     async fn finish(&mut self, message: Message<I::Draft>) -> Result<(), End> {
         let inbound = self.inbound;
         let (authenticator, filters) = (&inbound.authenticator, &inbound.filters);
+        panics::failpoint("receive", || format!("{:?}", message.incoming.recipients()));
         let screening = std::mem::take(&mut self.screening);
         let stored = message.commit(authenticator.as_ref(), filters.as_ref(), screening).await;
         self.shrink_input();
@@ -149,7 +151,7 @@ where
                 // suspension between them: if this future ended there, the message would be stuck.
                 let mut sending = pin!(self.send_unless_pipelined());
                 let sent = poll!(sending.as_mut());
-                (inbound.accepted)(stored.queued);
+                panics::uncontained(|| (inbound.accepted)(stored.queued));
                 METRICS.message_size_bytes.observe(stored.bytes as f64);
                 let seconds = stored.started.elapsed().as_secs_f64();
                 METRICS.smtp_transaction_duration_seconds.observe(seconds);

@@ -3,13 +3,14 @@
 
 use std::time::Instant;
 
+use mxfleet_base::authentication::Client;
+use mxfleet_base::smtp::{Address, Enhanced, Reply};
+use mxfleet_base::telemetry::metrics::METRICS;
+
 use super::Inbound;
 use super::intake::Intake;
-use crate::base::authentication::Client;
-use crate::base::smtp::{Address, Enhanced, Reply};
-use crate::base::telemetry::metrics::METRICS;
-use crate::inbound::policy::contacts::customers_of;
-use crate::inbound::session::Session;
+use crate::policy::contacts::customers_of;
+use crate::session::Session;
 
 /// The names of these checks in logs and metrics, next to those of the policy.
 const SHARE: &str = "spool_share";

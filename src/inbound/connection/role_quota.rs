@@ -6,9 +6,8 @@ use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use ipnet::IpNet;
-
-use crate::base::config::Limits;
-use crate::base::system::quota::{Quota, Window};
+use mxfleet_base::config::Limits;
+use mxfleet_base::system::quota::{Quota, Window};
 
 const HOUR: Duration = Duration::from_hours(1);
 /// Client networks that are tracked. The total also limits a larger botnet.

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
+use mxfleet_base::system::crypto;
 use rustls::client::ResolvesClientCert;
 use rustls::crypto::CryptoProvider;
 use rustls::crypto::ring::Ticketer; // that of aws_lc_rs delays the start to collect entropy
@@ -19,7 +20,6 @@ use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::server::TlsStream;
 
 use super::pem::{self, Pem, PemError};
-use crate::base::system::crypto;
 
 /// PEM files of one certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -146,7 +146,7 @@ impl TlsIdentity {
     }
 
     /// The TLS handshake with a client.
-    pub(crate) async fn accept<S>(&self, stream: S) -> io::Result<TlsStream<S>>
+    pub async fn accept<S>(&self, stream: S) -> io::Result<TlsStream<S>>
     where
         S: AsyncRead + AsyncWrite + Unpin,
     {
@@ -198,7 +198,7 @@ impl TlsIdentity {
     }
 
     /// Whether there is a certificate for `name`, in lower case.
-    pub fn has_name(&self, name: &str) -> bool {
+    pub(crate) fn has_name(&self, name: &str) -> bool {
         [&self.store.files, &self.store.fleet].iter().any(|one| one.load().named(name).count() > 0)
     }
 

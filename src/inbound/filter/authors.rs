@@ -4,19 +4,18 @@
 
 use std::sync::Arc;
 
-use mail_parser::{HeaderName, MessageParser};
+use mxfleet_base::mime::Entity;
+use mxfleet_base::smtp::{Address, Enhanced, Recipient, Reply};
+use mxfleet_base::telemetry::metrics::METRICS;
+use mxfleet_cluster::settings::FilterKind;
 use mxfleet_cluster::{Domain, RuleTable, SenderRule, State};
 
 use super::senders::{Ruling, Table, rule_for};
 use super::text::{Source, read_header};
 use super::{Filters, Refusal, has_domain, unreadable};
-use crate::base::smtp::{Address, Enhanced, Recipient, Reply};
-use crate::base::telemetry::metrics::METRICS;
 
 /// Addresses in From fields that are checked. Genuine mail has one, rarely a few.
 const AUTHORS_MAX: usize = 100;
-/// The name of the check if the header cannot be read.
-const CHECK: &str = "blocked_sender";
 
 /// The tables that can reject a message for its From field.
 #[derive(Debug, Clone, Default)]
@@ -29,7 +28,7 @@ pub(super) struct AuthorRules {
 impl AuthorRules {
     /// For a recipient in this domain.
     pub(super) fn new(view: &State, domain: &Domain, ruling: Ruling) -> Self {
-        let own = Some(domain).filter(|domain| domain.filter.blocks_senders());
+        let own = Some(domain).filter(|domain| domain.senders.blocks_senders());
         Self {
             domain: own.and_then(|domain| view.domains().shared(domain)),
             has_fleet: view.senders().blocks_senders() && ruling != Ruling::Allowed(Table::Domain),
@@ -42,8 +41,7 @@ impl AuthorRules {
 
     /// Whether both reject the same messages.
     pub(super) fn is_same(&self, other: &Self) -> bool {
-        let [one, two] =
-            [self, other].map(|rules| rules.domain.as_ref().map(|row| &row.filter.senders));
+        let [one, two] = [self, other].map(|rules| rules.domain.as_ref().map(|row| &row.senders));
         one == two && self.has_fleet == other.has_fleet
     }
 
@@ -52,7 +50,7 @@ impl AuthorRules {
         let blocks = |rules: &dyn RuleTable| {
             authors.iter().any(|from| rule_for(view, rules, from) == Some(SenderRule::Block))
         };
-        if self.domain.as_ref().is_some_and(|domain| blocks(&domain.filter)) {
+        if self.domain.as_ref().is_some_and(|domain| blocks(&domain.senders)) {
             return Some(Table::Domain);
         }
         (self.has_fleet && blocks(view.senders())).then_some(Table::Fleet)
@@ -74,13 +72,14 @@ impl Filters {
             return Ok(());
         }
         let read = read_header(text).await;
-        let (header, ..) = read.map_err(|error| unreadable(id, CHECK, &error))?;
+        let (header, ..) =
+            read.map_err(|error| unreadable(id, FilterKind::BlockedSender, &error))?;
         let table = rules.blocking(&view, &authors(&header));
         let Some(objection) = table.and_then(|table| Ruling::BlockedSender(table).objection())
         else {
             return Ok(());
         };
-        METRICS.policy_decisions_total.with_label_values(&[objection.check, "reject"]).inc();
+        METRICS.policy_decisions_total.with_label_values(&[objection.check.into(), "reject"]).inc();
         let reply = Reply::new(550, Enhanced(5, 7, 1), format!("{} (From field)", objection.why));
         Err(Refusal { reply, check: objection.check })
     }
@@ -88,9 +87,7 @@ impl Filters {
 
 /// The addresses in all From fields. Display names and comments are not among them.
 fn authors(header: &[u8]) -> Vec<Address> {
-    let parser = MessageParser::new().header_address(HeaderName::From).default_header_ignore();
-    let Some(message) = parser.parse_headers(header) else { return Vec::new() };
-    let fields = message.header_values(HeaderName::From).filter_map(|value| value.as_address());
-    let texts = fields.flat_map(|field| field.iter()).filter_map(|author| author.address());
+    let header = Entity::parse(header);
+    let texts = header.addresses("From").filter(|text| !text.is_empty());
     texts.take(AUTHORS_MAX).filter_map(|text| Address::parse_sender(text.trim()).ok()).collect()
 }

@@ -5,11 +5,11 @@
 
 use std::time::{Duration, Instant};
 
+use mxfleet_base::telemetry::metrics::METRICS;
 use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
 
 use super::error::FilterError;
-use crate::base::telemetry::metrics::METRICS;
 
 /// How long a filter is left alone after a failed test. Then one message tests it again.
 const PAUSE: Duration = Duration::from_secs(10);

@@ -3,8 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use mxfleet_base::smtp::{Enhanced, Envelope, Recipient, Reply};
 use mxfleet_cluster::State;
-use mxfleet_cluster::settings::{self, FilterMode};
+use mxfleet_cluster::settings::{self, FilterKind, FilterMode};
 
 use super::body::NewBody;
 use super::edit::Changes;
@@ -15,8 +16,7 @@ use super::rspamd::About;
 use super::rules::{self, Accepted, Rules};
 use super::screening::{Milters, Screening};
 use super::text::{Pieces, Source, Text};
-use super::{Filters, MILTER, RSPAMD, Refusal, has_domain, unreadable};
-use crate::base::smtp::{Enhanced, Envelope, Recipient, Reply};
+use super::{Filters, Refusal, has_domain, unreadable};
 
 /// How much longer milters can make a message.
 const GROWTH_BYTES_MAX: u64 = 4 << 20;
@@ -42,6 +42,33 @@ struct Chain<'a> {
     id: &'a str,
     envelope: &'a mut Envelope,
     text: Text<'a>,
+}
+
+/// Filters that read this message.
+enum Stage<'a> {
+    Milters(Box<Milters>),
+    Rspamd(&'a str),
+}
+
+impl<'a> Stage<'a> {
+    fn of(
+        kind: FilterKind,
+        view: &'a State,
+        rules: Rules,
+        screening: &mut Screening,
+    ) -> Option<Self> {
+        match kind {
+            FilterKind::Milter => screening.milters.take().map(Self::Milters),
+            FilterKind::Rspamd if rules.is_allowed => None,
+            FilterKind::Rspamd => view.settings().get(settings::filter::RSPAMD).map(Self::Rspamd),
+            FilterKind::DnsList
+            | FilterKind::BlockedSender
+            | FilterKind::FleetBlockedSender
+            | FilterKind::FleetBlockedClient
+            | FilterKind::SenderDomain
+            | FilterKind::FilterRules => None,
+        }
+    }
 }
 
 impl Filters {
@@ -81,19 +108,20 @@ impl Filters {
             rules::mark(&mut envelope.filter_fields, is_marked, why);
             is_marked = true;
         }
-        let rspamd = view.settings().get(settings::filter::RSPAMD).filter(|_| !rules.is_allowed);
-        let has_readers = rspamd.is_some() || screening.milters.is_some();
-        let Some(bytes) = bytes.filter(|_| has_readers) else { return Ok(None) };
-        let check = if screening.milters.is_some() { MILTER } else { RSPAMD };
+        let readers: Vec<_> = FilterKind::ALL
+            .iter()
+            .filter_map(|kind| Some((*kind, Stage::of(*kind, &view, rules, &mut screening)?)))
+            .collect();
+        let (Some(bytes), Some(&(check, _))) = (bytes, readers.first()) else { return Ok(None) };
         let unreadable = |error| unreadable(id, check, &error);
         let text = Text::read(text, bytes).await.map_err(unreadable)?;
         let wait = view.settings().get(settings::filter::TIMEOUT);
         let mut chain = Chain { filters: self, view: &view, rules, wait, id, envelope, text };
-        if let Some(milters) = screening.milters {
-            chain.ask_milters(*milters).await?;
-        }
-        if let Some(url) = rspamd {
-            chain.ask_rspamd(url, is_marked).await?;
+        for (_, stage) in readers {
+            match stage {
+                Stage::Milters(milters) => chain.ask_milters(*milters).await?,
+                Stage::Rspamd(url) => chain.ask_rspamd(url, is_marked).await?,
+            }
         }
         let (insertions, text) = chain.text.finish().await.map_err(unreadable)?;
         chain.envelope.insertions = insertions;
@@ -128,13 +156,19 @@ impl Chain<'_> {
                         self.text.replace_body(body);
                     }
                 }
-                Ok(Verdict::Refuse(reply)) => return Err(Refusal { reply, check: MILTER }),
+                Ok(Verdict::Refuse(reply)) => {
+                    return Err(Refusal { reply, check: FilterKind::Milter });
+                }
                 Err(failure) => {
-                    self.rules.fail(MILTER, failure, &mut self.envelope.filter_fields)?;
+                    self.rules.fail(
+                        FilterKind::Milter,
+                        failure,
+                        &mut self.envelope.filter_fields,
+                    )?;
                 }
             }
         }
-        self.change_envelope(MILTER, edits)
+        self.change_envelope(FilterKind::Milter, edits)
     }
 
     async fn ask_rspamd(&mut self, url: &str, is_marked: bool) -> Result<(), Refusal> {
@@ -162,7 +196,9 @@ impl Chain<'_> {
             .await
         {
             Ok(answer) => answer,
-            Err(failure) => return rules.fail(RSPAMD, failure, &mut self.envelope.filter_fields),
+            Err(failure) => {
+                return rules.fail(FilterKind::Rspamd, failure, &mut self.envelope.filter_fields);
+            }
         };
         breaker.count(match &outcome {
             Ok(Accepted::Clean) => "accept",
@@ -170,17 +206,18 @@ impl Chain<'_> {
             Err(reply) if reply.is_transient() => "defer",
             Err(_) => "reject",
         });
-        if outcome.map_err(|reply| Refusal { reply, check: RSPAMD })? == Accepted::Spam {
+        if outcome.map_err(|reply| Refusal { reply, check: FilterKind::Rspamd })? == Accepted::Spam
+        {
             let why = format!("score={score:.1}, Rspamd");
             rules::mark(&mut self.envelope.filter_fields, is_marked, &why);
         }
         self.text.header.apply(Reader::Rspamd, changes.header);
-        self.change_envelope(RSPAMD, changes.envelope)
+        self.change_envelope(FilterKind::Rspamd, changes.envelope)
     }
 
     fn change_envelope(
         &mut self,
-        check: &'static str,
+        check: FilterKind,
         edits: Vec<EnvelopeEdit>,
     ) -> Result<(), Refusal> {
         if envelope::apply(edits, self.envelope, self.view) {

@@ -12,14 +12,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use mxfleet_base::resolver::Dns;
+use mxfleet_base::system::random::random_u64;
+use mxfleet_base::telemetry::metrics::METRICS;
 use mxfleet_cluster::settings::{DnsList, Zone};
 use parking_lot::Mutex;
 use quick_cache::sync::Cache;
 use tokio::time::{Instant, timeout_at};
-
-use crate::base::resolver::Dns;
-use crate::base::system::random::random_u64;
-use crate::base::telemetry::metrics::METRICS;
 
 /// How long a client waits for all lists together. Those that do not answer in time are ignored.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -273,11 +272,13 @@ fn name(client: IpAddr, zone: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::base::config::Limits;
-    use crate::base::resolver::testing::{Respond, serve_by};
-    use mxfleet_cluster::settings::Value as _;
     use std::sync::atomic::Ordering;
+
+    use mxfleet_base::config::Limits;
+    use mxfleet_base::resolver::testing::{Respond, serve_by};
+    use mxfleet_cluster::settings::Value as _;
+
+    use super::*;
 
     /// The time only advances while everything waits.
     #[tokio::test(start_paused = true)]

@@ -1,11 +1,11 @@
 //! Changes of the sender and the recipients of a message. Pure.
 
+use mxfleet_base::smtp::parameters::RcptParameters;
+use mxfleet_base::smtp::{Address, AddressError, Envelope, Recipient, ReversePath};
 use mxfleet_cluster::State;
+use mxfleet_delivery::route::resolve;
 
 use super::error::FilterError;
-use crate::base::smtp::parameters::RcptParameters;
-use crate::base::smtp::{Address, AddressError, Envelope, Recipient, ReversePath};
-use crate::delivery::route::resolve;
 
 /// One change.
 #[derive(Debug, Clone, PartialEq, Eq)]

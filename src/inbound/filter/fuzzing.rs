@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use mxfleet_base::smtp::Inserter;
 use tokio::sync::Semaphore;
 
 use super::body::NewBody;
@@ -12,7 +13,6 @@ use super::field::Field;
 use super::header::Header;
 use super::milter::{self, Ending, Verdict};
 use super::rspamd;
-use crate::base::smtp::Inserter;
 
 /// The limit for a new body. It is low, so that short inputs reach it.
 const BODY_BYTES_MAX: usize = 1000;

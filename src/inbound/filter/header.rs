@@ -1,11 +1,11 @@
 //! The header of a message as a value: what each filter sees, and what the customer receives. Pure.
 
 use bytes::Bytes;
+use mxfleet_base::smtp::Insertion;
 
 use super::edit::{Edit, Editor};
 use super::entry::{HeaderField, Origin, Reader};
 use super::field::Field;
-use crate::base::smtp::Insertion;
 
 /// Fields of filters that the envelope holds, which stays in memory. More are stored in the text.
 const INSERTED_BYTES_MAX: usize = 64 * 1024;
@@ -101,8 +101,9 @@ impl Stored {
 
 #[cfg(test)]
 mod tests {
+    use mxfleet_base::smtp::Inserter;
+
     use super::*;
-    use crate::base::smtp::Inserter;
 
     fn field(text: &str) -> Field {
         let (name, value) = text.split_once(':').unwrap();

@@ -31,15 +31,15 @@ use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
 
+use mxfleet_base::authentication::Authenticator;
+use mxfleet_base::config::Limits;
+use mxfleet_base::resolver::Dns;
+use mxfleet_base::smtp::{Enhanced, Recipient, Reply};
 use mxfleet_cluster::settings;
+use mxfleet_cluster::settings::FilterKind;
 use mxfleet_cluster::{Cluster, State};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
-
-use crate::base::authentication::Authenticator;
-use crate::base::config::Limits;
-use crate::base::resolver::Dns;
-use crate::base::smtp::{Enhanced, Recipient, Reply};
 
 use breaker::Breaker;
 use dns_lists::DnsLists;
@@ -55,12 +55,6 @@ pub use text::{Pieces, Source, whole};
 /// A line of a filter's reply to the client. With its codes it must fit into 512 bytes (RFC 5321
 /// section 4.5.3.1.5).
 const REPLY_BYTES_MAX: usize = 400;
-
-/// The names of the checks in logs, metrics and `mxfleet explain rcpt`.
-const DNS_LIST: &str = "dns_list";
-const RSPAMD: &str = "rspamd";
-const MILTER: &str = "milter";
-const RULES: &str = "filter_rules";
 
 /// The filters of a node. Clones share them.
 #[derive(Clone)]
@@ -87,7 +81,7 @@ pub struct Refusal {
     /// The reply to the client.
     pub reply: Reply,
     /// The name of the check.
-    pub check: &'static str,
+    pub check: FilterKind,
 }
 
 impl Filters {
@@ -135,7 +129,7 @@ impl Filters {
     }
 
     fn rspamd_breaker(&self) -> &Breaker {
-        self.rspamd_breaker.get_or_init(|| Breaker::new(RSPAMD.to_owned()))
+        self.rspamd_breaker.get_or_init(|| Breaker::new(FilterKind::Rspamd.to_string()))
     }
 
     /// A new session with each milter of the setting `filter.milters`.
@@ -155,7 +149,7 @@ fn has_domain(view: &State, to: &Recipient) -> bool {
 }
 
 /// The message `id` cannot be read for this check.
-fn unreadable(id: &str, check: &'static str, error: &std::io::Error) -> Refusal {
+fn unreadable(id: &str, check: FilterKind, error: &std::io::Error) -> Refusal {
     tracing::warn!("cannot read the message {id} for filters: {error}");
     let why = "the message could not be stored, try again later";
     Refusal { reply: Reply::new(451, Enhanced(4, 3, 0), why), check }

@@ -4,8 +4,7 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use mxfleet_cluster::settings::filter::{DNS_LISTS, MILTERS, RSPAMD};
-use mxfleet_cluster::settings::{DnsList, Value as _};
+use mxfleet_cluster::settings::{DnsList, FilterKind, Value as _};
 
 use super::breaker::answer;
 use super::{Filters, milter};
@@ -16,31 +15,37 @@ const TEST_WAIT: Duration = Duration::from_secs(1);
 impl Filters {
     /// Why filters in the new value of a setting do not work on this host.
     pub async fn problem(&self, setting: &str, value: &str) -> Option<String> {
+        let is_named = |kind: &&FilterKind| kind.servers().is_some_and(|of| of.name == setting);
+        let kind = *FilterKind::ALL.iter().find(is_named)?;
         let describe =
             |filter: &str, why: &str| format!("{filter} does not work on this host: {why}");
-        let problems: Vec<String> = if setting == DNS_LISTS.setting.name {
+        let problems: Vec<String> = if kind == FilterKind::DnsList {
             let problems = self.dns_lists.problems(&<Vec<DnsList>>::read(value)?).await;
             problems.iter().map(|(list, why)| describe(list, why)).collect()
         } else {
             let filters = value.split(',').map(str::trim).filter(|filter| !filter.is_empty());
-            let problems =
-                join_all(filters.map(async |filter| {
-                    Some(describe(filter, &self.test(setting, filter).await?))
-                }));
+            let problems = join_all(
+                filters.map(async |filter| Some(describe(filter, &self.test(kind, filter).await?))),
+            );
             problems.await.into_iter().flatten().collect()
         };
         (!problems.is_empty()).then(|| problems.join("; "))
     }
 
-    async fn test(&self, setting: &str, filter: &str) -> Option<String> {
-        match setting {
-            name if name == RSPAMD.setting.name => {
+    async fn test(&self, kind: FilterKind, filter: &str) -> Option<String> {
+        match kind {
+            FilterKind::Rspamd => {
                 answer(TEST_WAIT, self.rspamd.test(filter)).await.err().map(|why| why.to_string())
             }
-            name if name == MILTERS.setting.name => {
+            FilterKind::Milter => {
                 answer(TEST_WAIT, milter::test(filter)).await.err().map(|why| why.to_string())
             }
-            _ => None,
+            FilterKind::DnsList
+            | FilterKind::BlockedSender
+            | FilterKind::FleetBlockedSender
+            | FilterKind::FleetBlockedClient
+            | FilterKind::SenderDomain
+            | FilterKind::FilterRules => None,
         }
     }
 }

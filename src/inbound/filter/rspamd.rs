@@ -14,12 +14,13 @@ use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioExecutor;
 
 pub(super) use self::report::{Action, Report, read};
+use mxfleet_base::smtp::Envelope;
+use mxfleet_base::smtp::dots::Unstuffer;
+
 use super::entry::Reader;
 use super::error::FilterError;
 use super::field::Field;
 use super::text::{Pieces, Text};
-use crate::base::smtp::Envelope;
-use crate::base::smtp::dots::Unstuffer;
 
 /// Pieces of text that wait for the network.
 const PIECES: usize = 2;

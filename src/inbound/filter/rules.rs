@@ -1,12 +1,12 @@
 //! What happens to a message, given the report of a filter. Pure.
 
-use mxfleet_cluster::settings::{self, FilterFailure, FilterMode};
-use mxfleet_cluster::{Domain, State};
+use mxfleet_base::smtp::{Enhanced, Reply};
+use mxfleet_cluster::settings::{self, FilterFailure, FilterKind, FilterMode};
+use mxfleet_cluster::{Domain, Score, State};
 
 use super::Refusal;
 use super::breaker::Failure;
 use super::rspamd::{Action, Report};
-use crate::base::smtp::{Enhanced, Reply};
 
 const SPAM_FLAG: &str = "X-Spam-Flag: YES\r\n";
 
@@ -32,14 +32,14 @@ pub(super) struct Rules {
 impl Rules {
     /// The rules of a domain for a sender that is allowed or not.
     pub(super) fn new(state: &State, domain: &Domain, is_allowed: bool) -> Self {
-        let (own, settings) = (&domain.filter, state.settings());
-        let mode = own.mode.unwrap_or_else(|| settings.get(settings::filter::MODE));
-        let on_failure = own.on_failure;
+        let (own, settings) = (&domain.options, state.settings());
+        let mode = own.filter.unwrap_or_else(|| settings.get(settings::filter::MODE));
+        let on_failure = own.filter_failure;
         Self {
             mode,
             on_failure: on_failure.unwrap_or_else(|| settings.get(settings::filter::ON_FAILURE)),
-            tag_score: own.tag_score,
-            reject_score: own.reject_score,
+            tag_score: own.tag_score.map(Score::tenths),
+            reject_score: own.reject_score.map(Score::tenths),
             is_allowed,
         }
     }
@@ -50,7 +50,7 @@ impl Rules {
     }
 
     /// Whether mail goes on without a filter. Never if the sender can have caused the failure.
-    pub(super) fn allows(self, filter: &'static str, failure: Failure) -> Result<(), Refusal> {
+    pub(super) fn allows(self, filter: FilterKind, failure: Failure) -> Result<(), Refusal> {
         let why = match (failure, self.on_failure) {
             (Failure::Down, FilterFailure::Accept) => return Ok(()),
             (Failure::Down, FilterFailure::Defer) => {
@@ -64,7 +64,7 @@ impl Rules {
     /// A filter has not checked the message. If it goes on, that is noted in `fields`.
     pub(super) fn fail(
         self,
-        filter: &'static str,
+        filter: FilterKind,
         failure: Failure,
         fields: &mut String,
     ) -> Result<(), Refusal> {
@@ -109,7 +109,7 @@ pub(super) fn mark(fields: &mut String, is_marked: bool, why: &str) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::inbound::filter::edit::Changes;
+    use crate::filter::edit::Changes;
 
     const RULES: Rules = Rules {
         mode: FilterMode::Reject,

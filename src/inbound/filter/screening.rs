@@ -6,18 +6,18 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use mxfleet_base::authentication::Client;
+use mxfleet_base::smtp::command::Mail;
+use mxfleet_base::smtp::{Address, Enhanced, Recipient, Reply, ReversePath};
+use mxfleet_base::telemetry::metrics::METRICS;
 use mxfleet_cluster::State;
-use mxfleet_cluster::settings::{self, FilterMode, UnknownDomain};
+use mxfleet_cluster::settings::{self, FilterKind, FilterMode, UnknownDomain};
 
 use super::authors::AuthorRules;
 use super::milter::{Link, Opening, Session, Verdict};
 use super::rules::Rules;
 use super::senders::{Known, Objection, Ruling};
-use super::{DNS_LIST, Filters, MILTER, RULES, Refusal, has_domain};
-use crate::base::authentication::Client;
-use crate::base::smtp::command::Mail;
-use crate::base::smtp::{Address, Enhanced, Recipient, Reply, ReversePath};
-use crate::base::telemetry::metrics::METRICS;
+use super::{Filters, Refusal, has_domain};
 
 /// What filters know about one SMTP transaction. Dropping it ends the dialogs with milters.
 #[derive(Default)]
@@ -53,7 +53,7 @@ impl Filters {
         let view = self.cluster.view();
         let domain = view.target_of(recipient.domain())?;
         let filters = view.filters();
-        let has_rules = !domain.filter.senders.is_empty()
+        let has_rules = !domain.senders.is_empty()
             || !view.senders().is_empty()
             || filters.unknown_domain != UnknownDomain::Accept;
         if !has_rules && !filters.text && !filters.dns_lists && screening.authors.is_empty() {
@@ -69,10 +69,10 @@ impl Filters {
             }
             if objection.is_none() && !rules.is_allowed && rules.mode == FilterMode::Reject {
                 let why = self.listing(screening, &view, client.ip).await;
-                objection = why.map(|why| Objection::policy(DNS_LIST, why));
+                objection = why.map(|why| Objection::policy(FilterKind::DnsList, why));
             }
             if let Some(objection) = objection {
-                let labels = [objection.check, "reject"];
+                let labels = [objection.check.into(), "reject"];
                 METRICS.policy_decisions_total.with_label_values(&labels).inc();
                 return Some(objection.to_recipient(recipient));
             }
@@ -91,7 +91,10 @@ impl Filters {
         };
         if differs || (has_earlier && !authors.is_same(&screening.authors)) {
             let text = format!("<{recipient}>... has other filter rules, send a separate message");
-            return Some(Refusal { reply: Reply::new(452, Enhanced(4, 5, 3), text), check: RULES });
+            return Some(Refusal {
+                reply: Reply::new(452, Enhanced(4, 5, 3), text),
+                check: FilterKind::FilterRules,
+            });
         }
         screening.rules = earlier.or(Some(rules));
         screening.authors = authors;
@@ -128,9 +131,11 @@ impl Filters {
             for session in sessions {
                 match session.recipient(opening, recipient, wait).await {
                     Ok(Verdict::Accept) => {}
-                    Ok(Verdict::Refuse(reply)) => return Some(Refusal { reply, check: MILTER }),
+                    Ok(Verdict::Refuse(reply)) => {
+                        return Some(Refusal { reply, check: FilterKind::Milter });
+                    }
                     Err(failure) => {
-                        if let Err(refusal) = rules.allows(MILTER, failure) {
+                        if let Err(refusal) = rules.allows(FilterKind::Milter, failure) {
                             return Some(refusal);
                         }
                     }

@@ -14,19 +14,13 @@
 
 use std::net::IpAddr;
 
-use mxfleet_cluster::settings::{self, UnknownDomain};
+use mxfleet_base::authentication::Client;
+use mxfleet_base::resolver::{Dns, LookupError};
+use mxfleet_base::smtp::{Address, Enhanced, Reply, ReversePath};
+use mxfleet_cluster::settings::{self, FilterKind, UnknownDomain};
 use mxfleet_cluster::{Domain, RuleTable, SenderRule, State};
 
 use super::{Filters, Refusal};
-use crate::base::authentication::Client;
-use crate::base::resolver::{Dns, LookupError};
-use crate::base::smtp::{Address, Enhanced, Reply, ReversePath};
-
-/// The names of the checks in logs, metrics and `mxfleet explain rcpt`.
-const BLOCKED_SENDER: &str = "blocked_sender";
-const FLEET_BLOCKED_SENDER: &str = "fleet_blocked_sender";
-const FLEET_BLOCKED_CLIENT: &str = "fleet_blocked_client";
-const SENDER_DOMAIN: &str = "sender_domain";
 
 /// What DNS has shown in one transaction. Each value is looked up when it is first needed.
 #[derive(Default)]
@@ -70,7 +64,7 @@ enum SenderDomain {
 
 /// Why mail is not accepted, for any recipient.
 pub(super) struct Objection {
-    pub(super) check: &'static str,
+    pub(super) check: FilterKind,
     code: u16,
     enhanced: Enhanced,
     pub(super) why: String,
@@ -78,7 +72,7 @@ pub(super) struct Objection {
 
 impl Objection {
     /// A permanent rejection by a policy.
-    pub(super) fn policy(check: &'static str, why: &str) -> Self {
+    pub(super) fn policy(check: FilterKind, why: &str) -> Self {
         Self { check, code: 550, enhanced: Enhanced(5, 7, 1), why: why.to_owned() }
     }
 
@@ -92,13 +86,13 @@ impl Ruling {
     pub(super) fn objection(self) -> Option<Objection> {
         let (check, why) = match self {
             Self::BlockedSender(Table::Domain) | Self::BlockedClient(Table::Domain) => {
-                (BLOCKED_SENDER, "the recipient does not accept mail from this sender")
+                (FilterKind::BlockedSender, "the recipient does not accept mail from this sender")
             }
             Self::BlockedSender(Table::Fleet) => {
-                (FLEET_BLOCKED_SENDER, "this relay does not accept mail from this sender")
+                (FilterKind::FleetBlockedSender, "this relay does not accept mail from this sender")
             }
             Self::BlockedClient(Table::Fleet) => {
-                (FLEET_BLOCKED_CLIENT, "this relay does not accept mail from your server")
+                (FilterKind::FleetBlockedClient, "this relay does not accept mail from your server")
             }
             Self::Allowed(_) | Self::Unconfirmed | Self::NoRule => return None,
         };
@@ -122,7 +116,7 @@ pub fn blocked_by_rules(
 ) -> Option<Refusal> {
     let domain = view.target_of(recipient.domain()).filter(|_| !recipient.is_postmaster())?;
     let tables: [(Table, &dyn RuleTable); 2] =
-        [(Table::Domain, &domain.filter), (Table::Fleet, view.senders())];
+        [(Table::Domain, &domain.senders), (Table::Fleet, view.senders())];
     let ruling = tables.into_iter().find_map(|(table, rules)| {
         let named = sender.as_ref().and_then(|sender| rule_for(view, rules, sender));
         match (named, client.and_then(|(ip, name)| rules.client_rule(ip, name))) {
@@ -146,7 +140,7 @@ impl Filters {
         sender: &ReversePath,
     ) -> Ruling {
         let tables: [(Table, &(dyn RuleTable + Sync), bool); 2] = [
-            (Table::Domain, &domain.filter, domain.filter.senders.is_empty()),
+            (Table::Domain, &domain.senders, domain.senders.is_empty()),
             (Table::Fleet, view.senders(), view.senders().is_empty()),
         ];
         let mut ruling = Ruling::NoRule;
@@ -220,7 +214,7 @@ impl Filters {
         let (code, class) = if is_final { (550, 5) } else { (450, 4) };
         let (enhanced, why) =
             (Enhanced(class, subject, detail), format!("the sender's domain {why}"));
-        Some(Objection { check: SENDER_DOMAIN, code, enhanced, why })
+        Some(Objection { check: FilterKind::SenderDomain, code, enhanced, why })
     }
 }
 

@@ -7,19 +7,18 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use mxfleet_cluster::settings::{FilterFailure, FilterMode};
+use mxfleet_base::authentication::Client;
+use mxfleet_base::smtp::command::Mail;
+use mxfleet_base::smtp::dots::Stuffer;
+use mxfleet_base::smtp::{Address, Envelope};
+use mxfleet_base::system::clock::wall_ms;
 use mxfleet_cluster::{
     Command, Customer, CustomerCommand, CustomerStatus, Domain, DomainChange, DomainCommand,
-    FilterChange, Request, Route, SenderRule, SettingCommand, TlsPolicy, random_id,
+    Request, Route, SenderRule, SettingCommand, random_id,
 };
 
 use self::scripted::{Scripted, ending, rspamd};
 use super::*;
-use crate::base::authentication::Client;
-use crate::base::smtp::command::Mail;
-use crate::base::smtp::dots::Stuffer;
-use crate::base::smtp::{Address, Envelope};
-use crate::base::system::clock::wall_ms;
 
 async fn set(filters: &Filters, name: &str, value: &str) {
     let (name, value) = (name.to_owned(), Some(value.to_owned()));
@@ -38,21 +37,10 @@ impl Source for Text {
 }
 
 /// Filters of a fleet with the domains `a.test` and `b.test`.
-async fn filters(url: &str, changes: &[(&str, FilterChange)]) -> Filters {
+async fn filters(url: &str, changes: &[(&str, DomainChange)]) -> Filters {
     let cluster = Cluster::detached();
-    let domain = |name: &str| {
-        Command::Domain(DomainCommand::Add(Domain {
-            name: name.to_owned(),
-            customer: "acme".to_owned(),
-            route: Route::Mx,
-            tls: TlsPolicy::Opportunistic,
-            connections_max: None,
-            copies: None,
-            smtp: Default::default(),
-            recipients: Default::default(),
-            filter: Default::default(),
-        }))
-    };
+    let domain =
+        |name: &str| Command::Domain(DomainCommand::Add(Domain::new(name, "acme", Route::Mx)));
     let customer = Customer {
         id: "acme".to_owned(),
         name: String::new(),
@@ -67,7 +55,7 @@ async fn filters(url: &str, changes: &[(&str, FilterChange)]) -> Filters {
         Command::Setting(SettingCommand::Set { name, value }),
     ];
     commands.extend(changes.iter().map(|(name, filter)| {
-        let change = DomainChange { filter: filter.clone(), ..DomainChange::default() };
+        let change = filter.clone();
         Command::Domain(DomainCommand::Set { name: (*name).to_owned(), change })
     }));
     for command in commands {
@@ -171,14 +159,17 @@ async fn rspamd_receives_the_message_as_it_was_sent() {
 #[tokio::test(flavor = "multi_thread")]
 async fn each_message_follows_the_rules_of_its_recipients() {
     let (url, _received) = rspamd(vec![SPAM, SCORED]);
-    let tag = FilterChange { mode: Some(Some(FilterMode::Tag)), ..FilterChange::default() };
+    let tag = DomainChange::option("filter", "tag");
     let filters = filters(&url, &[("b.test", tag)]).await;
     let refusal = send(&filters, &["u@a.test"], TEXT).await.unwrap_err();
-    assert_eq!((refusal.reply.to_string(), refusal.check), ("550 5.7.1 no spam".into(), "rspamd"));
+    assert_eq!(
+        (refusal.reply.to_string(), refusal.check.into()),
+        ("550 5.7.1 no spam".into(), "rspamd")
+    );
     let text = send(&filters, &["u@b.test"], TEXT).await.unwrap();
     assert!(text.starts_with("X-Spam-Flag: YES\r\nX-Spam-Status: Yes, score=20.0"));
     let refusal = send(&filters, &["u@a.test", "u@b.test"], TEXT).await.unwrap_err();
-    assert_eq!((refusal.reply.code, refusal.check), (452, "filter_rules"));
+    assert_eq!((refusal.reply.code, refusal.check.into()), (452, "filter_rules"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -189,8 +180,7 @@ async fn a_customer_cannot_change_the_rules_for_accepted_recipients_of_another()
     transaction.rcpt("u@a.test").await.unwrap();
     transaction.rcpt("u@b.test").await.unwrap();
     let senders = vec![("192.0.2.9".to_owned(), Some(SenderRule::Allow))];
-    let filter = FilterChange { senders, ..FilterChange::default() };
-    let change = DomainChange { filter, ..DomainChange::default() };
+    let change = DomainChange { senders, ..DomainChange::default() };
     let command = Command::Domain(DomainCommand::Set { name: "a.test".to_owned(), change });
     let request = Request::new(random_id(), "test", wall_ms(), command);
     filters.cluster.propose(request).await.unwrap().unwrap();
@@ -200,8 +190,7 @@ async fn a_customer_cannot_change_the_rules_for_accepted_recipients_of_another()
 #[tokio::test(flavor = "multi_thread")]
 async fn only_a_failed_test_lets_mail_pass_unchecked() {
     let (url, _received) = rspamd(["{}", "pong"].repeat(4));
-    let on_failure = Some(Some(FilterFailure::Defer));
-    let defer = FilterChange { on_failure, ..FilterChange::default() };
+    let defer = DomainChange::option("filter_failure", "defer");
     let filters = filters(&url, &[("b.test", defer)]).await;
     for _ in 0..4 {
         let reply = send(&filters, &["u@a.test"], TEXT).await.unwrap_err().reply.to_string();
@@ -277,7 +266,7 @@ async fn a_milter_cannot_name_others_recipients_or_remove_all() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_transaction_that_loses_its_milter_connection_is_repeated() {
-    let off = FilterChange { mode: Some(Some(FilterMode::Off)), ..FilterChange::default() };
+    let off = DomainChange::option("filter", "off");
     let filters = filters("", &[("b.test", off)]).await;
     let milter = Scripted::start(|packet| if packet.starts_with("R<no@") { &[b"r"] } else { &[] });
     set(&filters, "filter.milters", &milter.address).await;
@@ -332,10 +321,10 @@ async fn an_operator_learns_that_a_new_filter_does_not_work() {
 #[tokio::test(flavor = "multi_thread")]
 async fn senders_are_blocked_also_without_filters() {
     let senders = vec![("elsewhere.test".to_owned(), Some(SenderRule::Block))];
-    let change = FilterChange { senders, ..FilterChange::default() };
+    let change = DomainChange { senders, ..DomainChange::default() };
     let filters = filters("", &[("a.test", change)]).await;
     let ask = async |to: &str| Transaction::new(&filters).rcpt(to).await.err();
-    assert_eq!(ask("u@a.test").await.map(|refusal| refusal.check), Some("blocked_sender"));
+    assert_eq!(ask("u@a.test").await.map(|refusal| refusal.check.into()), Some("blocked_sender"));
     assert_eq!(ask("u@b.test").await, None);
     assert_eq!(send(&filters, &["u@b.test"], TEXT).await.as_deref(), Ok(TEXT));
 }
@@ -344,7 +333,7 @@ async fn senders_are_blocked_also_without_filters() {
 async fn customers_allow_and_block_senders() {
     let rule = |sender: &str, rule| {
         let senders = vec![(sender.to_owned(), Some(rule))];
-        FilterChange { senders, ..FilterChange::default() }
+        DomainChange { senders, ..DomainChange::default() }
     };
     let (url, _received) = rspamd(vec![SPAM]);
     let changes = [
@@ -353,7 +342,7 @@ async fn customers_allow_and_block_senders() {
     ];
     let filters = filters(&url, &changes).await;
     let ask = async |to: &str| Transaction::new(&filters).rcpt(to).await.err();
-    assert_eq!(ask("u@a.test").await.map(|refusal| refusal.check), Some("blocked_sender"));
+    assert_eq!(ask("u@a.test").await.map(|refusal| refusal.check.into()), Some("blocked_sender"));
     assert_eq!(ask("postmaster@a.test").await, None);
     assert_eq!(ask("u@b.test").await, None);
     assert_eq!(send(&filters, &["u@b.test"], TEXT).await.as_deref(), Ok(TEXT), "not asked");

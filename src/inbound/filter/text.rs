@@ -4,11 +4,11 @@ use std::io;
 
 use bytes::{Buf as _, Bytes, BytesMut};
 use futures_util::future::BoxFuture;
+use mxfleet_base::smtp::Insertion;
 
 use super::body::Body;
 use super::entry::Reader;
 use super::header::Header;
-use crate::base::smtp::Insertion;
 
 /// Reads a text in pieces.
 pub trait Pieces: Send {

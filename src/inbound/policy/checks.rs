@@ -2,12 +2,11 @@
 
 use std::cell::OnceCell;
 
+use mxfleet_base::smtp::{Address, Enhanced, Recipient, Reply, Role};
 use mxfleet_cluster::{
     Cluster, CustomerStatus, Domain, FleetClock, State, Verification, domain_of, settings,
 };
-
-use crate::base::smtp::{Address, Enhanced, Recipient, Reply, Role};
-use crate::reports::bounce::verp::{VerpToken, is_verp_token, signing_keys};
+use mxfleet_reports::bounce::verp::{VerpToken, is_verp_token, signing_keys};
 
 /// Hits of this check have a metric of their own.
 pub(super) const BLACKLIST: &str = "blacklist";
@@ -18,7 +17,7 @@ const RETURN_PATH: &str = "return_path";
 pub(super) const ROLE: &str = "role_address";
 
 /// The input of the checks.
-pub(super) struct Facts<'a> {
+pub(super) struct CheckInput<'a> {
     /// Has the signing keys of return paths.
     pub(super) cluster: &'a Cluster,
     pub(super) state: &'a State,
@@ -39,7 +38,7 @@ pub(super) struct Facts<'a> {
     pub(super) clock: FleetClock,
 }
 
-impl Facts<'_> {
+impl CheckInput<'_> {
     pub(super) fn key(&self) -> &str {
         self.key.get_or_init(|| self.to.key())
     }
@@ -50,14 +49,14 @@ pub(super) struct Check {
     /// The name in metrics, logs and `mxfleet explain rcpt`.
     pub(super) name: &'static str,
     /// Returns the reply if the recipient is rejected.
-    pub(super) run: fn(&Facts<'_>) -> Option<Reply>,
+    pub(super) run: fn(&CheckInput<'_>) -> Option<Reply>,
     /// The result may change with the replicated state, for example when a domain is added. While
     /// the state is out of date, the rejection is temporary.
     pub(super) depends_on_state: bool,
 }
 
 impl Check {
-    const fn of_state(name: &'static str, run: fn(&Facts<'_>) -> Option<Reply>) -> Self {
+    const fn of_state(name: &'static str, run: fn(&CheckInput<'_>) -> Option<Reply>) -> Self {
         Self { name, run, depends_on_state: true }
     }
 }
@@ -75,47 +74,49 @@ pub(super) const CHECKS: &[Check] = &[
 ];
 
 /// A return path needs our signature and must not be expired.
-fn valid_return_path(facts: &Facts<'_>) -> Option<Reply> {
-    if !is_return_path(facts) {
+fn valid_return_path(input: &CheckInput<'_>) -> Option<Reply> {
+    if !is_return_path(input) {
         return None;
     }
-    let local_part = facts.recipient.local_part();
-    let Ok(keys) = signing_keys(facts.cluster) else {
+    let local_part = input.recipient.local_part();
+    let Ok(keys) = signing_keys(input.cluster) else {
         let why = "the return path cannot be verified yet, try again later";
-        return Some(rejection(450, Enhanced(4, 3, 0), facts, why));
+        return Some(rejection(450, Enhanced(4, 3, 0), input, why));
     };
-    let forged = VerpToken::open_at(&keys, local_part, facts.clock.earliest_ms() / 1000).err()?;
-    Some(rejection(550, Enhanced(5, 7, 1), facts, &format!("invalid return path: {forged}")))
+    let forged = VerpToken::open_at(&keys, local_part, input.clock.earliest_ms() / 1000).err()?;
+    Some(rejection(550, Enhanced(5, 7, 1), input, &format!("invalid return path: {forged}")))
 }
 
 /// Whether the address has the form of a return path. After the check above, it is a valid one.
-pub(super) fn is_return_path(facts: &Facts<'_>) -> bool {
-    let recipient = facts.recipient;
+pub(super) fn is_return_path(input: &CheckInput<'_>) -> bool {
+    let recipient = input.recipient;
     is_verp_token(recipient.local_part())
-        && facts.own_names.iter().any(|name| name == recipient.domain())
+        && input.own_names.iter().any(|name| name == recipient.domain())
 }
 
 /// Mail to role addresses is deferred while no operators are configured. Mail to `postmaster` must
 /// be accepted (RFC 5321 section 4.5.1), and is kept in the queue.
-fn role_has_reader(facts: &Facts<'_>) -> Option<Reply> {
-    let role = role(facts)?;
+fn role_has_reader(input: &CheckInput<'_>) -> Option<Reply> {
+    let role = role(input)?;
     let is_accepted = role == Role::Postmaster
-        || has_reader(facts.state, facts.own_names, facts.has_webhook, role);
+        || has_reader(input.state, input.own_names, input.has_webhook, role);
     (!is_accepted)
-        .then(|| rejection(450, Enhanced(4, 3, 5), facts, "no operators are configured yet"))
+        .then(|| rejection(450, Enhanced(4, 3, 5), input, "no operators are configured yet"))
 }
 
 /// The role of a recipient at the service's domain, at this host or at an MX name. Customers'
 /// domains have none.
-pub(super) fn role(facts: &Facts<'_>) -> Option<Role> {
-    if facts.row.is_some() {
+pub(super) fn role(input: &CheckInput<'_>) -> Option<Role> {
+    if input.row.is_some() {
         return None;
     }
-    let role = Role::of(facts.recipient)?;
-    let domain = facts.recipient.domain();
-    let is_ours = facts.state.settings().service_domain() == Some(domain)
-        || is_host(facts.state, facts.own_names, domain);
-    is_ours.then_some(role)
+    let role = Role::of(input.recipient)?;
+    is_own(input.state, input.own_names, input.recipient.domain()).then_some(role)
+}
+
+/// Whether a domain is that of the service or of a host.
+pub(super) fn is_own(state: &State, own_names: &[String], domain: &str) -> bool {
+    state.settings().service_domain() == Some(domain) || is_host(state, own_names, domain)
 }
 
 /// Whether a domain is a name of this host, an MX name or the domain of test messages, whose sender
@@ -142,74 +143,74 @@ pub(super) fn has_reader(
 }
 
 /// The domain must belong to a customer. A subdomain needs a row of its own, or a wildcard.
-fn served_domain(facts: &Facts<'_>) -> Option<Reply> {
-    if is_return_path(facts) || role(facts).is_some() {
+fn served_domain(input: &CheckInput<'_>) -> Option<Reply> {
+    if is_return_path(input) || role(input).is_some() {
         return None;
     }
-    match facts.row {
+    match input.row {
         Some(_) => None,
-        None => Some(rejection(550, Enhanced(5, 7, 1), facts, "relaying denied")),
+        None => Some(rejection(550, Enhanced(5, 7, 1), input, "relaying denied")),
     }
 }
 
 /// A local part such as `user%other` asks the customer's server to relay, and that server trusts us
 /// (`allow_untrusted_routing` in Postfix).
-fn relay_syntax(facts: &Facts<'_>) -> Option<Reply> {
-    let routed = facts.recipient.local_part().bytes().any(|b| matches!(b, b'@' | b'%' | b'!'));
-    routed.then(|| rejection(550, Enhanced(5, 7, 1), facts, "no source routing"))
+fn relay_syntax(input: &CheckInput<'_>) -> Option<Reply> {
+    let routed = input.recipient.local_part().bytes().any(|b| matches!(b, b'@' | b'%' | b'!'));
+    routed.then(|| rejection(550, Enhanced(5, 7, 1), input, "no source routing"))
 }
 
 /// Mail for suspended customers is deferred.
-fn customer_active(facts: &Facts<'_>) -> Option<Reply> {
-    match facts.state.customers().get(&facts.row?.customer)?.status {
+fn customer_active(input: &CheckInput<'_>) -> Option<Reply> {
+    match input.state.customers().get(&input.row?.customer)?.status {
         CustomerStatus::Active => None,
         CustomerStatus::Suspended => {
-            Some(rejection(450, Enhanced(4, 2, 1), facts, "mail for this domain is suspended"))
+            Some(rejection(450, Enhanced(4, 2, 1), input, "mail for this domain is suspended"))
         }
     }
 }
 
 /// The recipient must not be blacklisted. `postmaster` never is (RFC 5321 section 4.5.1).
-fn not_blacklisted(facts: &Facts<'_>) -> Option<Reply> {
-    let recipient = facts.recipient;
+fn not_blacklisted(input: &CheckInput<'_>) -> Option<Reply> {
+    let recipient = input.recipient;
     if recipient.is_postmaster() {
         return None;
     }
-    let listed = facts.state.blacklist().is_listed(facts.key(), facts.clock.latest_ms())
-        || facts.blacklisted_mailbox().is_some();
+    let listed = input.state.blacklist().is_listed(input.key(), input.clock.latest_ms())
+        || input.blacklisted_mailbox().is_some();
     let text = || format!("<{recipient}>... too many failures for this recipient");
     listed.then(|| Reply::new(550, Enhanced(5, 7, 1), text()))
 }
 
 /// The recipient must be on the customer's recipient list, if there is one. With callouts the
 /// server decides about the others, unless it accepts everybody.
-fn on_recipient_list(facts: &Facts<'_>) -> Option<Reply> {
-    let list = facts.list()?;
-    let passes = facts.recipient.is_postmaster()
-        || facts.is_on(list)
-        || facts.uses_callouts() && facts.catch_all() != Some(true);
-    (!passes).then(|| unknown(facts.recipient))
+fn on_recipient_list(input: &CheckInput<'_>) -> Option<Reply> {
+    let list = input.list()?;
+    let passes = input.recipient.is_postmaster()
+        || input.is_on(list)
+        || input.uses_callouts() && input.catch_all() != Some(true);
+    (!passes).then(|| unknown(input.recipient))
 }
 
 /// A recent callout must not have found that the recipient is unknown.
-fn known_to_server(facts: &Facts<'_>) -> Option<Reply> {
-    (verification(facts) == Verification::Unknown).then(|| unknown(facts.recipient))
+fn known_to_server(input: &CheckInput<'_>) -> Option<Reply> {
+    (verification(input) == Verification::Unknown).then(|| unknown(input.recipient))
 }
 
 /// The result of earlier callouts, in domains that use them. `postmaster` always exists.
-pub(super) fn verification(facts: &Facts<'_>) -> Verification {
-    if !facts.uses_callouts() || facts.recipient.is_postmaster() {
+pub(super) fn verification(input: &CheckInput<'_>) -> Verification {
+    if !input.uses_callouts() || input.recipient.is_postmaster() {
         return Verification::Passes;
     }
-    let is_listed = facts.is_listed();
+    let is_listed = input.is_listed();
     if is_listed == Some(true) {
         return Verification::Passes;
     }
-    match facts.state.recipients().verification(facts.key(), facts.clock.latest_ms()) {
+    match input.state.recipients().verification(input.key(), input.clock.latest_ms()) {
         Verification::Unknown => Verification::Unknown,
         // Only a server that rejects somebody can overrule the list.
-        _ if is_listed == Some(false) && facts.catch_all() != Some(false) => Verification::Ask,
-        Verification::Ask if !facts.accepts_any_extension() => Verification::Ask,
+        _ if is_listed == Some(false) && input.catch_all() != Some(false) => Verification::Ask,
+        Verification::Ask if !input.accepts_any_extension() => Verification::Ask,
         Verification::Ask | Verification::Passes => Verification::Passes,
     }
 }
@@ -225,6 +226,6 @@ pub(super) fn unknown(recipient: &Address) -> Reply {
     Reply::new(550, Enhanced(5, 1, 1), format!("<{recipient}>... no such user here"))
 }
 
-fn rejection(code: u16, enhanced: Enhanced, facts: &Facts<'_>, why: &str) -> Reply {
-    Reply::new(code, enhanced, format!("<{}>: {why}", facts.recipient))
+fn rejection(code: u16, enhanced: Enhanced, input: &CheckInput<'_>, why: &str) -> Reply {
+    Reply::new(code, enhanced, format!("<{}>: {why}", input.recipient))
 }

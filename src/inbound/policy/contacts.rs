@@ -1,8 +1,7 @@
 //! The contacts of customers. Pure.
 
+use mxfleet_base::smtp::Address;
 use mxfleet_cluster::{Customer, State};
-
-use crate::base::smtp::Address;
 
 /// The contacts with a valid address, without duplicates.
 pub fn contacts(customer: &Customer) -> Vec<Address> {

@@ -3,13 +3,13 @@
 //! The full address always comes first. A server may reject `jane+shop` and accept `jane`, so
 //! nothing that is known about an extension is ever held against its mailbox.
 
+use mxfleet_base::smtp::Recipient;
 use mxfleet_cluster::{RecipientList, Verification, settings};
 
-use super::checks::Facts;
+use super::checks::CheckInput;
 use super::list;
-use crate::base::smtp::Recipient;
 
-impl Facts<'_> {
+impl CheckInput<'_> {
     pub(super) fn delimiters(&self) -> &str {
         self.state.settings().get(settings::recipient::DELIMITER)
     }

@@ -17,15 +17,15 @@ use std::cell::OnceCell;
 use std::sync::Arc;
 use std::time::Instant;
 
+use mxfleet_base::config::Limits;
+use mxfleet_base::smtp::{Address, Enhanced, Recipient, Reply, ReversePath, Role};
+use mxfleet_base::telemetry::metrics::METRICS;
 use mxfleet_cluster::{Cluster, Domain, State, settings};
+use mxfleet_delivery::route::resolve;
 use prometheus::IntCounter;
 
-use crate::base::config::Limits;
-use crate::base::smtp::{Address, Enhanced, Recipient, Reply, ReversePath, Role};
-use crate::base::telemetry::metrics::METRICS;
-use crate::delivery::route::resolve;
-use crate::inbound::callout::Callout;
-use checks::{BLACKLIST, CHECKS, CUSTOMER_ACTIVE, Facts, ROLE};
+use crate::callout::Callout;
+use checks::{BLACKLIST, CHECKS, CUSTOMER_ACTIVE, CheckInput, ROLE};
 pub use rejection_monitor::{RateChange, RejectionMonitor};
 pub use spool_shares::{IncomingMessage, SpoolShares};
 use verify::Doubt;
@@ -209,9 +209,9 @@ impl Policy {
         Explained { decision, recipient, state }
     }
 
-    fn facts<'a>(&'a self, state: &'a State, to: &'a Recipient, now_ms: u64) -> Facts<'a> {
+    fn input<'a>(&'a self, state: &'a State, to: &'a Recipient, now_ms: u64) -> CheckInput<'a> {
         let recipient = to.given();
-        Facts {
+        CheckInput {
             cluster: &self.cluster,
             state,
             own_names: &self.hostnames,
@@ -226,9 +226,9 @@ impl Policy {
 
     fn check(&self, state: &State, sender: &ReversePath, to: &Recipient, now_ms: u64) -> Checked {
         let recipient = to.given();
-        let facts = self.facts(state, to, now_ms);
+        let input = self.input(state, to, now_ms);
         let mut checks = CHECKS.iter().enumerate();
-        match checks.find_map(|(index, check)| Some((index, (check.run)(&facts)?))) {
+        match checks.find_map(|(index, check)| Some((index, (check.run)(&input)?))) {
             Some((index, reply)) => {
                 let is_final = !CHECKS[index].depends_on_state || self.cluster.is_current();
                 let reply = if is_final || reply.is_transient() {
@@ -238,16 +238,16 @@ impl Policy {
                 };
                 Checked::Rejected(index, reply)
             }
-            None if checks::role(&facts).is_some() => Checked::Role,
-            None if sender.is_some() && checks::is_return_path(&facts) => Checked::OnlyBounces,
-            None if Doubt::of(&facts).is_some() => Checked::NeedsCallout,
+            None if checks::role(&input).is_some() => Checked::Role,
+            None if sender.is_some() && checks::is_return_path(&input) => Checked::OnlyBounces,
+            None if Doubt::of(&input).is_some() => Checked::NeedsCallout,
             None => Checked::Passed,
         }
     }
 
     /// Find the queue of a recipient with [`Recipient::has_own_mx`]. Takes at most
     /// `callout_timeout`.
-    pub async fn share_queue(&self, recipient: &mut Recipient) {
+    pub(crate) async fn share_queue(&self, recipient: &mut Recipient) {
         if let Some(callout) = &self.callout {
             callout.share_queue(recipient).await;
         }
@@ -257,13 +257,16 @@ impl Policy {
     /// of this host.
     pub fn target(&self, given: Option<Address>) -> Result<Recipient, Reply> {
         let view = self.cluster.view();
-        match given {
-            Some(address) => Ok(self.recipient(&view, address)),
-            None => {
-                let postmaster = self.role_address(&view, Role::Postmaster);
-                postmaster.map(|address| resolve(&view, address)).ok_or_else(no_postmaster)
-            }
-        }
+        let to = match given {
+            Some(address) => self.recipient(&view, address),
+            None => resolve(
+                &view,
+                self.role_address(&view, Role::Postmaster).ok_or_else(no_postmaster)?,
+            ),
+        };
+        let is_local = view.domains().get(to.row()).is_none()
+            && checks::is_own(&view, &self.hostnames, to.row());
+        Ok(Recipient { is_local, ..to })
     }
 
     /// A role address at a host or MX name becomes the one at the service's domain if somebody
@@ -278,7 +281,7 @@ impl Policy {
         // The state learns the name of this host only after it has started.
         let is_host =
             |to: &Recipient| self.hostnames.iter().any(|name| name == to.given().domain());
-        let is_indirect = to.indirect_row().is_some();
+        let is_indirect = to.wildcard.is_some() || to.original.is_some();
         if is_indirect && is_host(&to) { Recipient::new(to.given().clone()) } else { to }
     }
 

@@ -9,15 +9,14 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use mxfleet_base::config::Limits;
+use mxfleet_base::smtp::canned::{self, Canned};
+use mxfleet_base::smtp::{Address, Destination, Recipient};
+use mxfleet_base::telemetry::metrics::METRICS;
 use mxfleet_cluster::{Cluster, Domain, State};
+use mxfleet_reports::bounce::verp::is_verp_token;
+use mxfleet_spool::Spool;
 use parking_lot::Mutex;
-
-use crate::base::config::Limits;
-use crate::base::smtp::canned::{self, Canned};
-use crate::base::smtp::{Address, Destination, Recipient};
-use crate::base::telemetry::metrics::METRICS;
-use crate::reports::bounce::verp::is_verp_token;
-use crate::spool::Spool;
 
 /// Minimum time between two measurements of the queue.
 const MEASURE_EVERY: Duration = Duration::from_millis(100);
@@ -137,8 +136,8 @@ impl SpoolShares {
             usage.unmeasured = 0;
             let view = cluster.view();
             for (queue, bytes) in queue_sizes() {
-                if let Some(domain) = queue.relayed_domain() {
-                    *usage.queued.entry(owner_of(view.row_of_queue(domain))).or_default() += bytes;
+                if queue.relayed_domain().is_some() {
+                    *usage.queued.entry(owner_of(queue.row(&view))).or_default() += bytes;
                 }
             }
         }

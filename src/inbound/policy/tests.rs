@@ -2,8 +2,7 @@
 
 use mxfleet_cluster::{
     BlacklistCommand, ClusterCommand, Command, Customer, CustomerCommand, CustomerStatus, Domain,
-    DomainCommand, MessageKey, RecipientEvent, RecipientPolicy, RecipientsCommand, Request, Route,
-    SettingCommand, TlsPolicy,
+    DomainCommand, MessageKey, RecipientEvent, RecipientsCommand, Request, Route, SettingCommand,
 };
 
 use super::*;
@@ -18,17 +17,7 @@ async fn policy() -> Policy {
         Command::Customer(CustomerCommand::Add(Customer { id: id.into(), name, contacts, status }))
     };
     let domain = |name: &str, customer: &str| {
-        Command::Domain(DomainCommand::Add(Domain {
-            name: name.into(),
-            customer: customer.into(),
-            route: Route::Mx,
-            tls: TlsPolicy::Opportunistic,
-            connections_max: None,
-            copies: None,
-            smtp: mxfleet_cluster::SmtpOptions::default(),
-            recipients: RecipientPolicy::default(),
-            filter: Default::default(),
-        }))
+        Command::Domain(DomainCommand::Add(Domain::new(name, customer, Route::Mx)))
     };
     let commands = [
         customer("acme", CustomerStatus::Active),
@@ -164,7 +153,14 @@ async fn a_recipient_must_be_on_the_recipient_list_unless_it_is_postmaster() {
     let clock: mxfleet_cluster::Clock = Arc::new(|| NOW_MS);
     let entries = ["jürgen.x", "sales-*"].map(str::to_owned);
     let request = |command| Request::new(77, "test", NOW_MS, command);
-    let done = policy.cluster.set_recipients("acme.test", &entries, 77, &clock, request).await;
+    let done = policy
+        .cluster
+        .edit_atomically(
+            mxfleet_cluster::Edit::of_list("acme", "acme.test", &entries, 77),
+            &clock,
+            request,
+        )
+        .await;
     assert_eq!(done.unwrap(), Ok(2));
     for (recipient, expected) in [
         ("JÜRGEN.X@Acme.Test", "accept"),
@@ -198,7 +194,12 @@ async fn rejections_are_temporary_while_the_state_is_out_of_date() {
         events,
     });
     let entries = vec!["jane".to_owned(), "bob".to_owned()];
-    let stage = Command::Recipients(RecipientsCommand::Stage { upload: 5, part: 0, entries });
+    let stage = Command::Recipients(RecipientsCommand::Stage {
+        customer: "acme".to_owned(),
+        upload: 5,
+        part: 0,
+        entries,
+    });
     let commit = Command::Recipients(RecipientsCommand::Commit {
         domain: "acme.test".into(),
         upload: 5,
@@ -232,7 +233,7 @@ async fn set(policy: &Policy, name: &str, value: &str) {
         name: name.to_owned(),
         value: Some(value.to_owned()),
     });
-    let id = crate::base::system::random::random_u64();
+    let id = mxfleet_base::system::random::random_u64();
     policy.cluster.propose(Request::new(id.into(), "test", 0, command)).await.unwrap().unwrap();
 }
 
@@ -297,7 +298,7 @@ async fn a_webhook_alone_only_receives_mail_to_trouble() {
 async fn name(policy: &Policy, name: &str) {
     use mxfleet_cluster::{HostCommand, NameCommand};
     set(policy, "mx.zone", "relay.test").await;
-    let host = crate::fleet::tests::new_host(1);
+    let host = mxfleet_base::testing::new_host(1);
     let addresses = vec!["192.0.2.1".parse().unwrap()];
     let home = "mx1".to_owned();
     for (id, command) in [

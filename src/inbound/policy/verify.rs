@@ -1,13 +1,13 @@
 //! Recipients that have passed all checks, but depend on their server: through a callout, or
 //! because only known recipients are accepted while it is down.
 
+use mxfleet_base::smtp::{Enhanced, Recipient, Reply, extension};
+use mxfleet_base::telemetry::metrics::METRICS;
 use mxfleet_cluster::{OutageRecipients, State, Verification, Verify};
 
-use super::checks::{self, BLACKLIST, CALLOUT, CHECKS, Facts, LIST};
+use super::checks::{self, BLACKLIST, CALLOUT, CHECKS, CheckInput, LIST};
 use super::{Decision, Policy};
-use crate::base::smtp::{Enhanced, Recipient, Reply, extension};
-use crate::base::telemetry::metrics::METRICS;
-use crate::inbound::callout::{Answer, Callout};
+use crate::callout::{Answer, Callout};
 
 /// The name of the check that defers recipients while their server is down.
 pub const OUTAGE: &str = "outage";
@@ -25,29 +25,29 @@ pub(super) struct Doubt {
 
 impl Doubt {
     /// `None` if the recipient is accepted without its server.
-    pub(super) fn of(facts: &Facts<'_>) -> Option<Self> {
-        let limits = facts.state.recipients().during_outage(facts.to.row());
+    pub(super) fn of(input: &CheckInput<'_>) -> Option<Self> {
+        let limits = input.state.domains().options(input.to.row()).outage_recipients;
         let limits = limits == OutageRecipients::Known;
-        if !limits && !facts.uses_callouts() || facts.recipient.is_postmaster() {
+        if !limits && !input.uses_callouts() || input.recipient.is_postmaster() {
             return None;
         }
-        let is_listed = facts.is_listed();
-        let needs_callout = checks::verification(facts) != Verification::Passes;
+        let is_listed = input.is_listed();
+        let needs_callout = checks::verification(input) != Verification::Passes;
         // The callouts of a server that accepts everybody show nothing.
         let is_verified =
-            facts.uses_callouts() && !needs_callout && facts.catch_all() != Some(true);
+            input.uses_callouts() && !needs_callout && input.catch_all() != Some(true);
         if is_listed == Some(true) || is_verified {
             return None;
         }
-        let is_known = limits.then(|| facts.is_known());
+        let is_known = limits.then(|| input.is_known());
         let doubt = Self { needs_callout, is_unlisted: is_listed == Some(false), is_known };
         (needs_callout || is_known == Some(false)).then_some(doubt)
     }
 }
 
-impl Facts<'_> {
+impl CheckInput<'_> {
     pub(super) fn uses_callouts(&self) -> bool {
-        self.row.is_some_and(|row| row.recipients.verify == Verify::Callout)
+        self.row.is_some_and(|row| row.options.verify == Verify::Callout)
     }
 
     /// Whether the recipient is on its domain's list. One that has everybody counts as none.
@@ -75,7 +75,7 @@ impl Policy {
     /// twice `callout_timeout`, and never returns [`Decision::Callout`]. `now_ms`: milliseconds
     /// since 1970, UTC.
     pub async fn verify(&self, to: &Recipient, now_ms: u64) -> Decision {
-        let doubt = Doubt::of(&self.facts(&self.cluster.view(), to, now_ms));
+        let doubt = Doubt::of(&self.input(&self.cluster.view(), to, now_ms));
         let rejection = match (&self.callout, doubt) {
             (Some(callout), Some(doubt)) => self.resolve(callout, to, doubt).await,
             (None, _) | (_, None) => None,
@@ -124,7 +124,7 @@ impl Policy {
     /// Whether a rejection by this check becomes [`outage_reply`]. While a server is down, it
     /// cannot correct what we hold against a recipient.
     pub(super) fn is_in_outage(&self, state: &State, to: &Recipient, check: &str) -> bool {
-        state.recipients().during_outage(to.row()) == OutageRecipients::Known
+        state.domains().options(to.row()).outage_recipients == OutageRecipients::Known
             && [BLACKLIST, LIST, CALLOUT].contains(&check)
             && self.callout.as_ref().is_some_and(|callout| callout.is_down(to))
     }

@@ -8,13 +8,16 @@ use std::collections::BTreeSet;
 use std::ops::Bound;
 use std::sync::Arc;
 
-use crate::base::smtp::authentication::RESULTS_FIELD;
+use mxfleet_base::smtp::authentication::RESULTS_FIELD;
 
 /// We and Rspamd report on spam in these fields, and in those that add a hyphen and more to them.
 const SPAM_FIELDS: [&[u8]; 3] = [b"X-Spam", b"X-Spamd", b"X-Rspamd"];
 /// Filters take this field for one of the server before them (RFC 7208 section 9.1). It need not
 /// name its writer, and OpenDMARC believes it even against our Authentication-Results.
 const SPF_FIELD: &[u8] = b"Received-SPF";
+
+/// The same results in an ARC set (RFC 8617 section 4.1.1). Rules often match the end of its name.
+const ARC_FIELD: &[u8] = b"ARC-Authentication-Results";
 
 /// The fields that only this fleet may write.
 #[derive(Debug, Clone)]
@@ -47,7 +50,9 @@ impl OwnFields {
                 first.eq_ignore_ascii_case(field) && matches!(rest, [] | [b'-', ..])
             })
         };
-        if name.eq_ignore_ascii_case(RESULTS_FIELD.as_bytes()) {
+        if name.eq_ignore_ascii_case(RESULTS_FIELD.as_bytes())
+            || name.eq_ignore_ascii_case(ARC_FIELD)
+        {
             Claim::InValue
         } else if name.eq_ignore_ascii_case(SPF_FIELD)
             || (self.reports_spam && SPAM_FIELDS.iter().any(is_like))
@@ -62,7 +67,8 @@ impl OwnFields {
     /// Authentication-Results field.
     pub(super) fn may_have_written(&self, value: &[u8]) -> bool {
         let value = String::from_utf8_lossy(value).to_ascii_lowercase();
-        let text = after_plain_comments(&value);
+        let value = without_instance(&value);
+        let text = after_plain_comments(value);
         let text = text.strip_prefix('"').unwrap_or(text);
         let (first, rest) = text.split_at(text.find(|c| !is_in_name(c)).unwrap_or(text.len()));
         let is_plain = text.len() == value.trim_ascii_start().len() && !first.is_empty();
@@ -87,6 +93,13 @@ impl OwnFields {
     }
 }
 
+/// A value without the `i=1;` of ARC.
+fn without_instance(value: &str) -> &str {
+    let tag = value.trim_ascii_start().strip_prefix("i=");
+    tag.and_then(|tag| tag.trim_start_matches(|c: char| c.is_ascii_digit()).strip_prefix(';'))
+        .unwrap_or(value)
+}
+
 fn is_in_name(c: char) -> bool {
     c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_')
 }
@@ -109,6 +122,16 @@ mod tests {
     fn own(reports_spam: bool) -> OwnFields {
         let fleet = ["mx2.relay.test", "mx.xn--bcher-kva.test"].map(str::to_owned);
         OwnFields::new(Arc::new(fleet.into()), "MX1.relay.test", reports_spam)
+    }
+
+    #[test]
+    fn only_our_results_in_an_arc_set_are_removed() {
+        assert_eq!(own(false).claim(b"arc-authentication-results"), Claim::InValue);
+        assert!(own(false).may_have_written(b" i=1; mx1.relay.test; dmarc=pass"));
+        assert!(own(false).may_have_written(b" i = 1 (x); mx1.relay.test; dmarc=pass"));
+        assert!(
+            !own(false).may_have_written(b" i=2; other.test; spf=pass smtp.helo=mx1.relay.test")
+        );
     }
 
     #[test]

@@ -7,8 +7,9 @@
 //!
 //! Pure. Input and output are dot-stuffed. The result does not depend on how the text is split.
 
+use mxfleet_base::config::Limits;
+
 use super::forged::{Claim, OwnFields};
-use crate::base::config::Limits;
 
 /// The colon of a field must be within the longest line of RFC 5322 section 2.1.1.
 const NAME_BYTES_MAX: usize = 998;
@@ -25,7 +26,7 @@ pub struct Normalizer {
     /// The beginning of the current line, until it is known what the line is.
     line: Vec<u8>,
     /// What happens to the current field; `None` if the next line cannot continue one.
-    field: Option<Fate>,
+    field: Option<FieldAction>,
     /// What the sender may still use of `header_bytes_max` and `header_fields_max`.
     bytes_left: usize,
     fields_left: usize,
@@ -49,7 +50,7 @@ enum Place {
 }
 
 #[derive(Debug)]
-enum Fate {
+enum FieldAction {
     Kept,
     Removed,
     /// It is held until it is complete. Its value begins at `value`.
@@ -107,7 +108,7 @@ impl Normalizer {
     }
 
     /// Whether the header exceeds `header_bytes_max` or `header_fields_max`.
-    pub fn is_too_large(&self) -> bool {
+    pub(crate) fn is_too_large(&self) -> bool {
         self.place == Place::TooLarge
     }
 
@@ -171,12 +172,14 @@ impl Normalizer {
         let end = memchr::memchr(b'\n', text);
         let part = &text[..end.map_or(text.len(), |end| end + 1)];
         match &mut self.field {
-            None | Some(Fate::Kept) => out.extend_from_slice(part),
-            Some(Fate::Removed) => {}
-            Some(Fate::Examined { text, .. }) if text.len() + part.len() > RESULTS_BYTES_MAX => {
-                self.field = Some(Fate::Removed);
+            None | Some(FieldAction::Kept) => out.extend_from_slice(part),
+            Some(FieldAction::Removed) => {}
+            Some(FieldAction::Examined { text, .. })
+                if text.len() + part.len() > RESULTS_BYTES_MAX =>
+            {
+                self.field = Some(FieldAction::Removed);
             }
-            Some(Fate::Examined { text, .. }) => text.extend_from_slice(part),
+            Some(FieldAction::Examined { text, .. }) => text.extend_from_slice(part),
         }
         if end.is_some() {
             self.place = Place::LineStart;
@@ -194,18 +197,18 @@ impl Normalizer {
         self.field = Some(match self.own.claim(&self.line) {
             Claim::None => {
                 out.extend_from_slice(&self.line);
-                Fate::Kept
+                FieldAction::Kept
             }
-            Claim::Ours => Fate::Removed,
+            Claim::Ours => FieldAction::Removed,
             Claim::InValue => {
-                Fate::Examined { text: self.line.clone(), value: self.line.len() + 1 }
+                FieldAction::Examined { text: self.line.clone(), value: self.line.len() + 1 }
             }
         });
         self.line.clear();
     }
 
     fn end_field(&mut self, out: &mut Vec<u8>) {
-        if let Some(Fate::Examined { text, value }) = self.field.take()
+        if let Some(FieldAction::Examined { text, value }) = self.field.take()
             && !self.own.may_have_written(text.get(value..).unwrap_or_default())
         {
             out.extend_from_slice(&text);

@@ -4,8 +4,8 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use crate::base::config::Limits;
-use crate::base::smtp::{GREETING, Recipient};
+use mxfleet_base::config::Limits;
+use mxfleet_base::smtp::{GREETING, Recipient};
 
 /// Memory that every envelope may use. If the memory for all envelopes is used up, ordinary mail
 /// still passes, and only long lists of recipients are deferred.

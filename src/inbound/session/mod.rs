@@ -9,6 +9,7 @@ mod header;
 mod identity;
 mod lines;
 mod outbox;
+mod tally;
 mod text;
 mod trace;
 mod transaction;
@@ -25,13 +26,13 @@ pub use outbox::Outbox;
 pub use text::Text;
 pub use transaction::{Incoming, Transaction};
 
-use crate::base::smtp::canned::{self, Canned};
-use crate::base::smtp::command::{self, Chunk, Command, Mail, Rcpt};
-use crate::base::smtp::{Recipient, Reply, ReversePath};
+use mxfleet_base::smtp::canned::{self, Canned};
+use mxfleet_base::smtp::command::{self, Chunk, Command, Mail, Rcpt};
+use mxfleet_base::smtp::{Recipient, Reply, ReversePath};
 
 /// The state of the connection and the node when a line arrives.
 #[derive(Debug, Clone, Copy)]
-pub struct Facts {
+pub struct LineContext {
     /// The current time, to measure transactions.
     pub now: Instant,
     /// More input has already arrived after the line.
@@ -81,7 +82,7 @@ pub struct Session {
     /// The first chunk of a message was read, but not the last.
     chunking: bool,
     commands: u32,
-    errors: u32,
+    tally: tally::Tally,
     messages: u32,
 }
 
@@ -112,7 +113,7 @@ impl Session {
             deferred: false,
             chunking: false,
             commands: 0,
-            errors: 0,
+            tally: tally::Tally::default(),
             messages: 0,
         }
     }
@@ -123,7 +124,7 @@ impl Session {
     }
 
     /// Handle one line, without its CRLF.
-    pub fn line(&mut self, line: &[u8], facts: &Facts, out: &mut Outbox) -> SessionAction {
+    pub fn line(&mut self, line: &[u8], facts: &LineContext, out: &mut Outbox) -> SessionAction {
         self.commands = self.commands.saturating_add(1);
         let utf8 = self.transaction.as_ref().is_some_and(|t| t.mail.parameters.smtputf8);
         let command = command::parse(line, utf8);
@@ -134,6 +135,9 @@ impl Session {
             return Self::close(canned::TOO_MANY_COMMANDS, out);
         }
         match command {
+            Ok(command) if self.tally.command(&command, self.server.limits()) => {
+                Self::close(canned::TOO_MANY_ERRORS, out)
+            }
             Ok(command) => self.command(command, facts, out),
             Err(reply) => {
                 // Then the reply to DATA is that no recipient is valid, not that RCPT is missing.
@@ -147,7 +151,12 @@ impl Session {
         }
     }
 
-    fn command(&mut self, command: Command, facts: &Facts, out: &mut Outbox) -> SessionAction {
+    fn command(
+        &mut self,
+        command: Command,
+        facts: &LineContext,
+        out: &mut Outbox,
+    ) -> SessionAction {
         match command {
             Command::Rcpt(rcpt) => self.rcpt(rcpt, out),
             Command::Mail(mail) => self.mail(mail, facts, out),
@@ -180,7 +189,7 @@ impl Session {
         &mut self,
         name: String,
         extended: bool,
-        facts: &Facts,
+        facts: &LineContext,
         out: &mut Outbox,
     ) -> SessionAction {
         if facts.buffered {
@@ -192,7 +201,7 @@ impl Session {
         SessionAction::Read
     }
 
-    fn mail(&mut self, mail: Mail, facts: &Facts, out: &mut Outbox) -> SessionAction {
+    fn mail(&mut self, mail: Mail, facts: &LineContext, out: &mut Outbox) -> SessionAction {
         let limits = self.server.limits();
         if self.helo.is_none() {
             return self.reject(canned::NEED_HELO, out);
@@ -222,12 +231,17 @@ impl Session {
         if self.chunking {
             return self.reject(canned::AFTER_BDAT, out);
         }
+        let limits = self.server.limits();
         match &self.transaction {
             None if self.deferred => respond(canned::SPOOL_FULL, out),
             None => self.reject(canned::NEED_MAIL, out),
-            // Not an error: the client sends to the others in another transaction.
-            Some(t) if t.only_bounces => respond(canned::TOO_MANY_RECIPIENTS, out),
-            Some(t) if t.accepted >= self.server.limits().recipients_max || !t.has_room(&rcpt) => {
+            Some(t)
+                if t.only_bounces || t.accepted >= limits.recipients_max || !t.has_room(&rcpt) =>
+            {
+                if self.tally.overshoot(limits) {
+                    return Self::close(canned::TOO_MANY_ERRORS, out);
+                }
+                // Not an error: the client sends to the others in another transaction.
                 respond(canned::TOO_MANY_RECIPIENTS, out)
             }
             Some(_) => SessionAction::Rcpt(rcpt),
@@ -245,7 +259,7 @@ impl Session {
     }
 
     /// Whether the session uses TLS.
-    pub fn is_secured(&self) -> bool {
+    pub(crate) fn is_secured(&self) -> bool {
         self.tls.is_some()
     }
 
@@ -256,7 +270,7 @@ impl Session {
     }
 
     /// MAIL of the current transaction, until its text begins.
-    pub fn mail_command(&self) -> Option<&Mail> {
+    pub(crate) fn mail_command(&self) -> Option<&Mail> {
         self.transaction.as_ref().map(|transaction| &transaction.mail)
     }
 
@@ -298,7 +312,7 @@ impl Session {
 
     /// Accept a return path that somebody verifies. Its message will be rejected, so it must be the
     /// only recipient.
-    pub fn accept_without_message(&mut self, out: &mut Outbox) -> SessionAction {
+    pub(crate) fn accept_without_message(&mut self, out: &mut Outbox) -> SessionAction {
         match &mut self.transaction {
             Some(transaction) if transaction.recipients.is_empty() => {
                 transaction.only_bounces = true;
@@ -310,7 +324,7 @@ impl Session {
 
     /// DATA ends a group of pipelined commands (RFC 2920 section 3.1). A client that sends text
     /// before our 354 does not read replies.
-    fn data(&mut self, facts: &Facts, out: &mut Outbox) -> SessionAction {
+    fn data(&mut self, facts: &LineContext, out: &mut Outbox) -> SessionAction {
         if facts.buffered {
             return Self::close(canned::TALKED_EARLY, out);
         }
@@ -385,7 +399,7 @@ impl Session {
         }
     }
 
-    fn start_tls(&mut self, facts: &Facts, out: &mut Outbox) -> SessionAction {
+    fn start_tls(&mut self, facts: &LineContext, out: &mut Outbox) -> SessionAction {
         if self.tls.is_some() {
             return self.reject(canned::TLS_ALREADY, out);
         }
@@ -413,18 +427,18 @@ impl Session {
     /// The message is stored.
     pub fn accepted(&mut self, id: &dyn std::fmt::Display, out: &mut Outbox) {
         self.chunking = false;
-        self.errors = 0;
+        self.tally = tally::Tally::default();
         out.format(250, format_args!("250 2.0.0 Ok: queued as {id}\r\n"));
     }
 
     /// The message is rejected after its text.
-    pub fn reject_message(&mut self, reply: Canned, out: &mut Outbox) -> SessionAction {
+    pub(crate) fn reject_message(&mut self, reply: Canned, out: &mut Outbox) -> SessionAction {
         self.chunking = false;
         self.reject(reply, out)
     }
 
     /// A filter has rejected the message.
-    pub fn reject_filtered(&mut self, reply: &Reply, out: &mut Outbox) -> SessionAction {
+    pub(crate) fn reject_filtered(&mut self, reply: &Reply, out: &mut Outbox) -> SessionAction {
         self.chunking = false;
         self.reject_with(reply, out)
     }
@@ -440,7 +454,7 @@ impl Session {
     }
 
     /// Whether further chunks of a message follow.
-    pub fn is_chunking(&self) -> bool {
+    pub(crate) fn is_chunking(&self) -> bool {
         self.chunking
     }
 
@@ -459,8 +473,7 @@ impl Session {
     }
 
     fn count_error(&mut self) -> Option<Canned> {
-        self.errors = self.errors.saturating_add(1);
-        (self.errors > self.server.limits().session_errors_max).then_some(canned::TOO_MANY_ERRORS)
+        self.tally.error(self.server.limits()).then_some(canned::TOO_MANY_ERRORS)
     }
 
     fn reset(&mut self) {

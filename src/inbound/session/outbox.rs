@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::base::smtp::{Canned, RejectionLog, Reply};
+use mxfleet_base::smtp::{Canned, RejectionLog, Reply};
 
 /// Unsent replies, and the log of all rejections of the session.
 #[derive(Debug, Default)]
@@ -41,7 +41,7 @@ impl Outbox {
     }
 
     /// Remove the replies until [`Outbox::resume`]; the log of rejections stays.
-    pub fn set_aside(&mut self) -> Self {
+    pub(crate) fn set_aside(&mut self) -> Self {
         let rejections = std::mem::take(&mut self.rejections);
         std::mem::replace(self, Self { rejections, ..Self::default() })
     }

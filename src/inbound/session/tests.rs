@@ -1,20 +1,21 @@
 //! Dialogs with the session.
 
+use mxfleet_base::config::Limits;
+use mxfleet_base::smtp::{Address, HeaderFields};
+
 use super::*;
-use crate::base::config::Limits;
-use crate::base::smtp::{Address, HeaderFields};
 
 fn session() -> Session {
     let server = ServerIdentity::new("mx1.relay.test", Arc::new(Limits::default()));
     Session::new(Arc::new(server), [192, 0, 2, 1].into())
 }
 
-fn facts() -> Facts {
-    Facts { now: Instant::now(), buffered: false, writable: true, stopping: false, tls: true }
+fn facts() -> LineContext {
+    LineContext { now: Instant::now(), buffered: false, writable: true, stopping: false, tls: true }
 }
 
 /// The reply and next step for a line. Recipients are accepted.
-fn send(session: &mut Session, line: &str, facts: &Facts) -> (String, SessionAction) {
+fn send(session: &mut Session, line: &str, facts: &LineContext) -> (String, SessionAction) {
     let mut out = Outbox::default();
     let mut step = session.line(line.as_bytes(), facts, &mut out);
     if let SessionAction::Rcpt(Rcpt { to: Some(address), parameters }) = step {
@@ -65,12 +66,12 @@ fn a_repeated_recipient_is_accepted_and_stored_once() {
     let kept = incoming.take_envelope(7, HeaderFields::default(), None).recipients;
     let addresses: Vec<&str> = kept.iter().map(|recipient| recipient.address.as_str()).collect();
     assert_eq!(addresses, ["u@customer.test", "U@customer.test", "u@other.test"]);
-    assert_eq!((kept[0].notify, &kept[0].orcpt), (Some(crate::base::smtp::Notify::NEVER), &None));
+    assert_eq!((kept[0].notify, &kept[0].orcpt), (Some(mxfleet_base::smtp::Notify::NEVER), &None));
 }
 
 #[test]
 fn no_command_may_be_pipelined_after_one_that_ends_its_group() {
-    let buffered = Facts { buffered: true, ..facts() };
+    let buffered = LineContext { buffered: true, ..facts() };
     for line in ["EHLO c.test", "HELO c.test", "DATA", "STARTTLS"] {
         let mut session = session();
         envelope(&mut session);
@@ -84,7 +85,7 @@ fn no_command_may_be_pipelined_after_one_that_ends_its_group() {
 fn a_pipelined_envelope_is_deferred_as_a_whole_while_the_spool_is_full() {
     let mut session = session();
     send(&mut session, "EHLO client.test", &facts());
-    let full = Facts { writable: false, ..facts() };
+    let full = LineContext { writable: false, ..facts() };
     for line in ["MAIL FROM:<a@client.test>", "RCPT TO:<b@acme.test>", "DATA"] {
         let (reply, _) = send(&mut session, line, &full);
         assert!(reply.starts_with("452 4.3.1"), "{line}: {reply}");
@@ -124,7 +125,7 @@ fn the_received_field_does_not_disclose_other_recipients() {
 
 #[test]
 fn a_stopping_node_only_finishes_messages_between_chunks() {
-    let stopping = Facts { stopping: true, ..facts() };
+    let stopping = LineContext { stopping: true, ..facts() };
     let mut session = session();
     envelope(&mut session);
     assert!(matches!(send(&mut session, "BDAT 1", &facts()).1, SessionAction::Chunk(_, Some(_))));

@@ -2,13 +2,14 @@
 
 use std::sync::Arc;
 
+use mxfleet_base::smtp::HeaderFields;
+use mxfleet_base::smtp::canned::{self, Canned};
+use mxfleet_base::smtp::dots::{DataScanner, Flaws, Scan, Stuffer};
+
 use super::forged::OwnFields;
 use super::header::Normalizer;
 use super::identity::{HeaderMemory, ServerIdentity};
 use super::trace::HeaderReader;
-use crate::base::smtp::HeaderFields;
-use crate::base::smtp::canned::{self, Canned};
-use crate::base::smtp::dots::{DataScanner, Flaws, Scan, Stuffer};
 
 /// The text of one message, sent with DATA or BDAT.
 #[derive(Debug)]
@@ -51,7 +52,7 @@ impl Text {
     }
 
     /// Take the next piece of text from a chunk, dot-stuffed as it is stored.
-    pub fn stuff<'a>(&mut self, input: &mut &'a [u8]) -> Option<&'a [u8]> {
+    pub(crate) fn stuff<'a>(&mut self, input: &mut &'a [u8]) -> Option<&'a [u8]> {
         let before = input.len();
         let piece = self.stuffer.next(input)?;
         self.bytes += (before - input.len()) as u64;
@@ -59,13 +60,13 @@ impl Text {
     }
 
     /// The last chunk has ended. Returns what must be added to the text.
-    pub fn finish_chunks(&mut self) -> &'static [u8] {
+    pub(crate) fn finish_chunks(&mut self) -> &'static [u8] {
         self.stuffer.finish()
     }
 
     /// Normalize a piece that [`Text::scan`] or [`Text::stuff`] has found. Returns what to store:
     /// a part of the header, and what follows it.
-    pub fn normalize<'a>(&mut self, piece: &'a [u8]) -> (Vec<u8>, &'a [u8]) {
+    pub(crate) fn normalize<'a>(&mut self, piece: &'a [u8]) -> (Vec<u8>, &'a [u8]) {
         let mut header = Vec::new();
         let body = self.normalizer.pass(piece, &mut header);
         self.header.feed(&header);
@@ -113,7 +114,7 @@ impl Text {
     }
 
     /// The fields that identify the message.
-    pub fn header_fields(&mut self) -> HeaderFields {
+    pub(crate) fn header_fields(&mut self) -> HeaderFields {
         self.header.take_fields()
     }
 

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use std::fmt::{self, Write as _};
 use std::net::IpAddr;
 
-use crate::base::smtp::{Address, HeaderFields, date};
+use mxfleet_base::smtp::{Address, HeaderFields, date};
 
 /// Bytes of a field that are parsed. What follows is irrelevant for loops.
 const LINE_BYTES_MAX: usize = 1024;

@@ -6,12 +6,13 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
-use super::identity::{EnvelopeMemory, ServerIdentity};
-use super::trace::{self, Trace};
-use crate::base::smtp::command::{Mail, Rcpt};
-use crate::base::smtp::{
+use mxfleet_base::smtp::command::{Mail, Rcpt};
+use mxfleet_base::smtp::{
     Address, Authentication, Envelope, HeaderFields, Origin, Recipient, ReversePath,
 };
+
+use super::identity::{EnvelopeMemory, ServerIdentity};
+use super::trace::{self, Trace};
 
 /// An envelope that is being received.
 #[derive(Debug)]
@@ -83,7 +84,7 @@ pub struct Incoming {
 
 impl Incoming {
     /// The SIZE parameter; 0 if missing.
-    pub fn declared_bytes(&self) -> u64 {
+    pub(crate) fn declared_bytes(&self) -> u64 {
         self.transaction.mail.parameters.size.unwrap_or(0)
     }
 
@@ -140,7 +141,7 @@ impl Incoming {
 
     /// Take the envelope to store; `received_at_us` is the time at which the text ended. Its memory
     /// is counted until `self` is dropped.
-    pub fn take_envelope(
+    pub(crate) fn take_envelope(
         &mut self,
         received_at_us: u64,
         fields: HeaderFields,
@@ -157,7 +158,7 @@ impl Incoming {
             envid: parameters.envid,
             authentication,
             generated: None,
-            is_letter: false,
+            is_notification: false,
             filter_fields: String::new(),
             insertions: Vec::new(),
             origin: Origin {

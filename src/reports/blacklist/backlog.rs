@@ -2,11 +2,11 @@
 
 use std::collections::{HashMap, VecDeque};
 
+use mxfleet_base::telemetry::metrics::METRICS;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::record::{Event, Record};
-use crate::base::telemetry::metrics::METRICS;
 
 /// Limits of a batch. With its frame it fits into a log entry of 64 KiB.
 const BATCH_EVENTS_MAX: usize = 1000;

@@ -31,7 +31,7 @@ impl OutboxError {
 
 /// The content of all files.
 #[derive(Debug, Default)]
-pub(super) struct Found {
+pub(super) struct OutboxContent {
     /// Events that the fleet has not counted yet, in the order of their numbers.
     pub(super) pending: Vec<(u64, Event)>,
     /// The batch that was proposed when the process ended.
@@ -76,7 +76,7 @@ impl Content {
 }
 
 /// Read all files in `dir`.
-pub(super) fn find(dir: &Path) -> Result<Found, OutboxError> {
+pub(super) fn find(dir: &Path) -> Result<OutboxContent, OutboxError> {
     std::fs::create_dir_all(dir).map_err(failed("create", dir))?;
     let mut paths = Vec::new();
     for entry in std::fs::read_dir(dir).map_err(failed("list", dir))? {
@@ -86,7 +86,7 @@ pub(super) fn find(dir: &Path) -> Result<Found, OutboxError> {
         }
     }
     paths.sort();
-    let mut found = Found::default();
+    let mut found = OutboxContent::default();
     for path in paths {
         let bytes = match std::fs::read(&path) {
             Ok(bytes) => bytes,
@@ -106,7 +106,7 @@ pub(super) fn find(dir: &Path) -> Result<Found, OutboxError> {
     Ok(found)
 }
 
-impl Found {
+impl OutboxContent {
     /// Add the content of a file.
     fn add(&mut self, bytes: &[u8]) -> Content {
         let mut content = Content::default();

@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
+use mxfleet_base::system::clock;
+use mxfleet_base::telemetry::metrics::METRICS;
 use mxfleet_cluster::{BlacklistCounts, Cluster};
-
-use crate::base::system::clock;
-use crate::base::telemetry::metrics::METRICS;
 
 const UPDATE_INTERVAL: Duration = Duration::from_millis(500);
 

@@ -40,6 +40,6 @@ mod recorder;
 mod tests;
 
 pub use files::OutboxError;
-pub use observations::{Observations, Occasion};
+pub use observations::{Observations, Trigger};
 pub use record::{Event, excerpt};
 pub use recorder::EventRecorder;

@@ -7,14 +7,13 @@ use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use mxfleet_base::config::Limits;
+use mxfleet_base::smtp::Recipient;
+use mxfleet_base::system::clock;
+use mxfleet_base::telemetry::metrics::METRICS;
 use mxfleet_cluster::{Cluster, Command, ProposeError, RecipientObservation};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
-
-use crate::base::config::Limits;
-use crate::base::smtp::Recipient;
-use crate::base::system::clock;
-use crate::base::telemetry::metrics::METRICS;
 
 /// Limits of one command.
 const BATCH_OBSERVATIONS_MAX: usize = 1000;
@@ -34,7 +33,7 @@ pub struct Observations {
 
 /// Why the server should be asked about a recipient.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Occasion {
+pub enum Trigger {
     /// It has rejected an extension of this mailbox.
     Extension,
     /// It has rejected the recipient, perhaps because its directory is broken.
@@ -42,7 +41,7 @@ pub enum Occasion {
 }
 
 /// Starts a callout in the background.
-type Verify = Box<dyn Fn(&Recipient, Occasion) + Send + Sync>;
+type Verify = Box<dyn Fn(&Recipient, Trigger) + Send + Sync>;
 
 struct Shared {
     verify: OnceLock<Verify>,
@@ -67,13 +66,13 @@ impl Observations {
     }
 
     /// Set what starts a callout in the background. Only the first call counts.
-    pub fn verify_with(&self, verify: impl Fn(&Recipient, Occasion) + Send + Sync + 'static) {
+    pub fn verify_with(&self, verify: impl Fn(&Recipient, Trigger) + Send + Sync + 'static) {
         self.shared.verify.get_or_init(|| Box::new(verify));
     }
 
     /// Ask the server about a recipient soon. Its answer is an observation.
-    pub fn verify(&self, recipient: &Recipient, occasion: Occasion) {
-        self.shared.verify.get().into_iter().for_each(|verify| verify(recipient, occasion));
+    pub fn verify(&self, recipient: &Recipient, trigger: Trigger) {
+        self.shared.verify.get().into_iter().for_each(|verify| verify(recipient, trigger));
     }
 
     /// Send an observation soon, or drop it if too many are pending.

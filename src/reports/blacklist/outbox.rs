@@ -10,12 +10,12 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, mpsc};
 
+use mxfleet_base::telemetry::metrics::METRICS;
 use tokio::sync::oneshot;
 
 use super::backlog::SharedBacklog;
-use super::files::{Content, Found, OldFile, SUFFIX};
+use super::files::{Content, OldFile, OutboxContent, SUFFIX};
 use super::record::{Batch, Event, EventKey, Record};
-use crate::base::telemetry::metrics::METRICS;
 
 /// Size at which a new file is started.
 const FILE_BYTES: u64 = 1 << 20;
@@ -62,11 +62,11 @@ struct Active {
 impl Writer {
     pub(super) fn new(
         dir: &Path,
-        found: Found,
+        found: OutboxContent,
         backlog: Arc<SharedBacklog>,
         earlier: Arc<HashMap<EventKey, Event>>,
     ) -> Self {
-        let Found { done, last, files, batch, .. } = found;
+        let OutboxContent { done, last, files, batch, .. } = found;
         let batch_last = batch.map_or(0, |batch| batch.last);
         let (dir, active, dropped) = (dir.to_owned(), None, 0);
         Self { dir, backlog, earlier, active, old: files, done, last, batch_last, dropped }

@@ -1,10 +1,9 @@
 //! The lines of the outbox: `crc32 json`, one record each, so that an operator can read them.
 
+use mxfleet_base::smtp::is_unprintable;
 use mxfleet_cluster::{MessageKey, RecipientEvent};
+use mxfleet_spool::EntryId;
 use serde::{Deserialize, Serialize};
-
-use crate::base::smtp::is_unprintable;
-use crate::spool::EntryId;
 
 /// Maximum length of a reply that is kept with a rejection.
 const REPLY_BYTES_MAX: usize = 120;

@@ -6,10 +6,15 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
+use mxfleet_base::config::Limits;
+use mxfleet_base::smtp::Recipient;
+use mxfleet_base::system::clock;
+use mxfleet_base::telemetry::metrics::METRICS;
 use mxfleet_cluster::{
     BlacklistCommand, Cluster, Command, HostId, ProposeError, RecipientEvent, RecipientObservation,
     Request, State, random_id, settings,
 };
+use mxfleet_spool::{EntryId, Spool};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
@@ -20,11 +25,6 @@ use super::gauges;
 use super::observations::Observations;
 use super::outbox::{Write, Writer};
 use super::record::{Batch, Event, EventKey};
-use crate::base::config::Limits;
-use crate::base::smtp::Recipient;
-use crate::base::system::clock;
-use crate::base::telemetry::metrics::METRICS;
-use crate::spool::{EntryId, Spool};
 
 /// Pause after a batch failed or its outcome is unknown.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
@@ -104,7 +104,7 @@ impl EventRecorder {
     }
 
     /// Whether the address has rejections, here or in the fleet, that accepted mail must clear.
-    pub fn is_suspect(&self, state: &State, address: &str) -> bool {
+    pub(crate) fn is_suspect(&self, state: &State, address: &str) -> bool {
         state.blacklist().has_rejections(address)
             || self.shared.backlog.events.lock().has_rejection(address)
     }
@@ -114,7 +114,7 @@ impl EventRecorder {
     /// A server may reject `jane+x` and accept `jane`, so that is the full address. But an attacker
     /// would then get a new count with each extension. So the server is asked about the mailbox,
     /// and while its answer is that there is none, rejections count for the mailbox.
-    pub fn rejected_key(&self, state: &State, recipient: &Recipient, now_ms: u64) -> String {
+    pub(crate) fn rejected_key(&self, state: &State, recipient: &Recipient, now_ms: u64) -> String {
         let delimiters = state.settings().get(settings::recipient::DELIMITER);
         let Some(mailbox) = recipient.mailbox(delimiters) else { return recipient.key() };
         let key = mailbox.key();
@@ -127,7 +127,7 @@ impl EventRecorder {
         if answer.is_some_and(|it| it.is_known == Some(false) && it.is_recent(now_ms, lasts_ms)) {
             return key;
         }
-        self.observations.verify(&mailbox, super::Occasion::Extension);
+        self.observations.verify(&mailbox, super::Trigger::Extension);
         recipient.key()
     }
 
@@ -137,7 +137,7 @@ impl EventRecorder {
     }
 
     /// The event of a recipient from before this process started, if its message is still queued.
-    pub fn earlier_event(&self, entry: EntryId, recipient: u32) -> Option<&RecipientEvent> {
+    pub(crate) fn earlier_event(&self, entry: EntryId, recipient: u32) -> Option<&RecipientEvent> {
         self.shared.earlier.get(&(entry, recipient)).map(|event| &event.event)
     }
 
@@ -148,7 +148,7 @@ impl EventRecorder {
 
     /// Report that mail was accepted for an address without rejections, unless the fleet knows
     /// that.
-    pub fn observe_accepted(&self, state: &State, address: String, at_ms: u64) {
+    pub(crate) fn observe_accepted(&self, state: &State, address: String, at_ms: u64) {
         if state.recipients().wants_accepted(&address, at_ms)
             && self.observations.get(&address).is_none()
         {

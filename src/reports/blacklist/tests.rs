@@ -4,13 +4,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use mxfleet_base::config::Limits;
+use mxfleet_base::system::clock::wall_ms;
 use mxfleet_cluster::Cluster;
+use mxfleet_spool::{EntryId, OsFs, Spool, SpoolConfig};
 use tokio_util::sync::CancellationToken;
 
 use super::*;
-use crate::base::config::Limits;
-use crate::base::system::clock::wall_ms;
-use crate::spool::{EntryId, OsFs, Spool, SpoolConfig};
 
 struct World {
     dir: tempfile::TempDir,

@@ -4,16 +4,15 @@
 
 use std::collections::HashMap;
 
+use mxfleet_base::system::clock::millis;
 use mxfleet_cluster::settings::Rate;
-
-use crate::base::system::clock::millis;
 
 /// Maximum number of domains. If there are more, the others receive no bounces.
 const DOMAINS_MAX: usize = 100_000;
 
 /// Bounces by domain.
 #[derive(Debug, Default)]
-pub struct Budget {
+pub(crate) struct Budget {
     spent: HashMap<Box<str>, Spent>,
 }
 
@@ -26,7 +25,7 @@ struct Spent {
 
 impl Budget {
     /// Count one bounce to `domain`, if the rate allows it.
-    pub fn spend(&mut self, domain: &str, rate: Rate, now_ms: u64) -> bool {
+    pub(crate) fn spend(&mut self, domain: &str, rate: Rate, now_ms: u64) -> bool {
         let period_ms = millis(rate.period);
         let is_over = |spent: &Spent| now_ms.saturating_sub(spent.since_ms) >= period_ms;
         if self.spent.len() >= DOMAINS_MAX && !self.spent.contains_key(domain) {

@@ -6,12 +6,13 @@
 
 use std::fmt::Write as _;
 
+use mxfleet_base::smtp::{DsnKind, Enhanced, Envelope, Recipient, Ret, date, field, xtext};
+
 use super::original;
-use crate::base::smtp::{DsnKind, Enhanced, Envelope, Recipient, Ret, date, field, xtext};
 
 /// One recipient of a report.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Reported {
+pub(crate) struct Reported {
     /// Index into the envelope's recipients.
     pub recipient: u32,
     /// The status code.
@@ -28,7 +29,7 @@ pub struct Reported {
 
 /// The content of a DSN. The caller sends it with the null return path.
 #[derive(Debug, Clone, Copy)]
-pub struct Report<'a> {
+pub(crate) struct Report<'a> {
     /// Failed, delayed or relayed.
     pub kind: DsnKind,
     /// Our host name.
@@ -55,7 +56,7 @@ pub struct Report<'a> {
 
 impl Report<'_> {
     /// Whether the report can only go to servers that offer SMTPUTF8 (RFC 6533).
-    pub fn needs_smtputf8(&self) -> bool {
+    pub(crate) fn needs_smtputf8(&self) -> bool {
         let sender_is_ascii = self.envelope.mail_from.as_ref().is_none_or(|a| a.is_ascii());
         let recipients_are_ascii =
             self.recipients().all(|(_, recipient)| recipient.address.is_ascii());
@@ -72,7 +73,7 @@ impl Report<'_> {
 
 /// The DSN as it is sent: dot-stuffed, with CRLF, without the final dot. If it is not ASCII, it
 /// requires 8BITMIME.
-pub fn compose(report: &Report<'_>) -> Vec<u8> {
+pub(crate) fn compose(report: &Report<'_>) -> Vec<u8> {
     let utf8 = report.needs_smtputf8();
     let wants_all = !report.headers_only && report.envelope.ret == Some(Ret::Full);
     let (returned, is_whole) = match report.kind {

@@ -2,10 +2,9 @@
 
 use std::collections::{BTreeSet, HashMap};
 
+use mxfleet_base::smtp::{Generated, GeneratedKind};
+use mxfleet_spool::{EntryId, RecoveredEntry};
 use parking_lot::Mutex;
-
-use crate::base::smtp::{Generated, GeneratedKind};
-use crate::spool::{EntryId, RecoveredEntry};
 
 /// See the module.
 #[derive(Debug, Default)]
@@ -66,13 +65,12 @@ impl GeneratedMail {
     }
 
     /// The message has left the queue, so that nothing more will be generated for it.
-    pub(crate) fn remove(&self, original: EntryId) {
+    pub fn remove(&self, original: EntryId) {
         self.0.lock().by_original.remove(&original);
     }
 
     /// The messages with generated mail.
-    #[cfg(test)]
-    pub(crate) fn originals(&self) -> Vec<EntryId> {
+    pub fn originals(&self) -> Vec<EntryId> {
         self.0.lock().by_original.keys().copied().collect()
     }
 

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use mxfleet_base::smtp::Recipient;
 use mxfleet_cluster::Cluster;
 
 /// This host's names and the service's own domain. Clones share them.
@@ -18,8 +19,13 @@ impl LocalDomains {
     }
 
     /// Whether this is a name of this host.
-    pub fn is_hostname(&self, domain: &str) -> bool {
+    pub(crate) fn is_hostname(&self, domain: &str) -> bool {
         self.hostnames.iter().any(|name| name == domain)
+    }
+
+    /// Whether mail to this recipient is delivered locally.
+    pub fn has(&self, recipient: &Recipient) -> bool {
+        recipient.is_local || self.contains(recipient.address.domain())
     }
 
     /// Whether mail to this domain is delivered locally.

@@ -5,13 +5,13 @@
 //! completes what a crash interrupted, and [`verp`] receives the bounces of servers that accept
 //! every recipient first.
 
-pub mod budget;
-pub mod dsn;
+pub(crate) mod budget;
+pub(crate) mod dsn;
 mod generated;
 mod local;
 pub mod notify;
 mod original;
-pub mod policy;
+pub(crate) mod policy;
 mod recovery;
 
 mod results;

@@ -15,7 +15,16 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use mxfleet_base::authentication::{Authenticator, Client};
+use mxfleet_base::smtp::{
+    Address, Authentication, DsnKind, Enhanced, Envelope, Generated, GeneratedKind,
+};
+use mxfleet_base::system::clock::{micros, wall_ms, wall_us};
+use mxfleet_base::telemetry::metrics::METRICS;
 use mxfleet_cluster::{Cluster, settings};
+use mxfleet_delivery::attempt::LoadedMessage;
+use mxfleet_delivery::worker::excerpt;
+use mxfleet_spool::{EntryId, Queued, Spool, SpoolError};
 use parking_lot::Mutex;
 
 use super::budget::Budget;
@@ -23,27 +32,18 @@ use super::dsn::{self, Report, Reported};
 use super::generated::GeneratedMail;
 use super::local::LocalDomains;
 use super::original::FULL_BYTES_MAX;
-use super::policy::{self, Cause, Facts, NoBounce, Rule, Terms};
-use crate::base::authentication::{Authenticator, Client};
-use crate::base::smtp::{
-    Address, Authentication, DsnKind, Enhanced, Envelope, Generated, GeneratedKind,
-};
-use crate::base::system::clock::{micros, wall_ms, wall_us};
-use crate::base::telemetry::metrics::METRICS;
-use crate::delivery::attempt::LoadedMessage;
-use crate::delivery::worker::excerpt;
-use crate::reports::trace::{Notification, Trace};
-use crate::spool::{EntryId, Queued, Spool, SpoolError};
+use super::policy::{self, BounceInput, Cause, NoBounce, Rule, Terms};
+use crate::trace::{Notification, Trace};
 
 /// Notifies senders. One serves the whole node.
 pub struct Notifier {
-    pub(crate) spool: Spool,
-    pub(crate) cluster: Cluster,
+    pub spool: Spool,
+    pub cluster: Cluster,
     authenticator: Authenticator,
     pub(crate) trace: Trace,
-    pub(crate) hostname: String,
-    pub(crate) domains: LocalDomains,
-    pub(crate) generated: Arc<GeneratedMail>,
+    pub hostname: String,
+    pub domains: LocalDomains,
+    pub generated: Arc<GeneratedMail>,
     budget: Mutex<Budget>,
 }
 
@@ -109,7 +109,7 @@ impl Notified {
     }
 
     /// Why the sender was not notified of this recipient.
-    pub fn no_bounce(&self, recipient: u32) -> Option<NoBounce> {
+    pub(crate) fn no_bounce(&self, recipient: u32) -> Option<NoBounce> {
         self.no_bounce.get(&recipient).copied().flatten()
     }
 }
@@ -241,9 +241,14 @@ impl Notifier {
         let non_customers = view.settings().get(settings::bounce::NON_CUSTOMER);
         match message.envelope.recipients.get(recipient as usize) {
             None => Rule::Suppress(NoBounce::NotRequested),
-            Some(recipient) => {
-                policy::rule(Facts { cause, sender, recipient, is_own, is_customer, non_customers })
-            }
+            Some(recipient) => policy::rule(BounceInput {
+                cause,
+                sender,
+                recipient,
+                is_own,
+                is_customer,
+                non_customers,
+            }),
         }
     }
 
@@ -322,7 +327,8 @@ impl Notifier {
         let generated = Generated { kind, id: key.to_string(), recipients };
         let to = message.envelope.mail_from.iter();
         let (is_ascii, smtputf8) = (text.is_ascii(), report.needs_smtputf8());
-        let envelope = Envelope::own(to, &self.hostname, wall_us(), is_ascii, smtputf8);
+        let envelope = Envelope::own(to, &self.hostname, wall_us(), is_ascii, smtputf8)
+            .with_owners(&self.cluster.view(), None);
         draft.push(&text).await?;
         draft.commit(Envelope { generated: Some(generated), ..envelope }).await
     }

@@ -5,9 +5,8 @@
 //! others. RFC 5321 section 6.2 permits this for abusive mail. Suppressed bounces are in the
 //! trace.
 
+use mxfleet_base::smtp::{DsnKind, Notify, Recipient, ReversePath};
 use mxfleet_cluster::settings::NonCustomers;
-
-use crate::base::smtp::{DsnKind, Notify, Recipient, ReversePath};
 
 /// What happened to a recipient.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -35,7 +34,7 @@ impl Cause {
 
 /// The input of the decision.
 #[derive(Debug, Clone, Copy)]
-pub struct Facts<'a> {
+pub(crate) struct BounceInput<'a> {
     /// What happened.
     pub cause: Cause,
     /// MAIL FROM.
@@ -51,7 +50,7 @@ pub struct Facts<'a> {
 
 /// The decision.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum Rule {
+pub(crate) enum Rule {
     /// Send a DSN.
     Send(Terms),
     /// Send a DSN if SPF or DKIM confirms the sender.
@@ -62,7 +61,7 @@ pub enum Rule {
 
 /// How a sender is notified.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub struct Terms {
+pub(crate) struct Terms {
     /// Return only the headers of the message, even if RET requests all of it.
     pub headers_only: bool,
     /// The DSN counts towards `bounce.budget`. One that is based on DKIM alone always does, because
@@ -123,18 +122,18 @@ impl NoBounce {
 }
 
 /// Decide about one recipient.
-pub fn rule(facts: Facts<'_>) -> Rule {
+pub(crate) fn rule(facts: BounceInput<'_>) -> Rule {
     use NoBounce::{NotCustomer, NotRequested, NullSender, OwnAddress};
     let external = Terms { headers_only: true, budgeted: true };
     let customer = Terms { headers_only: false, budgeted: false };
     match facts {
-        Facts { sender: None, .. } => Rule::Suppress(NullSender),
-        Facts { is_own: true, .. } => Rule::Suppress(OwnAddress),
-        Facts { cause, recipient, .. } if !wants(cause, recipient.notify) => {
+        BounceInput { sender: None, .. } => Rule::Suppress(NullSender),
+        BounceInput { is_own: true, .. } => Rule::Suppress(OwnAddress),
+        BounceInput { cause, recipient, .. } if !wants(cause, recipient.notify) => {
             Rule::Suppress(NotRequested)
         }
-        Facts { is_customer: true, .. } => Rule::SendIfAuthentic(customer),
-        Facts { cause, non_customers, .. } => match (cause, non_customers) {
+        BounceInput { is_customer: true, .. } => Rule::SendIfAuthentic(customer),
+        BounceInput { cause, non_customers, .. } => match (cause, non_customers) {
             (Cause::Delayed | Cause::Relayed, _) => Rule::Suppress(NotCustomer),
             (_, NonCustomers::Send) => Rule::Send(Terms { headers_only: false, ..external }),
             (Cause::Expired, _) | (_, NonCustomers::Verified) => Rule::SendIfAuthentic(external),
@@ -155,8 +154,9 @@ fn wants(cause: Cause, notify: Option<Notify>) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use mxfleet_base::smtp::Address;
+
     use super::*;
-    use crate::base::smtp::Address;
 
     const CUSTOMER: Rule = Rule::SendIfAuthentic(Terms { headers_only: false, budgeted: false });
     const EXTERNAL: Rule = Rule::SendIfAuthentic(Terms { headers_only: true, budgeted: true });
@@ -193,11 +193,12 @@ mod tests {
             (Relayed, false, Send, Rule::Suppress(NotCustomer)),
         ] {
             let (sender, recipient, is_own) = (&sender, &success, false);
-            let facts = Facts { cause, sender, recipient, is_own, is_customer, non_customers };
+            let facts =
+                BounceInput { cause, sender, recipient, is_own, is_customer, non_customers };
             assert_eq!(rule(facts), expected, "{facts:?}");
-            let none = Facts { sender: &None, ..facts };
+            let none = BounceInput { sender: &None, ..facts };
             assert_eq!(rule(none), Rule::Suppress(NoBounce::NullSender));
-            let own = Facts { is_own: true, ..facts };
+            let own = BounceInput { is_own: true, ..facts };
             assert_eq!(rule(own), Rule::Suppress(NoBounce::OwnAddress));
         }
     }
@@ -219,7 +220,7 @@ mod tests {
         }
         let sender = Some(address());
         let recipient = recipient(Some(Notify::NEVER));
-        let facts = Facts {
+        let facts = BounceInput {
             cause: Cause::Rejected,
             sender: &sender,
             recipient: &recipient,

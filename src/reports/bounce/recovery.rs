@@ -12,19 +12,19 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
+use mxfleet_base::smtp::{DsnKind, Enhanced, Envelope, Generated, GeneratedKind};
+use mxfleet_base::system::clock::{wall_ms, wall_us};
 use mxfleet_cluster::{Cluster, RecipientEvent};
+use mxfleet_delivery::attempt::LoadedMessage;
+use mxfleet_delivery::verdict::{Class, DsnRecipient, classify_dsn};
+use mxfleet_delivery::worker::{Recovery, excerpt};
+use mxfleet_spool::{
+    EntryId, Message, Outcome, RecipientState, RecoveredEntry, Spool, StatusUpdate,
+};
 
 use super::generated::GeneratedMail;
 use super::local::LocalDomains;
-use crate::base::smtp::{DsnKind, Enhanced, Envelope, Generated, GeneratedKind};
-use crate::base::system::clock::{wall_ms, wall_us};
-use crate::delivery::attempt::LoadedMessage;
-use crate::delivery::verdict::{Class, DsnRecipient, classify_dsn};
-use crate::delivery::worker::{Recovery, excerpt};
-use crate::reports::blacklist::{Event, EventRecorder};
-use crate::spool::{
-    EntryId, Message, Outcome, RecipientState, RecoveredEntry, Spool, StatusUpdate,
-};
+use crate::blacklist::{Event, EventRecorder};
 
 /// Maximum size of the machine-readable part of our DSNs.
 const DSN_BYTES_MAX: usize = 64 * 1024;
@@ -69,7 +69,7 @@ impl CrashRecovery {
         }
         for (index, state) in (0..).zip(&message.states) {
             let Some(recipient) = message.envelope.recipients.get(index as usize) else { continue };
-            if state.outcome.is_some() || self.domains.contains(recipient.address.domain()) {
+            if state.outcome.is_some() || self.domains.has(recipient) {
                 continue;
             }
             let event = self.blacklist.earlier_event(message.id, index);
@@ -136,7 +136,7 @@ impl Recovery for CrashRecovery {
     fn must_stay(&self, message: &Message) -> bool {
         let is_local = |index: u32| {
             let recipient = message.envelope.recipients.get(index as usize);
-            recipient.is_some_and(|found| self.domains.contains(found.address.domain()))
+            recipient.is_some_and(|found| self.domains.has(found))
         };
         let pending = (0..).zip(&message.states).filter(|(_, state)| state.outcome.is_none());
         let mut local = pending.map(|(index, _)| index).filter(|index| is_local(*index)).peekable();

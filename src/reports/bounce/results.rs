@@ -3,20 +3,20 @@
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
+use mxfleet_base::smtp::authentication::Finding;
+use mxfleet_base::smtp::generated::GeneratedKind;
+use mxfleet_base::smtp::{self, Authentication, Enhanced, Recipient};
+use mxfleet_base::system::clock::{wall_ms, wall_us};
+use mxfleet_base::telemetry::metrics::METRICS;
 use mxfleet_cluster::Cluster;
+use mxfleet_delivery::attempt::{Attempt, LoadedMessage, RecipientResult};
+use mxfleet_delivery::verdict::{Reason, Verdict};
+use mxfleet_delivery::worker::{DelayReport, Delayed, Reported, Reporter, excerpt};
+use mxfleet_spool::StatusUpdate;
 
 use super::notify::{Notifier, Original, RecipientReport};
 use super::policy::Cause;
-use crate::base::smtp::authentication::Finding;
-use crate::base::smtp::generated::GeneratedKind;
-use crate::base::smtp::{self, Authentication, Enhanced, Recipient};
-use crate::base::system::clock::{wall_ms, wall_us};
-use crate::base::telemetry::metrics::METRICS;
-use crate::delivery::attempt::{Attempt, LoadedMessage, RecipientResult};
-use crate::delivery::verdict::{Reason, Verdict};
-use crate::delivery::worker::{DelayReport, Delayed, Reported, Reporter, excerpt};
-use crate::reports::blacklist::{Event, EventRecorder, Occasion};
-use crate::spool::StatusUpdate;
+use crate::blacklist::{Event, EventRecorder, Trigger};
 
 /// Implements [`Reporter`].
 pub struct ResultReporter {
@@ -66,7 +66,7 @@ impl ResultReporter {
         }
         let (to, now_ms) = (envelope.recipients.get(recipient as usize)?, wall_ms());
         let key = self.blacklist.rejected_key(&self.cluster.view(), to, now_ms);
-        self.blacklist.observations().verify(to, Occasion::Rejection);
+        self.blacklist.observations().verify(to, Trigger::Rejection);
         Some(Event::rejected(attempt.id, recipient, key, now_ms, &failure.text))
     }
 }
@@ -121,7 +121,7 @@ impl Reporter for ResultReporter {
         };
         let view = self.cluster.view();
         // A server that sends bounces later accepts everything, which shows nothing.
-        if view.return_paths().uses_verp(domain) {
+        if view.domains().uses_verp(domain) {
             return;
         }
         let recipient = attempt.message.envelope.recipients.get(result.recipient as usize);

@@ -20,11 +20,12 @@ use parking_lot::Mutex;
 pub use row::{Key, Measure, Period, Reason, Row, Scope, Values};
 pub use store::Changes;
 
+use mxfleet_base::system::clock::wall_ms;
+use mxfleet_base::telemetry::delivery_log::Observer;
+
 use self::store::Store;
 use self::tally::Tally;
 use super::trace;
-use crate::base::system::clock::wall_ms;
-use crate::base::telemetry::delivery_log::Observer;
 
 /// Rows that wait in memory while the disk is full, some 30 MiB. Beyond that, they are dropped.
 const UNWRITTEN_MAX: usize = 200_000;

@@ -2,6 +2,8 @@
 
 use std::ops::RangeInclusive;
 
+use mxfleet_cluster::OwnerId;
+use mxfleet_cluster::settings::FilterKind;
 use ring::digest::{SHA256, digest};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -89,13 +91,7 @@ impl Reason {
             _ if reply.starts_with('4') => Self::Temporary,
             "recipient_list" | "callout" => Self::UnknownRecipient,
             "blacklist" => Self::Blacklisted,
-            "blocked_sender"
-            | "fleet_blocked_sender"
-            | "fleet_blocked_client"
-            | "sender_domain"
-            | "dns_list"
-            | "rspamd"
-            | "milter" => Self::Filter,
+            _ if check.parse::<FilterKind>().is_ok() => Self::Filter,
             "served_domain" | "relay_syntax" => Self::RelayDenied,
             _ => Self::Other,
         }
@@ -123,8 +119,8 @@ impl Scope {
     pub const FLEET: Self = Self(0);
 
     /// The mail of a customer, or that for a domain while it was this customer's.
-    pub fn of(customer: &str, domain: Option<&str>) -> Self {
-        let hash = digest(&SHA256, format!("{customer} {}", domain.unwrap_or("")).as_bytes());
+    pub fn of(owner: OwnerId, domain: Option<&str>) -> Self {
+        let hash = digest(&SHA256, format!("{owner} {}", domain.unwrap_or("")).as_bytes());
         Self(i64::from_be_bytes(hash.as_ref().first_chunk().copied().unwrap_or_default()))
     }
 }

@@ -5,14 +5,14 @@
 
 use std::path::Path;
 
+use mxfleet_base::system::clock::wall_us;
 use mxfleet_cluster::{HostId, random_id};
 use rusqlite::types::Value;
 use rusqlite::{Connection, OpenFlags, params, params_from_iter};
 use serde::{Deserialize, Serialize};
 
 use super::row::{Key, Period, Row, Scope, Values};
-use crate::base::system::clock::wall_us;
-use crate::reports::trace;
+use crate::trace;
 
 /// Rows that are sent or deleted at once. An answer must not exceed 2 MiB.
 const ROWS_MAX: usize = 4000;

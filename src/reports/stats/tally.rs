@@ -3,23 +3,23 @@
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use mxfleet_cluster::{Cluster, Domain, State, domain_of};
+use mxfleet_base::smtp::Recipient;
+use mxfleet_base::smtp::address::domain_to_ascii;
+use mxfleet_base::system::clock::wall_ms;
+use mxfleet_base::telemetry::delivery_log::{
+    Acceptance, Attempt, EarlierResult, Observer, Rejection, Status,
+};
+use mxfleet_cluster::{Cluster, OwnerId, State, domain_of};
 use parking_lot::Mutex;
 
 use super::row::{HOUR_MS, Measure, Reason, Scope, Values};
-use crate::base::smtp::Recipient;
-use crate::base::smtp::address::domain_to_ascii;
-use crate::base::system::clock::wall_ms;
-use crate::base::telemetry::delivery_log::{
-    Acceptance, Attempt, EarlierResult, Observer, Rejection, Status,
-};
 
 /// Each thread has a table of its own, unless there are more threads.
 const TABLES: usize = 16;
 
 /// The counts for a domain in one hour, while it had one customer.
 struct Entry {
-    customer: String,
+    owner: OwnerId,
     hour: u64,
     values: Values,
 }
@@ -41,22 +41,22 @@ impl Tally {
         self.add(None, Values::of(Measure::Began, wall_ms()));
     }
 
-    fn count(&self, row: Option<&Domain>, measure: Measure) {
+    fn count(&self, row: Option<(&str, OwnerId)>, measure: Measure) {
         self.add(row, Values::of(measure, 1));
     }
 
     /// Allocates only for a domain that has had no mail since the last but one `take`.
-    fn add(&self, row: Option<&Domain>, values: Values) {
+    fn add(&self, row: Option<(&str, OwnerId)>, values: Values) {
         static THREADS: AtomicUsize = AtomicUsize::new(0);
         thread_local!(static TABLE: usize = THREADS.fetch_add(1, Ordering::Relaxed) % TABLES);
-        let (name, customer) = row.map_or(("", ""), |row| (&row.name, &row.customer));
+        let (name, owner) = row.unwrap_or_default();
         let hour = wall_ms() / HOUR_MS;
         let mut table = self.tables[TABLE.with(|index| *index)].lock();
         let last = table.get_mut(name).and_then(|entries| entries.last_mut());
-        match last.filter(|last| last.hour == hour && last.customer == customer) {
+        match last.filter(|last| last.hour == hour && last.owner == owner) {
             Some(last) => last.values.add(&values),
             None => {
-                let entry = Entry { customer: customer.to_owned(), hour, values };
+                let entry = Entry { owner, hour, values };
                 table.entry(name.to_owned()).or_default().push(entry);
             }
         }
@@ -68,27 +68,26 @@ impl Tally {
         for table in &self.tables {
             table.lock().retain(|name, entries| {
                 entries.retain(|entry| entry.values != Values::default());
-                for Entry { customer, hour, values } in entries.iter_mut() {
-                    taken.push((name.clone(), customer.clone(), *hour, std::mem::take(values)));
+                for Entry { owner, hour, values } in entries.iter_mut() {
+                    taken.push((name.clone(), *owner, *hour, std::mem::take(values)));
                 }
                 !entries.is_empty()
             });
         }
-        for (name, customer, hour, values) in taken {
+        for (name, owner, hour, values) in taken {
             add(Scope::FLEET, hour * HOUR_MS, &values);
             if !name.is_empty() {
-                add(Scope::of(&customer, None), hour * HOUR_MS, &values);
-                add(Scope::of(&customer, Some(&name)), hour * HOUR_MS, &values);
+                add(Scope::of(owner, None), hour * HOUR_MS, &values);
+                add(Scope::of(owner, Some(&name)), hour * HOUR_MS, &values);
             }
         }
     }
 }
 
 /// The row of the address that the client gave: an alias counts its own mail.
-fn row_of<'a>(state: &'a State, to: &Recipient) -> Option<&'a Domain> {
+fn row_of<'a>(state: &'a State, to: &'a Recipient) -> Option<(&'a str, OwnerId)> {
     let alias = to.original.as_ref().and_then(|given| state.row_of(given.domain()));
-    let target = state.row_of_queue(to.row())?;
-    Some(alias.filter(|alias| alias.customer == target.customer).unwrap_or(target))
+    Some((alias.map_or(to.row(), |alias| &alias.name), to.owner?))
 }
 
 impl Observer for Tally {
@@ -115,13 +114,8 @@ impl Observer for Tally {
         if envelope.is_generated() {
             return;
         }
-        // Mail that was accepted for a former customer is not that of the present one.
-        let accepted_ms = envelope.origin.received_at_us / 1000;
-        let is_own = |row: &&Domain| {
-            state.domains().owned_ms(row).iter().any(|period| period.contains(&accepted_ms))
-        };
         let to = envelope.recipients.get(attempt.recipient as usize);
-        self.count(to.and_then(|to| row_of(&state, to)).filter(is_own), measure);
+        self.count(to.and_then(|to| row_of(&state, to)), measure);
     }
 
     fn rejected(&self, rejection: &Rejection<'_>) {
@@ -131,6 +125,7 @@ impl Observer for Tally {
             true => domain_to_ascii(domain).ok().and_then(|domain| state.row_of(&domain)),
             false => state.row_of(domain),
         };
+        let row = row.map(|row| row.name.as_str()).zip(rejection.owner);
         self.count(row, Measure::Rejected(Reason::of(rejection.kind.name, rejection.reply)));
     }
 }

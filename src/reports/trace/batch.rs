@@ -1,19 +1,20 @@
 //! The events of less than a second, by message. Most messages are delivered in that time, so they
 //! are written only once.
 //!
-//! Journals store these types as JSON, and other hosts read them: new fields need a default.
+//! Trace logs store these types as JSON, and other hosts read them.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use mxfleet_base::smtp::{Address, Enhanced, Envelope, Recipient};
+use mxfleet_cluster::OwnerId;
+use mxfleet_spool::EntryId;
 use serde::{Deserialize, Serialize};
 
 use super::record::{Notification, Outcome};
 use super::rejections::RejectionRow;
 use super::value;
-use crate::base::smtp::{Address, Enhanced, Envelope, Recipient};
-use crate::spool::EntryId;
 
 /// A message was accepted, here or by another host.
 pub(super) struct Accepted {
@@ -83,6 +84,8 @@ pub(super) struct To {
     /// The wildcard that it was accepted for.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) wildcard: Option<String>,
+    /// The customer who may see it. Generated mail has none.
+    pub(super) owner: Option<OwnerId>,
 }
 
 impl Head {
@@ -94,6 +97,7 @@ impl Head {
         let to = |to: &Recipient| To {
             address: stored(to.address.as_str()),
             original: to.original.as_ref().map(|given| stored(given.as_str())),
+            owner: to.owner.filter(|_| !envelope.is_generated()),
             wildcard: to.wildcard.as_deref().map(str::to_owned),
         };
         Self {

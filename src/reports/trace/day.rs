@@ -6,17 +6,20 @@
 
 use std::path::Path;
 
-use rusqlite::{Connection, ErrorCode, OpenFlags, OptionalExtension as _, params};
+use mxfleet_cluster::Person;
+use rusqlite::functions::FunctionFlags;
+use rusqlite::{Connection, ErrorCode, OpenFlags, params};
 
+use super::address_list;
 use super::batch::DayRecords;
 use super::writing::{Names, Writing};
-use super::{address_list, indirect, value};
 
 /// Databases of other versions count as damaged, so this and the tables below never change: new
-/// records get tables of their own, as in `indirect.rs`.
-const VERSION: i64 = 3;
+/// records get tables of their own.
+const VERSION: i64 = 4;
 
-/// The columns `domain`, `helo`, `tls`, `server`, `reason` and `rejection.sender` refer to `word`.
+/// The columns `domain`, `helo`, `tls`, `server`, `wildcard`, `reason` and `rejection.sender` refer
+/// to `word`, and `original` to `address`. Only the customer in `owner` may see a recipient.
 ///
 /// `author` and `author_name` are from the From field. The address is missing if it is that of the
 /// sender.
@@ -52,9 +55,14 @@ CREATE TABLE recipient (
     dsn INTEGER,
     server INTEGER,
     reply TEXT,
+    original INTEGER,
+    wildcard INTEGER,
+    owner INTEGER,
     PRIMARY KEY (message, number)
 ) WITHOUT ROWID;
 CREATE INDEX recipient_address ON recipient (address, message);
+CREATE INDEX recipient_original ON recipient (original, message) WHERE original IS NOT NULL;
+CREATE INDEX recipient_owner ON recipient (owner, message) WHERE owner IS NOT NULL;
 CREATE INDEX recipient_undelivered ON recipient (status, message) WHERE status <> 2;
 CREATE TABLE attempt (
     message INTEGER NOT NULL,
@@ -89,17 +97,23 @@ CREATE TABLE rejection (
     first INTEGER NOT NULL,
     last INTEGER NOT NULL,
     count INTEGER NOT NULL,
-    reply TEXT NOT NULL
+    reply TEXT NOT NULL,
+    owner INTEGER NOT NULL
 );
 CREATE UNIQUE INDEX rejection_key
-    ON rejection (ifnull(recipient, 0), ifnull(client, x''), sender, reason);
+    ON rejection (ifnull(recipient, 0), ifnull(client, x''), sender, reason, owner);
 CREATE INDEX rejection_recipient ON rejection (recipient);
 CREATE INDEX rejection_last ON rejection (last);
 ";
 
-/// Only in a database that is made of a journal: the lines of each stream that it has.
+/// Only in a database that is made of a trace log: the lines of each stream that it has.
 const REPLAYED: &str =
     "CREATE TABLE IF NOT EXISTS replayed (stream INTEGER PRIMARY KEY, lines INTEGER NOT NULL)";
+
+/// The addresses of a person, also those in alias domains that have been removed since.
+const SPELLINGS: &str = "WITH own AS (SELECT id FROM address WHERE is_person(value)) \
+    SELECT id FROM own UNION \
+    SELECT original FROM recipient WHERE address IN own AND original IS NOT NULL";
 
 /// Keeps the index of the write-ahead log in memory. In a file, which SQLite maps into memory, a
 /// write without disk space can kill the process. Only one process can open such a database.
@@ -113,12 +127,12 @@ const LOG_PART: u64 = 16;
 const PAGE_BYTES: u64 = 4096;
 
 /// Connect to the database at `path`. All connections must be made here.
-pub(in crate::reports) fn connect(path: &Path, flags: OpenFlags) -> rusqlite::Result<Connection> {
+pub(crate) fn connect(path: &Path, flags: OpenFlags) -> rusqlite::Result<Connection> {
     Connection::open_with_flags_and_vfs(path, flags, VFS)
 }
 
 /// Whether the database itself is the reason.
-pub(in crate::reports) fn is_damage(error: &rusqlite::Error) -> bool {
+pub(crate) fn is_damage(error: &rusqlite::Error) -> bool {
     match error {
         rusqlite::Error::InvalidQuery => true,
         error => matches!(
@@ -156,7 +170,6 @@ impl Day {
         } else if version != VERSION {
             return Err(rusqlite::Error::InvalidQuery);
         }
-        indirect::create(&db)?;
         Ok(Self { db, start_us, names: Names::default() })
     }
 
@@ -167,14 +180,14 @@ impl Day {
         transaction.commit()
     }
 
-    /// The number of lines of a journal's stream that were written.
+    /// The number of lines of a trace log's stream that were written.
     pub(super) fn replayed(&self, stream: u64) -> rusqlite::Result<u64> {
         self.db.execute_batch(REPLAYED)?;
         let find = "SELECT ifnull(max(lines), 0) FROM replayed WHERE stream = ?";
         self.db.query_row(find, [stream], |row| row.get(0))
     }
 
-    /// Write the next lines of a journal's stream, up to the position `next`, or nothing.
+    /// Write the next lines of a trace log's stream, up to the position `next`, or nothing.
     pub(super) fn replay(
         &mut self,
         records: &DayRecords,
@@ -188,38 +201,34 @@ impl Day {
     }
 
     /// Erase an address from all records. Returns the number of records that named it.
-    pub(super) fn erase(&mut self, address: &str) -> rusqlite::Result<u64> {
+    pub(super) fn erase(&mut self, person: &Person) -> rusqlite::Result<u64> {
         self.names = Names::default();
         let db = self.db.transaction()?;
-        let stored = value::stored_address(address);
+        define(&db, "is_person", person, Person::has)?;
+        define(&db, "names_person", person, Person::is_named_in)?;
         let mut erased = 0;
         for table in ["recipient", "attempt", "notification", "rejection"] {
-            let clear = format!(
-                "UPDATE {table} SET reply = '' \
-                 WHERE reply LIKE ?1 ESCAPE '\\' OR reply LIKE ?2 ESCAPE '\\'"
-            );
-            erased += db.execute(&clear, [address, &*stored].map(value::contains))?;
+            erased += db
+                .execute(&format!("UPDATE {table} SET reply = '' WHERE names_person(reply)"), [])?;
         }
-        for column in ["message_id", "author_name"] {
-            let clear = format!(
-                "UPDATE message SET {column} = NULL \
-                 WHERE {column} LIKE ?1 ESCAPE '\\' OR {column} LIKE ?2 ESCAPE '\\'"
-            );
-            erased += db.execute(&clear, [address, &*stored].map(value::contains))?;
+        for column in ["message_id", "author_name", "authentication"] {
+            let clear = format!("UPDATE message SET {column} = NULL WHERE names_person({column})");
+            erased += db.execute(&clear, [])?;
         }
         db.execute("UPDATE message SET message_id_hash = NULL WHERE message_id IS NULL", [])?;
-        let senders = "SELECT count(*) FROM rejection JOIN word ON id = sender WHERE value = ?";
-        erased += db.query_row(senders, [&stored], |row| row.get::<_, usize>(0))?;
-        db.execute("UPDATE word SET value = '(erased ' || id || ')' WHERE value = ?", [&stored])?;
-        let find = "SELECT id FROM address WHERE value = ?";
-        let id: Option<i64> = db.query_row(find, [&stored], |row| row.get(0)).optional()?;
-        if let Some(id) = id {
+        let senders =
+            "SELECT count(*) FROM rejection JOIN word ON id = sender WHERE is_person(value)";
+        erased += db.query_row(senders, [], |row| row.get::<_, usize>(0))?;
+        db.execute("UPDATE word SET value = '(erased ' || id || ')' WHERE is_person(value)", [])?;
+        let ids: rusqlite::Result<Vec<i64>> =
+            db.prepare(SPELLINGS)?.query_map([], |row| row.get(0))?.collect();
+        for id in ids? {
             let names = "UPDATE message SET author_name = NULL, authentication = NULL \
                          WHERE author = ?1 OR sender = ?1";
             db.execute(names, [id])?;
             for (table, column) in [
                 ("recipient", "address"),
-                ("indirect", "original"),
+                ("recipient", "original"),
                 ("message", "sender"),
                 ("message", "author"),
                 ("rejection", "recipient"),
@@ -235,4 +244,17 @@ impl Day {
         self.db.query_row("PRAGMA wal_checkpoint(TRUNCATE)", [], |_| Ok(()))?;
         Ok(erased as u64)
     }
+}
+
+/// Make a test about a person available to SQL.
+fn define(
+    db: &Connection,
+    name: &str,
+    person: &Person,
+    test: fn(&Person, &str) -> bool,
+) -> rusqlite::Result<()> {
+    let person = person.clone();
+    db.create_scalar_function(name, 1, FunctionFlags::SQLITE_UTF8, move |arguments| {
+        Ok(arguments.get_raw(0).as_str().is_ok_and(|text| test(&person, text)))
+    })
 }

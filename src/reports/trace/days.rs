@@ -6,8 +6,8 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use crate::base::system::clock::{millis, timestamp};
-use crate::spool::EntryId;
+use mxfleet_base::system::clock::{millis, timestamp};
+use mxfleet_spool::EntryId;
 
 pub(super) const DAY_US: u64 = 86_400 * 1_000_000;
 const SUFFIX: &str = ".sqlite";
@@ -85,7 +85,7 @@ pub fn first_kept_us(now_ms: u64, retention: Duration) -> u64 {
 }
 
 /// Fail unless the disk has more free space than is reserved for mail.
-pub(in crate::reports) fn check_space(dir: &Path, reserve_bytes: u64) -> io::Result<()> {
+pub(crate) fn check_space(dir: &Path, reserve_bytes: u64) -> io::Result<()> {
     let stat = rustix::fs::statvfs(dir)?;
     match stat.f_bavail.saturating_mul(stat.f_frsize) > reserve_bytes {
         true => Ok(()),
@@ -94,7 +94,7 @@ pub(in crate::reports) fn check_space(dir: &Path, reserve_bytes: u64) -> io::Res
 }
 
 /// Create an empty file, if there is none, that only the node's user can read.
-pub(in crate::reports) fn create(path: &Path) -> io::Result<()> {
+pub(crate) fn create(path: &Path) -> io::Result<()> {
     match File::options().create_new(true).append(true).mode(MODE).open(path) {
         // To open and close it would end the lock that this process may have on it.
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
@@ -123,7 +123,7 @@ pub(super) fn remove_damaged(dir: &Path, first_day: &str) -> io::Result<u64> {
 }
 
 /// Delete a database.
-pub(in crate::reports) fn remove(path: &Path) -> io::Result<()> {
+pub(crate) fn remove(path: &Path) -> io::Result<()> {
     remove_logs(path);
     std::fs::remove_file(path)
 }
@@ -137,7 +137,7 @@ pub(super) fn set_aside(path: &Path) -> io::Result<PathBuf> {
 }
 
 fn remove_logs(path: &Path) {
-    for suffix in ["-wal", "-shm", "-journal"] {
+    for suffix in ["-wal", "-shm", "-trace_log"] {
         let _ = std::fs::remove_file(beside(path, suffix)); // there may be none
     }
 }

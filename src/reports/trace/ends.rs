@@ -1,4 +1,4 @@
-//! The last results of messages, for the seconds until another host has the journal with them.
+//! The last results of messages, for the seconds until another host has the trace log with them.
 //!
 //! A holder deletes its copy within milliseconds after the end of a message. So the call that
 //! releases the copy carries the results, and the holder keeps them in memory as a witness. It
@@ -10,17 +10,17 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use mxfleet_cluster::HostId;
+use mxfleet_base::smtp::Envelope;
+use mxfleet_base::system::clock::wall_us;
+use mxfleet_cluster::{HostId, Person};
+use mxfleet_spool::EntryId;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use super::batch::{AttemptResult, Attempted, Change, DayRecords};
 use super::lines;
-use crate::base::smtp::Envelope;
-use crate::base::system::clock::wall_us;
-use crate::spool::EntryId;
 
-/// The owner keeps results for at least this time. By then, the journal has usually been sent.
+/// The owner keeps results for at least this time. By then, the trace log has usually been sent.
 const KEPT_US: u64 = 3_000_000;
 /// Size of the results in one call, whose limit is 4 MiB.
 const CALL_BYTES_MAX: usize = 1 << 20;
@@ -134,10 +134,10 @@ impl Ends {
     }
 
     /// Erase an address. This host's own results are only a precaution, so all of them go.
-    pub(super) fn erase(&self, address: &str) -> io::Result<()> {
+    pub(super) fn erase(&self, person: &Person) -> io::Result<()> {
         *self.own.lock() = Own::default();
         for (_, _, results) in &mut self.witnessed.lock().all {
-            if let Some((kept, _)) = lines::erase(results.lines.as_bytes(), address)? {
+            if let Some((kept, _)) = lines::erase(results.lines.as_bytes(), person)? {
                 results.lines = String::from_utf8(kept).map_err(io::Error::other)?;
             }
         }

@@ -5,28 +5,26 @@ use std::io;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use mxfleet_cluster::HostId;
+use mxfleet_base::smtp::DsnKind;
+use mxfleet_cluster::{HostId, OwnerId};
 use rusqlite::{Connection, params};
 use serde::{Deserialize, Serialize};
 
 use super::{days, search, value};
-use crate::base::smtp::DsnKind;
 
-// Both leave out generated mail, which has no client.
-const COUNT: &str = "SELECT count(*) FROM notification n LEFT JOIN message m ON m.id = n.message \
-    WHERE n.domain = ?1 AND n.kind = ?2 AND n.suppressed IS NOT NULL \
-    AND (m.id IS NULL OR m.client IS NOT NULL)";
+/// The notifications of one kind about the recipients of a domain and its owner.
+const SELECTED: &str = "n.domain = ?1 AND n.kind = ?2 AND EXISTS (SELECT 1 FROM recipient r \
+    WHERE r.message = n.message AND r.address = n.address AND r.owner = ?3)";
+const COUNT: &str = "SELECT count(*) FROM notification n WHERE n.suppressed IS NOT NULL";
 const NEWEST: &str = "SELECT n.at, n.message, s.value, a.value, n.reply FROM notification n \
-    JOIN address a ON a.id = n.address LEFT JOIN message m ON m.id = n.message \
-    LEFT JOIN address s ON s.id = m.sender \
-    WHERE n.domain = ?1 AND n.kind = ?2 AND (?3 OR n.suppressed IS NOT NULL) \
-    AND (m.id IS NULL OR m.client IS NOT NULL) ORDER BY n.id DESC LIMIT ?4";
+    JOIN address a ON a.id = n.address JOIN message m ON m.id = n.message \
+    JOIN address s ON s.id = m.sender WHERE (?4 OR n.suppressed IS NOT NULL)";
 
 /// Which failures are read.
 #[derive(Debug, Clone, Copy)]
 pub struct FailureQuery<'a> {
-    /// The domains of the recipients.
-    pub domains: &'a [&'a str],
+    /// The domains of the recipients, each with its owner.
+    pub domains: &'a [(&'a str, OwnerId)],
     /// Hosts that have left, and whose records on this one are read as well.
     pub inherited: &'a [HostId],
     /// Whether the newest failures include those that the sender was notified of.
@@ -100,19 +98,21 @@ fn read(
     failures: &mut Failures,
 ) -> rusqlite::Result<()> {
     let kind = value::dsn_code(DsnKind::Failed);
-    let (mut count, mut newest) = (db.prepare(COUNT)?, db.prepare(NEWEST)?);
-    for name in query.domains {
+    let mut count = db.prepare(&format!("{COUNT} AND {SELECTED}"))?;
+    let mut newest = db.prepare(&format!("{NEWEST} AND {SELECTED} ORDER BY n.id DESC LIMIT ?5"))?;
+    for (name, owner) in query.domains {
         let Some(domain) = search::word(db, name)? else { continue };
-        let counted: u64 = count.query_row(params![domain, kind], |row| row.get(0))?;
+        let counted: u64 =
+            count.query_row(params![domain, kind, owner.number()], |row| row.get(0))?;
         if counted > 0 {
             *failures.counts.entry((*name).to_owned()).or_default() += counted;
         }
-        let selected = params![domain, kind, query.with_bounces, query.newest_max];
+        let selected = params![domain, kind, owner.number(), query.with_bounces, query.newest_max];
         let found = newest.query_map(selected, |row| {
             Ok(Failure {
                 at_us: start_us + row.get::<_, u64>(0)? * 1000,
                 id: days::id(start_us, row.get(1)?).map_or(String::new(), |id| id.to_string()),
-                from: row.get::<_, Option<String>>(2)?.unwrap_or_default(),
+                from: row.get(2)?,
                 to: row.get(3)?,
                 reply: row.get(4)?,
             })

@@ -3,22 +3,21 @@
 use std::io;
 use std::path::Path;
 
-use mail_parser::MessageParser;
+use mxfleet_base::mime::Entity;
+use mxfleet_spool::EntryId;
 use rusqlite::{Connection, OptionalExtension as _, Row, params};
 
 use super::record::{MessageHistory, Outcome, PastAttempt, RecipientHistory};
 use super::{days, notifications, search, value};
-use crate::spool::EntryId;
 
 const MESSAGE: &str = "SELECT s.value, m.client, h.value, t.value, m.bytes, m.message_id, \
     m.authentication, u.value, m.author_name FROM message m JOIN address s ON s.id = m.sender \
     LEFT JOIN address u ON u.id = m.author LEFT JOIN word h ON h.id = m.helo \
     LEFT JOIN word t ON t.id = m.tls WHERE m.id = ?";
 const RECIPIENTS: &str = "SELECT r.first, r.last, r.count, r.status, w.value, r.reply, r.dsn, \
-    r.number, a.value, r.address, o.value, d.value FROM recipient r \
+    r.number, a.value, r.address, o.value, d.value, r.owner FROM recipient r \
     JOIN address a ON a.id = r.address LEFT JOIN word w ON w.id = r.server \
-    LEFT JOIN indirect x ON x.message = r.message AND x.number = r.number \
-    LEFT JOIN address o ON o.id = x.original LEFT JOIN word d ON d.id = x.wildcard \
+    LEFT JOIN address o ON o.id = r.original LEFT JOIN word d ON d.id = r.wildcard \
     WHERE r.message = ? ORDER BY r.number";
 const ATTEMPTS: &str = "SELECT e.first, e.last, e.count, e.status, w.value, e.reply, e.dsn \
     FROM attempt e LEFT JOIN word w ON w.id = e.server \
@@ -78,6 +77,7 @@ fn read(db: &Connection, start_us: u64, id: EntryId) -> rusqlite::Result<Option<
             address: recipient.get(8)?,
             orig_to: recipient.get(10)?,
             wildcard: recipient.get(11)?,
+            owner: value::owner(recipient.get(12)?),
             status: outcome(recipient)?,
             attempts,
             notifications: notifications::find(db, start_us, row, recipient.get(9)?)?,
@@ -96,9 +96,7 @@ fn author(sender: String, address: Option<String>, name: Option<String>) -> Opti
 /// contain another address.
 fn decoded(name: &str) -> String {
     let text = format!("Subject: {}\r\n\r\n", name.replace(['\r', '\n'], " "));
-    let message = MessageParser::default().parse_headers(text.as_bytes());
-    let decoded = message.as_ref().and_then(|message| message.subject());
-    decoded.unwrap_or(name).to_owned()
+    Entity::parse(text.as_bytes()).subject().unwrap_or_else(|| name.to_owned())
 }
 
 fn attempt(row: &Row<'_>, start_us: u64) -> rusqlite::Result<PastAttempt> {
@@ -110,6 +108,7 @@ fn attempt(row: &Row<'_>, start_us: u64) -> rusqlite::Result<PastAttempt> {
         status: outcome(row)?,
         server: row.get(4)?,
         reply: row.get::<_, Option<String>>(5)?.unwrap_or_default(),
+        possible_duplicate: value::duplicate_of(row.get(6)?),
         failure: row.get::<_, Option<i64>>(6)?.and_then(value::failure_of),
     })
 }

@@ -1,8 +1,8 @@
-//! Records as lines of JSON, in which journals store them and hosts exchange them.
+//! Records as lines of JSON, in which trace logs store them and hosts exchange them.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::BTreeSet;
 
-use memchr::memmem;
+use mxfleet_cluster::Person;
 use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 
@@ -59,15 +59,9 @@ pub(super) fn decode(text: &[u8]) -> serde_json::Result<DayRecords> {
 }
 
 /// The same lines without an address, and the number of those that named it; `None` if none did.
-pub(super) fn erase(text: &[u8], address: &str) -> serde_json::Result<Option<(Vec<u8>, u64)>> {
-    let stored = value::stored_address(address);
-    let forms = [address.to_ascii_lowercase(), stored.to_string()];
+pub(super) fn erase(text: &[u8], person: &Person) -> serde_json::Result<Option<(Vec<u8>, u64)>> {
     // Few lines have the address, and a search takes much less time than parsing.
-    let escaped = forms.each_ref().map(|form| form.replace('\\', "\\\\").replace('"', "\\\""));
-    let may_name = |text: &[u8]| {
-        let text = text.to_ascii_lowercase();
-        escaped.iter().any(|form| memmem::find(&text, form.as_bytes()).is_some())
-    };
+    let may_name = |text: &[u8]| person.may_be_in(&String::from_utf8_lossy(text));
     if !may_name(text) {
         return Ok(None);
     }
@@ -78,19 +72,22 @@ pub(super) fn erase(text: &[u8], address: &str) -> serde_json::Result<Option<(Ve
             continue;
         }
         let (mut parsed, mut is_named): (Line, _) = (serde_json::from_slice(line)?, false);
-        if let Line::Message(Change { head, .. }) = &mut parsed
-            && (head.from == stored || head.author.as_deref() == Some(&*stored))
-        {
-            (head.author_name, head.fields) = (None, None);
+        if let Line::Message(Change { head, .. }) = &mut parsed {
+            if head.author.iter().chain([&head.from]).any(|address| person.has(address)) {
+                (head.author_name, head.fields) = (None, None);
+            }
+            // The alias domain may have been removed since.
+            for to in head.to.iter_mut().filter(|to| person.has(&to.address)) {
+                to.original.iter_mut().for_each(|given| ERASED.clone_into(given));
+            }
         }
         let (addresses, texts) = parsed.personal();
-        for address in addresses.into_iter().filter(|address| **address == stored) {
+        for address in addresses.into_iter().filter(|address| person.has(address)) {
             ERASED.clone_into(address);
             is_named = true;
         }
         for text in texts {
-            let lower = text.to_ascii_lowercase();
-            if forms.iter().any(|form| lower.contains(form)) {
+            if person.is_named_in(text) {
                 text.clear();
                 is_named = true;
             }
@@ -101,20 +98,18 @@ pub(super) fn erase(text: &[u8], address: &str) -> serde_json::Result<Option<(Ve
     Ok((count > 0).then_some((kept, count)))
 }
 
-/// Add the addresses in lines that have one of these hashes.
+/// Add the wanted addresses in lines.
 pub(super) fn find(
     text: &[u8],
-    hashes: &HashSet<[u8; 32]>,
+    is_wanted: impl Fn(&str) -> bool,
     found: &mut BTreeSet<String>,
 ) -> serde_json::Result<()> {
     for line in split(text) {
         let mut parsed: Line = serde_json::from_slice(line)?;
         let (addresses, texts) = parsed.personal();
-        let is_border = |c: char| c.is_whitespace() || "<>()[],;:\"".contains(c);
-        let words = texts.iter().flat_map(|text| text.split(is_border));
-        let words = words.filter(|word| word.contains('@')).map(|word| word.trim_end_matches('.'));
+        let words = texts.iter().flat_map(|text| Person::addresses_in(text));
         let all = addresses.iter().map(|address| address.as_str()).chain(words);
-        found.extend(all.filter(|one| hashes.contains(&address_hash(one))).map(str::to_owned));
+        found.extend(all.filter(|one| is_wanted(one)).map(str::to_owned));
     }
     Ok(())
 }

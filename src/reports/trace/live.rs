@@ -6,15 +6,15 @@ use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use mxfleet_cluster::domain_of;
+use mxfleet_base::smtp::{Envelope, Recipient};
+use mxfleet_base::system::clock::wall_us;
+use mxfleet_base::telemetry::delivery_log::{Acceptance, Attempt, Rejection};
+use mxfleet_cluster::OwnerId;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-use super::record::{Filter, Outcome, OwnDomain, TraceRow, cut};
+use super::record::{Filter, Outcome, TraceRow, cut};
 use super::value;
-use crate::base::smtp::{Envelope, Recipient};
-use crate::base::system::clock::wall_us;
-use crate::base::telemetry::delivery_log::{Acceptance, Attempt, Rejection};
 
 /// Events that are kept. If there are more, the answer shows that some are missing.
 const EVENTS_MAX: usize = 5000;
@@ -54,8 +54,8 @@ struct Kept {
 
 struct Event {
     row: TraceRow,
-    /// The row that the recipient belongs to, unless that is its domain.
-    domain: Option<String>,
+    /// The customer who may see it.
+    owner: Option<OwnerId>,
     /// As it would be stored.
     author: Option<String>,
     message_id: Option<String>,
@@ -77,7 +77,12 @@ impl Live {
         {
             let event = event(attempt.id, attempt.envelope, to, attempt.status.into());
             let reply = Some(cut(attempt.reply).to_owned());
-            let row = TraceRow { reply, server: attempt.relay.map(str::to_owned), ..event.row };
+            let row = TraceRow {
+                reply,
+                possible_duplicate: attempt.duplicate,
+                server: attempt.relay.map(str::to_owned),
+                ..event.row
+            };
             self.keep(std::iter::once(Event { row, ..event }));
         }
     }
@@ -88,8 +93,8 @@ impl Live {
             let reply = Some(cut(rejection.reply).to_owned());
             let row = row(from, to, Outcome::Rejected, Some(rejection.client));
             let row = TraceRow { reply, ..row };
-            let domain = rejection.row.map(str::to_owned);
-            self.keep(std::iter::once(Event { row, domain, author: None, message_id: None }));
+            let owner = rejection.owner;
+            self.keep(std::iter::once(Event { row, owner, author: None, message_id: None }));
         }
     }
 
@@ -121,7 +126,7 @@ impl Live {
         kept.stamp = kept.stamp.max(wall_us());
         let mut events = Events { next: kept.stamp, ..Events::default() };
         let Some(after) = after else {
-            if filter.domains.is_some() {
+            if filter.owner.is_some() {
                 // A customer begins after its own last event, so the answer is the same each time.
                 let last = kept.events.iter().rev().find(|(_, event)| wanted.matches(event));
                 events.next = last.map_or(0, |(stamp, _)| *stamp);
@@ -152,7 +157,7 @@ fn event(id: &str, envelope: &Envelope, to: &Recipient, status: Outcome) -> Even
     let author = value::author(field).1.map(|author| value::stored_address(author).into_owned());
     Event {
         row,
-        domain: to.indirect_row().map(str::to_owned),
+        owner: to.owner.filter(|_| !envelope.is_generated()),
         author,
         message_id: envelope.origin.message_id.clone(),
     }
@@ -175,6 +180,7 @@ fn row(from: &str, to: &str, status: Outcome, client: Option<IpAddr>) -> TraceRo
         notifications: Vec::new(),
         is_queued: false,
         is_held: false,
+        possible_duplicate: None,
     }
 }
 
@@ -202,9 +208,8 @@ impl<'a> Wanted<'a> {
     }
 
     fn matches(&self, event: &Event) -> bool {
-        let Event { row, domain, author, message_id } = event;
+        let Event { row, owner, author, message_id } = event;
         let to = row.to.as_deref().unwrap_or_default();
-        let domain = domain.as_deref().unwrap_or(domain_of(to));
         let is_to = |forms: &[String; 2]| {
             is_match(forms, to) || row.orig_to.as_ref().is_some_and(|to| is_match(forms, to))
         };
@@ -213,9 +218,8 @@ impl<'a> Wanted<'a> {
                 || author.as_ref().is_some_and(|author| is_match(forms, author))
         };
         let message_id = message_id.as_deref().map(value::message_id);
-        let Filter { domains, client, status, .. } = self.filter;
-        let is_own = |own: &OwnDomain| own.name == domain && row.client.is_some();
-        domains.as_ref().is_none_or(|own| own.iter().any(is_own))
+        let Filter { client, status, .. } = self.filter;
+        (self.filter.owner.is_none() || self.filter.owner == *owner)
             && (status.is_empty() || status.contains(&row.status))
             && client.is_none_or(|client| row.client == Some(client))
             && self.to.as_ref().is_none_or(is_to)
@@ -234,12 +238,13 @@ fn is_match(forms: &[String; 2], address: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use mxfleet_base::smtp::RejectionKind;
+
     use super::*;
-    use crate::base::smtp::RejectionKind;
 
     fn reject(live: &Live, to: &str) {
         live.rejected(&Rejection {
-            row: None,
+            owner: OwnerId::new(to.ends_with("@acme.test").into()),
             id: None,
             client: [192, 0, 2, 9].into(),
             helo: None,
@@ -253,8 +258,7 @@ mod tests {
     #[test]
     fn a_customer_learns_nothing_from_where_it_begins() {
         let live = Live::default();
-        let acme = OwnDomain { name: "acme.test".to_owned(), since_us: 0, until_us: u64::MAX };
-        let own = Filter { limit: 10, domains: Some(vec![acme]), ..Filter::default() };
+        let own = Filter { limit: 10, owner: OwnerId::new(1), ..Filter::default() };
         let first = live.since(&own, None);
         reject(&live, "john@bravo.test");
         assert_eq!(live.since(&own, None), first);

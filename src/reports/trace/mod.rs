@@ -7,19 +7,18 @@
 //! A message belongs to the day on which it was accepted, and so do all its attempts. Its queue ID
 //! therefore names the database and the row.
 //!
-//! In a fleet, the thread also writes a journal for other hosts (`archive/`).
+//! In a fleet, the thread also writes a trace log for other hosts (`logs/`).
 
 mod address_list;
-mod archive;
 mod batch;
 mod day;
 mod days;
 mod ends;
 mod failures;
 mod history;
-mod indirect;
 mod lines;
 mod live;
+mod logs;
 mod notifications;
 mod record;
 mod rejections;
@@ -37,22 +36,23 @@ use std::sync::Arc;
 use std::sync::mpsc::{self, TrySendError};
 use std::time::Duration;
 
-use crate::base::smtp::{Address, Enhanced};
-use crate::base::system::clock::wall_us;
-use crate::base::telemetry::delivery_log::{
+use mxfleet_base::smtp::{Address, Enhanced};
+use mxfleet_base::system::clock::wall_us;
+use mxfleet_base::telemetry::delivery_log::{
     Acceptance, Attempt, EarlierResult, Observer, Rejection,
 };
-use crate::base::telemetry::metrics::METRICS;
-use crate::spool::EntryId;
+use mxfleet_base::telemetry::metrics::METRICS;
+use mxfleet_cluster::Person;
+use mxfleet_spool::EntryId;
 
-pub use archive::{Archive, Coverage, Holding, LINES_BYTES_MAX, Lengths, Piece, Stream};
 pub use days::first_kept_us;
 pub use ends::FinalResults;
 pub use failures::{Failure, FailureQuery, Failures};
 pub use lines::address_hash;
 pub use live::Events;
+pub use logs::{Coverage, Holding, LINES_BYTES_MAX, Lengths, Piece, Stream, TraceLogs};
 pub use record::{
-    Filter, Found, MessageHistory, Notification, Outcome, OwnDomain, PastAttempt, RecipientHistory,
+    Filter, MessageHistory, Notification, Outcome, PastAttempt, RecipientHistory, SearchResult,
     TraceRow,
 };
 
@@ -76,7 +76,7 @@ pub struct Trace {
     requests: mpsc::SyncSender<Request>,
     rejections: Arc<Rejections>,
     live: Arc<Live>,
-    archive: Arc<Archive>,
+    logs: Arc<TraceLogs>,
     ends: Arc<Ends>,
     dir: PathBuf,
 }
@@ -85,7 +85,7 @@ pub struct Trace {
 pub struct TraceLimits {
     /// Events that wait to be written; more are dropped and counted.
     pub events_max: usize,
-    /// Size of all databases, and that of all journals. The oldest day is deleted if they are
+    /// Size of all databases, and that of all trace logs. The oldest day is deleted if they are
     /// larger.
     pub bytes_max: u64,
     /// Free disk space that is left to mail.
@@ -111,27 +111,27 @@ enum Request {
     Sync(mpsc::Sender<u64>),
     /// Write rejections as well.
     Flush(mpsc::Sender<u64>),
-    Erase(String, Option<u64>, mpsc::Sender<io::Result<ErasedRecords>>),
+    Erase(Box<Person>, Option<u64>, mpsc::Sender<io::Result<ErasedRecords>>),
     Expire(String),
 }
 
 impl Trace {
-    /// Open the trace in `dir`, with the journals of this host and others in `journals`.
-    pub fn start(dir: &Path, journals: &Path, limits: TraceLimits) -> io::Result<Self> {
+    /// Open the trace in `dir`, with the trace logs of this host and others in `trace_logs`.
+    pub fn start(dir: &Path, trace_logs: &Path, limits: TraceLimits) -> io::Result<Self> {
         std::fs::create_dir_all(dir)?;
         let (requests, received) = mpsc::sync_channel(limits.events_max.max(1));
         let rejections = Arc::new(Rejections::default());
-        let archive = Arc::new(Archive::open(journals, dir, limits));
-        let mut writer = Writer::new(dir, limits, Arc::clone(&rejections), Arc::clone(&archive));
+        let logs = Arc::new(TraceLogs::open(trace_logs, dir, limits));
+        let mut writer = Writer::new(dir, limits, Arc::clone(&rejections), Arc::clone(&logs));
         std::thread::Builder::new()
             .name("trace".to_owned())
             .spawn(move || writer.run(&received))?;
         let (live, ends) = (Arc::default(), Arc::default());
-        Ok(Self { requests, rejections, live, archive, ends, dir: dir.to_owned() })
+        Ok(Self { requests, rejections, live, logs, ends, dir: dir.to_owned() })
     }
 
     /// Find messages and rejected recipients, newest first. Blocks.
-    pub fn search(&self, filter: &Filter) -> Found {
+    pub fn search(&self, filter: &Filter) -> SearchResult {
         self.flush(FLUSH_TIMEOUT);
         search::search(&self.dir, filter)
     }
@@ -150,7 +150,7 @@ impl Trace {
     /// Failed mail to some domains. Blocks.
     pub fn failures(&self, query: &FailureQuery<'_>) -> io::Result<Failures> {
         self.flush(FLUSH_TIMEOUT);
-        let inherited = query.inherited.iter().map(|origin| self.archive.folder(*origin));
+        let inherited = query.inherited.iter().map(|origin| self.logs.folder(*origin));
         let dirs = inherited.filter(|dir| dir.exists()).chain([self.dir.clone()]);
         failures::failures(dirs, query)
     }
@@ -165,12 +165,12 @@ impl Trace {
 
     /// Erase an address from all records, also those of other hosts. `number`: that of this
     /// erasure in the replicated state. Blocks.
-    pub fn erase(&self, address: &str, number: Option<u64>) -> io::Result<ErasedRecords> {
-        self.ends.erase(address)?;
+    pub fn erase(&self, person: &Person, number: Option<u64>) -> io::Result<ErasedRecords> {
+        self.ends.erase(person)?;
         let (done, erased) = mpsc::channel();
         let stopped = || io::Error::other("the trace has stopped");
         self.requests
-            .send(Request::Erase(address.to_owned(), number, done))
+            .send(Request::Erase(Box::new(person.clone()), number, done))
             .map_err(|_| stopped())?;
         erased.recv().map_err(|_| stopped())?
     }
@@ -234,7 +234,8 @@ impl Observer for Trace {
                 recipient: attempt.recipient,
                 at_us: wall_us(),
                 outcome: attempt.status.into(),
-                code: value::result_code(attempt.dsn, attempt.failure),
+                code: value::result_code(attempt.dsn, attempt.failure)
+                    + value::duplicate_code(attempt.duplicate),
                 repeated: None,
                 server: attempt.relay.map(str::to_owned),
                 reply: record::cut(attempt.reply).to_owned(),

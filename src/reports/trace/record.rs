@@ -2,12 +2,13 @@
 
 use std::net::IpAddr;
 
+use mxfleet_base::smtp::{DsnKind, FailureKind};
+use mxfleet_base::telemetry::delivery_log::{DuplicateCause, Status};
+use mxfleet_cluster::OwnerId;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::value;
-use crate::base::smtp::{DsnKind, FailureKind};
-use crate::base::telemetry::delivery_log::Status;
 
 /// Maximum length of a stored reply.
 const REPLY_BYTES_MAX: usize = 300;
@@ -97,9 +98,8 @@ pub struct Filter {
     pub from: Option<String>,
     /// The recipient's address, its domain, or a part of it; also the one in an alias domain.
     pub to: Option<String>,
-    /// Only recipients in these domains; `None` stands for all.
-    #[serde(default)]
-    pub domains: Option<Vec<OwnDomain>>,
+    /// Only the mail of this customer; `None` stands for all.
+    pub owner: Option<OwnerId>,
     /// The Message-ID field, with or without angle brackets.
     pub message_id: Option<String>,
     /// The client's address.
@@ -114,26 +114,9 @@ pub struct Filter {
     pub limit: usize,
 }
 
-/// A domain of a customer who searches for its own mail.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct OwnDomain {
-    pub name: String,
-    /// Earlier mail belongs to another customer: microseconds since 1970, UTC.
-    pub since_us: u64,
-    /// The same for mail from this time on.
-    pub until_us: u64,
-}
-
-impl OwnDomain {
-    /// Whether mail of this time may be shown, to a recipient of the row with this name.
-    pub fn allows(&self, domain: &str, at_us: u64) -> bool {
-        self.name == domain && (self.since_us..self.until_us).contains(&at_us)
-    }
-}
-
 /// The result of a search on one host.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Found {
+pub struct SearchResult {
     /// Newest first, but rejections that may be about other senders are the last.
     pub rows: Vec<TraceRow>,
     /// Known addresses that are similar to the ones searched for, if nothing was found.
@@ -141,13 +124,12 @@ pub struct Found {
     /// The first day with records, such as `2010-05-31`.
     pub first_day: Option<String>,
     /// Whether the address may be among rejections that were only counted.
-    #[serde(default)]
     pub may_be_counted_only: bool,
     /// Days that could not be searched, with the reason.
     pub problems: Vec<String>,
 }
 
-impl Found {
+impl SearchResult {
     /// Keep the newest rows that take about this many bytes together.
     pub fn fit(&mut self, bytes_max: usize) {
         let mut bytes = 0;
@@ -175,7 +157,6 @@ pub struct TraceRow {
     /// The recipient's address; `None` for rejections that were only counted.
     pub to: Option<String>,
     /// The address that the client gave, if it is in an alias domain.
-    #[serde(default)]
     pub orig_to: Option<String>,
     /// The outcome.
     pub status: Outcome,
@@ -195,6 +176,8 @@ pub struct TraceRow {
     pub is_queued: bool,
     /// Whether an operator has stopped its delivery.
     pub is_held: bool,
+    /// Why the recipient may receive the message twice.
+    pub possible_duplicate: Option<DuplicateCause>,
 }
 
 impl TraceRow {
@@ -211,7 +194,7 @@ impl TraceRow {
         let texts = [&self.to, &self.orig_to, &self.server, &self.reply].into_iter().flatten();
         let replies = self.notifications.iter().map(|notification| &notification.reply);
         // Names and numbers take the rest, and some characters are escaped.
-        400 + 2 * (self.from.len() + texts.chain(replies).map(String::len).sum::<usize>())
+        440 + 2 * (self.from.len() + texts.chain(replies).map(String::len).sum::<usize>())
     }
 }
 
@@ -273,11 +256,11 @@ pub struct RecipientHistory {
     /// The address.
     pub address: String,
     /// The address that the client gave, if it is in an alias domain.
-    #[serde(default)]
     pub orig_to: Option<String>,
     /// The wildcard that it was accepted for.
-    #[serde(default)]
     pub wildcard: Option<String>,
+    /// The customer that it was accepted for.
+    pub owner: Option<OwnerId>,
     /// The current outcome.
     pub status: Outcome,
     /// All attempts, oldest first.
@@ -302,8 +285,9 @@ pub struct PastAttempt {
     /// Its reply, or a description of the failure.
     pub reply: String,
     /// Where and why it failed; `None` if it succeeded, or if that is not known.
-    #[serde(default)]
     pub failure: Option<FailureKind>,
+    /// Why the recipient may receive the message twice.
+    pub possible_duplicate: Option<DuplicateCause>,
 }
 
 /// The part of a reply that is stored.

@@ -5,12 +5,13 @@ use std::borrow::Cow;
 use std::collections::HashMap;
 use std::net::IpAddr;
 
+use mxfleet_base::telemetry::delivery_log::Rejection;
+use mxfleet_cluster::OwnerId;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use super::record::cut;
 use super::value;
-use crate::base::telemetry::delivery_log::Rejection;
 
 /// Rejections of a client that are recorded with their recipients, in one interval.
 const PER_CLIENT_MAX: usize = 8;
@@ -26,8 +27,8 @@ pub(super) struct RejectionRow {
     pub(super) sender: String,
     /// `None` stands for many recipients.
     pub(super) recipient: Option<String>,
-    /// The row that the recipient belongs to, unless that is its domain.
-    pub(super) row: Option<String>,
+    /// The customer who may see it.
+    pub(super) owner: Option<OwnerId>,
     /// The name of the check.
     pub(super) reason: Cow<'static, str>,
     /// The last reply.
@@ -56,10 +57,11 @@ impl Rejections {
         let reason = rejection.kind.name;
         let is_same = |row: &&mut RejectionRow| {
             row.reason == reason
-                && row
-                    .recipient
-                    .as_deref()
-                    .is_none_or(|known| known == to && domain(&row.sender) == domain(from))
+                && row.recipient.as_deref().is_none_or(|known| {
+                    known == to
+                        && row.owner == rejection.owner
+                        && domain(&row.sender) == domain(from)
+                })
         };
         if let Some(row) = rows.iter_mut().find(is_same) {
             if row.recipient.is_some() && row.sender != from && row.sender.contains('@') {
@@ -75,7 +77,7 @@ impl Rejections {
             client,
             sender: if is_alone { from.to_owned() } else { String::new() },
             recipient: is_alone.then(|| to.to_owned()),
-            row: rejection.row.filter(|_| is_alone).map(str::to_owned),
+            owner: rejection.owner.filter(|_| is_alone),
             reason: reason.into(),
             reply: if is_alone { cut(rejection.reply).to_owned() } else { String::new() },
             count: 1,

@@ -1,32 +1,32 @@
-//! What the trace does for other hosts: journals, and the results of messages that end.
+//! What the trace does for other hosts: trace logs, and the results of messages that end.
 
 use std::collections::HashMap;
 use std::io;
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
+use mxfleet_base::system::clock::wall_us;
 use mxfleet_cluster::HostId;
+use mxfleet_spool::EntryId;
 
-use super::archive::Archive;
 use super::ends::FinalResults;
-use super::record::{Filter, Found, MessageHistory};
+use super::logs::TraceLogs;
+use super::record::{Filter, MessageHistory, SearchResult};
 use super::{FLUSH_TIMEOUT, Request, Trace, days, history, search};
-use crate::base::system::clock::wall_us;
-use crate::spool::EntryId;
 
-/// How long a search waits until a journal is unpacked. That continues afterwards.
+/// How long a search waits until a trace log is unpacked. That continues afterwards.
 const UNPACK_TIMEOUT: Duration = Duration::from_secs(4);
 
 impl Trace {
-    /// The journals of this host and of others.
-    pub fn archive(&self) -> &Archive {
-        &self.archive
+    /// The trace logs of this host and of others.
+    pub fn logs(&self) -> &TraceLogs {
+        &self.logs
     }
 
-    /// Write a journal for other hosts, as the host with this ID. Blocks.
+    /// Write a trace log for other hosts, as the host with this ID. Blocks.
     pub fn share(&self, own: HostId) -> io::Result<()> {
         self.ends.begin();
-        self.archive.begin(own)
+        self.logs.begin(own)
     }
 
     /// Wait until earlier events about messages are written. Returns the time until which
@@ -39,12 +39,12 @@ impl Trace {
     }
 
     /// Like [`Trace::search`], in the records of another host.
-    pub fn search_of(&self, origin: HostId, filter: &Filter) -> Found {
+    pub fn search_of(&self, origin: HostId, filter: &Filter) -> SearchResult {
         let period_us = filter.since_us..=filter.until_us.unwrap_or(u64::MAX);
-        let unpacked = self.archive.unpack(origin, &period_us, Instant::now() + UNPACK_TIMEOUT);
-        let folder = self.archive.folder(origin);
+        let unpacked = self.logs.unpack(origin, &period_us, Instant::now() + UNPACK_TIMEOUT);
+        let folder = self.logs.folder(origin);
         let mut found =
-            if folder.exists() { search::search(&folder, filter) } else { Found::default() };
+            if folder.exists() { search::search(&folder, filter) } else { SearchResult::default() };
         found.problems.extend(match unpacked {
             Ok(day_us) => day_us.map(|day_us| {
                 let day = days::name(day_us);
@@ -58,8 +58,8 @@ impl Trace {
     /// Like [`Trace::history`], in the records of another host.
     pub fn history_of(&self, origin: HostId, id: EntryId) -> io::Result<Option<MessageHistory>> {
         let deadline = Instant::now() + UNPACK_TIMEOUT;
-        match self.archive.unpack(origin, &(id.micros()..=id.micros()), deadline)? {
-            None => history::history(&self.archive.folder(origin), id),
+        match self.logs.unpack(origin, &(id.micros()..=id.micros()), deadline)? {
+            None => history::history(&self.logs.folder(origin), id),
             Some(_) => Err(io::Error::other("the day is still being indexed")),
         }
     }
@@ -82,10 +82,10 @@ impl Trace {
     }
 
     /// Forget the witnessed results of `owner` at whose time it `is_safe`, and write those into
-    /// this host's trace that are at least as old as `patience`.
-    pub fn settle(&self, owner: HostId, is_safe: impl Fn(u64) -> bool, patience: Duration) {
+    /// this host's trace that are at least as old as `wait_max`.
+    pub fn settle(&self, owner: HostId, is_safe: impl Fn(u64) -> bool, wait_max: Duration) {
         self.ends.take(owner, |at_us, _| is_safe(at_us));
-        self.ends.take(owner, |_, age| age >= patience).iter().for_each(|one| self.adopt(one));
+        self.ends.take(owner, |_, age| age >= wait_max).iter().for_each(|one| self.adopt(one));
     }
 
     fn adopt(&self, results: &FinalResults) {

@@ -3,11 +3,12 @@
 use std::sync::Arc;
 
 use super::*;
-use crate::base::smtp::{DsnKind, Envelope, Origin, RejectionKind};
-use crate::base::telemetry::delivery_log::{Delays, Status};
+use mxfleet_base::smtp::{DsnKind, Envelope, Origin, RejectionKind};
+use mxfleet_base::telemetry::delivery_log::{Delays, Status};
+use mxfleet_cluster::OwnerId;
 
-mod indirect;
-mod journals;
+mod logs;
+mod owners;
 mod rejections;
 
 const LIMITS: TraceLimits =
@@ -21,10 +22,17 @@ struct World {
     dir: tempfile::TempDir,
 }
 
+fn owner(domain: &str) -> OwnerId {
+    OwnerId::new(crc32fast::hash(domain.as_bytes()).into()).unwrap()
+}
+
 impl World {
     fn new() -> Self {
         let dir = tempfile::tempdir().unwrap();
-        Self { trace: Trace::start(dir.path(), &dir.path().join("history"), LIMITS).unwrap(), dir }
+        Self {
+            trace: Trace::start(dir.path(), &dir.path().join("trace-log"), LIMITS).unwrap(),
+            dir,
+        }
     }
 
     fn envelope(from: &str, to: &[&str], message_id: &str) -> Arc<Envelope> {
@@ -44,7 +52,10 @@ impl World {
     /// Accept a message `at` seconds after the start.
     fn accept(&self, at: u64, from: &str, to: &[&str]) -> (EntryId, Arc<Envelope>) {
         let id = EntryId::new(START_US + at * 1_000_000, 7).unwrap();
-        let envelope = Self::envelope(from, to, &format!("<{at}@x.test>"));
+        let mut envelope = Self::envelope(from, to, &format!("<{at}@x.test>"));
+        for to in &mut Arc::make_mut(&mut envelope).recipients {
+            to.owner = Some(owner(to.address.domain()));
+        }
         let acceptance = Acceptance { id: &id.to_string(), envelope: &envelope, bytes: 4096 };
         self.trace.accepted(&acceptance);
         (id, envelope)
@@ -58,6 +69,7 @@ impl World {
         reply: &str,
     ) {
         self.trace.attempted(&Attempt {
+            duplicate: None,
             failure: None,
             id: &id.to_string(),
             envelope,
@@ -247,7 +259,7 @@ fn a_damaged_day_is_set_aside_and_the_others_still_answer() {
     std::fs::write(&path, "this is no database, but long enough to look like one".repeat(100))
         .unwrap();
     let world = World {
-        trace: Trace::start(dir.path(), &dir.path().join("history"), LIMITS).unwrap(),
+        trace: Trace::start(dir.path(), &dir.path().join("trace-log"), LIMITS).unwrap(),
         dir,
     };
     let found = world.trace.search(&Filter { limit: 9, ..Filter::default() });
@@ -257,7 +269,13 @@ fn a_damaged_day_is_set_aside_and_the_others_still_answer() {
     let damaged = path.with_extension("sqlite.damaged");
     assert!(damaged.exists());
     let erased = ErasedRecords { records: 1, damaged_days: 1 };
-    assert_eq!(world.trace.erase("new@acme.test", None).unwrap(), erased);
+    assert_eq!(
+        world
+            .trace
+            .erase(&mxfleet_cluster::State::default().person("new@acme.test"), None)
+            .unwrap(),
+        erased
+    );
     assert!(!damaged.exists(), "it may name the address");
 }
 
@@ -276,7 +294,13 @@ fn an_address_is_erased_from_all_days() {
     let unreadable = days::path(world.dir.path(), START_US - 86_400_000_000);
     std::fs::write(&unreadable, "jane@acme.test, but not in a database".repeat(100)).unwrap();
     let erased = ErasedRecords { records: 5, damaged_days: 1 };
-    assert_eq!(world.trace.erase("Jane@acme.test", None).unwrap(), erased);
+    assert_eq!(
+        world
+            .trace
+            .erase(&mxfleet_cluster::State::default().person("Jane@acme.test"), None)
+            .unwrap(),
+        erased
+    );
     assert!(!unreadable.exists(), "nothing can be erased from it but the whole");
     for name in std::fs::read_dir(world.dir.path()).unwrap() {
         let bytes = std::fs::read(name.unwrap().path()).unwrap();
@@ -293,7 +317,7 @@ fn a_full_disk_and_a_full_day_drop_records_only() {
     for (limits, messages, at_least) in [(disk, 1, 0), (day, 4000, 100)] {
         let dir = tempfile::tempdir().unwrap();
         let world = World {
-            trace: Trace::start(dir.path(), &dir.path().join("history"), limits).unwrap(),
+            trace: Trace::start(dir.path(), &dir.path().join("trace-log"), limits).unwrap(),
             dir,
         };
         let before = METRICS.trace_records_dropped_total.get();
@@ -313,7 +337,7 @@ fn a_full_disk_and_a_full_day_drop_records_only() {
 fn the_write_ahead_log_does_not_fill_a_small_trace() {
     let (dir, limits) =
         (tempfile::tempdir().unwrap(), TraceLimits { bytes_max: 1 << 20, ..LIMITS });
-    let trace = Trace::start(dir.path(), &dir.path().join("history"), limits).unwrap();
+    let trace = Trace::start(dir.path(), &dir.path().join("trace-log"), limits).unwrap();
     let world = World { trace, dir };
     for second in 0..80 {
         world.accept(second, "carol@partner.test", &["info@acme.test"]);
@@ -362,9 +386,18 @@ fn international_addresses_are_found_in_each_spelling() {
     ] {
         assert_eq!(world.find(Filter { to: text(to), ..Filter::default() }).len(), count, "{to}");
     }
-    let own = OwnDomain { name: "xn--gre-6ka8l.test".to_owned(), since_us: 0, until_us: u64::MAX };
-    assert_eq!(world.find(Filter { domains: Some(vec![own]), ..Filter::default() }).len(), 2);
-    assert_eq!(world.trace.erase(unicode, None).unwrap().records, 1);
+    assert_eq!(
+        world.find(Filter { owner: Some(owner("xn--gre-6ka8l.test")), ..Filter::default() }).len(),
+        2
+    );
+    assert_eq!(
+        world
+            .trace
+            .erase(&mxfleet_cluster::State::default().person(unicode), None)
+            .unwrap()
+            .records,
+        1
+    );
     assert_eq!(world.find(Filter { to: text("j\u{fc}rgen"), ..Filter::default() }), []);
 }
 
@@ -409,35 +442,6 @@ fn other_messages_with_the_same_checksum_are_not_found() {
     }
 }
 
-#[test]
-fn a_search_can_be_limited_to_some_domains() {
-    let world = World::new();
-    world.accept(1, "carol@partner.test", &["jane@acme.test", "john@bravo.test"]);
-    let own = |since_us, until_us| OwnDomain { name: "acme.test".to_owned(), since_us, until_us };
-    let acme = Some(vec![own(0, u64::MAX)]);
-    for (to, count) in [(None, 1), (text("j"), 1), (text("john@bravo.test"), 0)] {
-        let filter = Filter { to, domains: acme.clone(), ..Filter::default() };
-        assert_eq!(world.find(filter.clone()).len(), count, "{filter:?}");
-    }
-    let filter =
-        Filter { to: text("john@bravo.tes"), domains: acme, limit: 9, ..Filter::default() };
-    assert_eq!(world.trace.search(&filter).similar, Vec::<String>::new());
-    let at_us = START_US + 1_000_000;
-    for (domains, count) in [
-        (vec![], 0),
-        (vec![own(at_us, u64::MAX)], 1),
-        (vec![own(at_us + 1, u64::MAX)], 0),
-        (vec![own(0, at_us)], 0),
-        (vec![own(0, at_us - 5), own(at_us - 2, at_us + 1)], 1),
-        (vec![own(0, at_us - 5), own(at_us + 2, u64::MAX)], 0),
-    ] {
-        let filter = Filter { domains: Some(domains), ..Filter::default() };
-        assert_eq!(world.find(filter.clone()).len(), count, "{filter:?}");
-        let similar = Filter { to: text("jan@acme.test"), limit: 9, ..filter };
-        assert!(world.trace.search(&similar).similar.is_empty(), "somebody else's on that day");
-    }
-}
-
 /// Record whether the sender was notified of a failure.
 fn notify(world: &World, id: EntryId, to: &str, suppressed: Option<&str>) {
     let notification = Notification {
@@ -465,36 +469,4 @@ fn a_message_that_its_server_returns_later_has_failed() {
     let replies: Vec<_> =
         history.recipients[0].attempts.iter().map(|attempt| attempt.reply.as_str()).collect();
     assert_eq!(replies, ["250 ok", "returned later by the server: 550 5.1.1 no"]);
-}
-
-#[test]
-fn failures_are_counted_by_domain_and_the_newest_are_shown() {
-    let world = World::new();
-    for day in 0..3 {
-        for (to, suppressed) in [
-            ("gone@acme.test", Some("not_authentic")),
-            ("gone@acme.test", None),
-            ("gone@bravo.test", Some("not_authentic")),
-        ] {
-            let (id, _) = world.accept(day * 86_400, "carol@partner.test", &[to]);
-            notify(&world, id, to, suppressed);
-        }
-    }
-    let query = FailureQuery {
-        inherited: &[],
-        domains: &["acme.test", "other.test"],
-        with_bounces: false,
-        newest_max: 2,
-        days_max: 9,
-        timeout: Duration::from_secs(60),
-    };
-    let failures = world.trace.failures(&query).unwrap();
-    assert_eq!(failures.counts, [("acme.test".to_owned(), 3)].into());
-    let [older, newer] = &failures.newest[..] else { panic!("{failures:?}") };
-    assert!(older.at_us < newer.at_us && newer.from == "carol@partner.test", "{failures:?}");
-    assert_eq!(failures.since, None);
-    let all = FailureQuery { with_bounces: true, newest_max: 9, days_max: 2, ..query };
-    assert_eq!(world.trace.failures(&all).unwrap().newest.len(), 4);
-    let late = world.trace.failures(&FailureQuery { timeout: Duration::ZERO, ..query }).unwrap();
-    assert_eq!((late.counts.len(), late.since.as_deref()), (0, Some("")));
 }

@@ -3,8 +3,10 @@
 use std::borrow::Cow;
 use std::net::IpAddr;
 
-use crate::base::smtp::address::domain_to_ascii;
-use crate::base::smtp::{Cause, DsnKind, Enhanced, FailureKind, Stage};
+use mxfleet_base::smtp::address::domain_to_ascii;
+use mxfleet_base::smtp::{Cause, DsnKind, Enhanced, FailureKind, Stage};
+use mxfleet_base::telemetry::delivery_log::DuplicateCause;
+use mxfleet_cluster::OwnerId;
 
 /// Stands for an address that was erased. In a database, each has a number as well.
 pub(super) const ERASED: &str = "(erased)";
@@ -12,6 +14,11 @@ pub(super) const ERASED: &str = "(erased)";
 /// An address without what distinguishes erased ones in a database.
 pub fn portable_address(stored: &str) -> &str {
     if stored.starts_with("(erased ") { ERASED } else { stored }
+}
+
+/// The owner in a column.
+pub(super) fn owner(number: Option<u64>) -> Option<OwnerId> {
+    OwnerId::new(number?)
 }
 
 /// An address as its 4 or 16 bytes.
@@ -77,12 +84,6 @@ pub(super) fn is_whole(text: &str) -> bool {
         || parts.is_some_and(|(local, domain)| !local.is_empty() && domain.contains('.'))
 }
 
-/// The pattern for LIKE that finds a text anywhere.
-pub(super) fn contains(text: &str) -> String {
-    let text = text.replace('\\', "\\\\").replace('%', "\\%").replace('_', "\\_");
-    format!("%{text}%")
-}
-
 /// Split a From field into the name, if there is one, and the address.
 pub(super) fn author(field: &str) -> (Option<&str>, Option<&str>) {
     let (name, address) = match field.rsplit_once('<') {
@@ -115,9 +116,22 @@ pub(super) fn result_code(status: Enhanced, failure: Option<FailureKind>) -> i64
     kind * 10_000_000 + i64::from(class) * 1_000_000 + i64::from(subject) * 1000 + i64::from(detail)
 }
 
+/// The digit before all others in the column `dsn`, so that `max` finds a possible duplicate.
+const DUPLICATE: i64 = 100_000_000_000;
+
+/// What a possible duplicate adds to a [`result_code`].
+pub(super) fn duplicate_code(cause: Option<DuplicateCause>) -> i64 {
+    cause.map_or(0, |cause| cause as i64 * DUPLICATE)
+}
+
+/// The reverse.
+pub(super) fn duplicate_of(code: Option<i64>) -> Option<DuplicateCause> {
+    DuplicateCause::from_repr(usize::try_from(code? / DUPLICATE).ok()?)
+}
+
 /// The failure in a [`result_code`].
 pub(super) fn failure_of(code: i64) -> Option<FailureKind> {
-    let kind = code / 10_000_000;
+    let kind = code % DUPLICATE / 10_000_000;
     let stage = Stage::from_number(u8::try_from(kind / 100 - 1).ok()?)?;
     Some(FailureKind { stage, cause: Cause::from_number(u8::try_from(kind % 100).ok()?)? })
 }

@@ -7,13 +7,15 @@ use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
-use super::archive::Archive;
+use mxfleet_base::system::clock::wall_us;
+use mxfleet_base::telemetry::metrics::METRICS;
+use mxfleet_cluster::Person;
+
 use super::batch::{Batch, DayRecords};
 use super::day::{Day, is_damage};
+use super::logs::TraceLogs;
 use super::rejections::Rejections;
 use super::{ErasedRecords, Request, TraceLimits, days};
-use crate::base::system::clock::wall_us;
-use crate::base::telemetry::metrics::METRICS;
 
 /// Events are collected for this time and then written together.
 const COMMIT_EVERY: Duration = Duration::from_millis(500);
@@ -45,7 +47,7 @@ pub(super) struct Writer {
     rejections_written: Instant,
     /// Earlier rejections are written: microseconds since 1970, UTC.
     rejections_us: u64,
-    archive: Arc<Archive>,
+    logs: Arc<TraceLogs>,
     open: BTreeMap<u64, Day>,
     /// The days whose records are being dropped, which is logged once for each.
     dropping: BTreeSet<u64>,
@@ -56,7 +58,7 @@ impl Writer {
         dir: &Path,
         limits: TraceLimits,
         rejections: Arc<Rejections>,
-        archive: Arc<Archive>,
+        logs: Arc<TraceLogs>,
     ) -> Self {
         Self {
             dir: dir.to_owned(),
@@ -64,7 +66,7 @@ impl Writer {
             rejections,
             rejections_written: Instant::now(),
             rejections_us: 0,
-            archive,
+            logs,
             open: BTreeMap::new(),
             dropping: BTreeSet::new(),
         }
@@ -106,10 +108,10 @@ impl Writer {
                 waiting.answers.push(done);
                 waiting.with_rejections = true;
             }
-            Request::Erase(address, number, done) => {
+            Request::Erase(person, number, done) => {
                 self.commit(std::mem::take(batch), true);
-                let archive = Arc::clone(&self.archive);
-                let erased = archive.erase(&address, number, || self.erase(&address));
+                let logs = Arc::clone(&self.logs);
+                let erased = logs.erase(&person, number, || self.erase(&person));
                 let _ = done.send(erased); // the receiver may be gone
             }
             Request::Expire(first_day) => {
@@ -167,8 +169,8 @@ impl Writer {
         if days::size(&days::path(&self.dir, start_us)) >= self.limits.bytes_max {
             return Err(io::Error::other("this day has reached limits.trace_bytes_max"));
         }
-        // First, so that after a crash the journal lacks nothing.
-        self.archive.record(start_us, records);
+        // First, so that after a crash the trace log lacks nothing.
+        self.logs.record(start_us, records);
         let written = self.day(start_us).and_then(|day| day.write(records));
         let Err(error) = written else { return Ok(()) };
         self.open.remove(&start_us);
@@ -225,7 +227,7 @@ impl Writer {
                 self.remove(start_us, &path)?;
             }
         }
-        days::start(first_day).map_or(Ok(()), |first_us| self.archive.expire(first_us))
+        days::start(first_day).map_or(Ok(()), |first_us| self.logs.expire(first_us))
     }
 
     fn remove(&mut self, start_us: u64, path: &Path) -> io::Result<()> {
@@ -234,12 +236,12 @@ impl Writer {
         days::remove(path)
     }
 
-    fn erase(&mut self, address: &str) -> io::Result<ErasedRecords> {
+    fn erase(&mut self, person: &Person) -> io::Result<ErasedRecords> {
         // Nothing can be erased from a damaged database but the whole.
         let damaged_days = days::remove_damaged(&self.dir, END_OF_DAYS)?;
         let mut erased = ErasedRecords { records: 0, damaged_days };
         for (start_us, path) in days::all(&self.dir)? {
-            match self.day(start_us).and_then(|day| day.erase(address)) {
+            match self.day(start_us).and_then(|day| day.erase(person)) {
                 Ok(count) => erased.records += count,
                 Err(error) if is_damage(&error) => {
                     tracing::error!(%error, "deleted {}: no address can be erased", path.display());

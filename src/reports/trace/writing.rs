@@ -4,14 +4,15 @@ mod replay;
 
 use std::collections::HashMap;
 
+use mxfleet_base::smtp::DsnKind;
+use mxfleet_cluster::OwnerId;
 use rusqlite::{CachedStatement, OptionalExtension as _, Transaction, params};
 
 use super::address_list::Added;
-use super::batch::{AttemptResult, Change, DayRecords, Notified, To};
+use super::batch::{AttemptResult, Change, DayRecords, Notified};
 use super::record::Outcome;
 use super::rejections::RejectionRow;
 use super::{days, value};
-use crate::base::smtp::DsnKind;
 
 /// Results that did not change are counted, so that days of retries take little space.
 const REPEAT: &str = "UPDATE recipient \
@@ -29,17 +30,15 @@ const RECORD: &str = "UPDATE recipient \
 const IS_LATER: &str = "SELECT 1 FROM recipient \
     WHERE message = ?1 AND number = ?2 AND status < 2 AND status < ?3";
 const ADD_MESSAGE: &str = "INSERT OR IGNORE INTO message VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)";
-const ADD_RECIPIENT: &str = "INSERT OR IGNORE INTO recipient VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?)";
+const ADD_RECIPIENT: &str =
+    "INSERT OR IGNORE INTO recipient VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)";
 const FIND_DELIVERED: &str =
     "SELECT number FROM recipient WHERE message = ? AND address = ? AND status = ?";
 const ADD_NOTIFICATION: &str = "INSERT INTO notification VALUES (NULL, ?, ?, ?, ?, ?, ?, ?, ?)";
-const ADD_REJECTION: &str = "INSERT INTO rejection VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8) \
-    ON CONFLICT DO UPDATE SET last = ?6, count = count + ?7, reply = ?8 RETURNING rowid";
-const ADD_INDIRECT: &str = "INSERT OR IGNORE INTO indirect VALUES (?, ?, ?, ?)";
-const FIND_WILDCARD: &str = "SELECT x.wildcard FROM indirect x JOIN recipient r \
-    USING (message, number) WHERE x.message = ? AND r.address = ? AND x.wildcard IS NOT NULL";
-const SET_REJECTION_ROW: &str = "INSERT OR REPLACE INTO indirect_rejection VALUES (?, ?)";
-const CLEAR_REJECTION_ROW: &str = "DELETE FROM indirect_rejection WHERE rejection = ?";
+const ADD_REJECTION: &str = "INSERT INTO rejection VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9) \
+    ON CONFLICT DO UPDATE SET last = ?6, count = count + ?7, reply = ?8";
+const FIND_WILDCARD: &str =
+    "SELECT wildcard FROM recipient WHERE message = ? AND address = ? AND wildcard IS NOT NULL";
 
 /// The IDs of recently used addresses and words.
 #[derive(Default)]
@@ -174,7 +173,7 @@ impl<'a> Writing<'a> {
         results: &'r [AttemptResult],
     ) -> rusqlite::Result<&'r [AttemptResult]> {
         let (head, recipients) = (&change.head, &change.head.to);
-        // In a journal, a text is empty if it had an address that was erased.
+        // In a trace log, a text is empty if it had an address that was erased.
         let [name, message_id, fields] = [&head.author_name, &head.message_id, &head.fields]
             .map(|text| text.as_deref().filter(|text| !text.is_empty()));
         let sender = self.address(&head.from)?;
@@ -203,7 +202,8 @@ impl<'a> Writing<'a> {
         };
         for (number, recipient) in recipients.iter().enumerate() {
             let address = self.address(&recipient.address)?;
-            self.indirect(row, number, recipient)?;
+            let original = recipient.original.as_deref().map(|to| self.address(to)).transpose()?;
+            let wildcard = self.word(recipient.wildcard.as_deref())?;
             let at = first.map(|(first, _)| self.ms(first.at_us));
             self.add_recipient.execute(params![
                 row,
@@ -216,21 +216,12 @@ impl<'a> Writing<'a> {
                 first.map(|(first, _)| first.code),
                 first.and_then(|(_, server)| server),
                 first.map(|(first, _)| first.reply.as_str()),
+                original,
+                wildcard,
+                recipient.owner.map(OwnerId::number),
             ])?;
         }
         Ok(rest)
-    }
-
-    fn indirect(&mut self, row: i64, number: usize, to: &To) -> rusqlite::Result<()> {
-        let original =
-            to.original.as_ref().map(|given| self.address(given.as_str())).transpose()?;
-        let wildcard = self.word(to.wildcard.as_deref())?;
-        if original.or(wildcard).is_some() {
-            self.db
-                .prepare_cached(ADD_INDIRECT)?
-                .execute(params![row, number, original, wildcard])?;
-        }
-        Ok(())
     }
 
     /// Returns `false` if the message is missing.
@@ -307,12 +298,9 @@ impl<'a> Writing<'a> {
             self.ms(rejection.last_us),
             i64::try_from(*count).unwrap_or(i64::MAX),
             reply,
+            rejection.owner.map_or(0, OwnerId::number),
         ];
-        let id: i64 = self.db.prepare_cached(sql)?.query_row(values, |row| row.get(0))?;
-        match self.word(rejection.row.as_deref())? {
-            Some(row) => self.db.prepare_cached(SET_REJECTION_ROW)?.execute([id, row])?,
-            None => self.db.prepare_cached(CLEAR_REJECTION_ROW)?.execute([id])?,
-        };
+        self.db.prepare_cached(sql)?.execute(values)?;
         Ok(())
     }
 }

@@ -1,4 +1,4 @@
-//! Customers: their contacts, letters to them, and the customer page.
+//! Customers: their contacts, notifications to them, and the customer page.
 
 pub mod mail;
 pub mod onboarding;

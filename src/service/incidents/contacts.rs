@@ -1,9 +1,8 @@
-//! Which contacts a letter about a failing server can reach. Pure.
+//! Which contacts a notification about a failing server can reach. Pure.
 
+use mxfleet_base::smtp::Address;
 use mxfleet_cluster::{Customer, Route, State};
-
-use crate::base::smtp::Address;
-use crate::inbound::policy::contacts::contacts;
+use mxfleet_inbound::policy::contacts::contacts;
 
 /// A customer's contacts whose mail does not go to the servers of these domains.
 pub(super) fn contacts_outside<'a>(
@@ -11,7 +10,7 @@ pub(super) fn contacts_outside<'a>(
     customer: &Customer,
     domains: &(impl Iterator<Item = &'a str> + Clone),
 ) -> Vec<Address> {
-    // Another customer could add the domain of a contact, only to stop the letter.
+    // Another customer could add the domain of a contact, only to stop the notification.
     let row = |domain: &str| state.target_of(domain).filter(|row| row.customer == customer.id);
     let is_behind = |contact: &Address, domain: &str| {
         let is_shared = row(contact.domain()).zip(row(domain)).is_some_and(|(here, there)| {

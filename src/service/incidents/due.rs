@@ -1,11 +1,10 @@
-//! Which letters are due. Pure.
+//! Which notifications are due. Pure.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use mxfleet_base::system::clock::millis;
 use mxfleet_cluster::{AgreedTime, Cause, Incident, ProblemKind, State};
-
-use crate::base::system::clock::millis;
 
 /// A customer is notified after this multiple of `incident.after`: a restart takes less.
 const NOTIFY_AFTER: u64 = 2;
@@ -23,7 +22,7 @@ pub(super) fn started<'a>(
     let mut new: BTreeMap<&str, Vec<Incident<'_>>> = BTreeMap::new();
     for incident in state.incidents().open(agreed) {
         let is_known =
-            || state.incidents().letters(incident.customer).domains.contains(incident.domain);
+            || state.incidents().notifications(incident.customer).domains.contains(incident.domain);
         // The operators must repair their own hosts.
         if incident.cause != Cause::Host && !is_known() {
             new.entry(incident.customer).or_default().push(incident);
@@ -38,7 +37,8 @@ pub(super) fn started<'a>(
         incident.since_ms.saturating_add(millis(after).saturating_mul(times)) <= agreed.ms()
     };
     new.retain(|customer, incidents| {
-        incidents.iter().any(is_due) && state.incidents().letters(customer).may_notify(agreed.ms())
+        incidents.iter().any(is_due)
+            && state.incidents().notifications(customer).may_notify(agreed.ms())
     });
     new
 }
@@ -61,7 +61,7 @@ impl Ended {
         let is_open = |domain: &str| {
             // During maintenance nothing is known.
             open.iter().any(|incident| incident.domain == domain)
-                || incidents.waiting(domain).maintenance_until(agreed).is_some()
+                || incidents.maintenance_until(domain, agreed).is_some()
         };
         let mut due = BTreeMap::new();
         let mut before = std::mem::take(&mut self.0);
@@ -73,11 +73,11 @@ impl Ended {
                 self.0.insert(domain.clone(), since);
             }
             let longest = ended.iter().map(|(_, since)| *since).max().unwrap_or_default();
-            let patience = match ended.len() == domains.len() {
+            let wait_max = match ended.len() == domains.len() {
                 true => after,
                 false => after * OTHERS_FOLLOW,
             };
-            if !ended.is_empty() && longest >= patience {
+            if !ended.is_empty() && longest >= wait_max {
                 let ended = ended.into_iter().map(|(domain, _)| domain).collect();
                 due.insert(customer.to_owned(), ended);
             }

@@ -7,7 +7,7 @@
 
 mod contacts;
 mod due;
-mod letter;
+mod notification;
 mod notify;
 mod report;
 #[cfg(test)]
@@ -21,16 +21,17 @@ use mxfleet_cluster::{Cluster, State, settings};
 use tokio_util::sync::CancellationToken;
 
 pub use self::contacts::warning;
-pub use self::letter::{start as incident_letter, words};
+pub use self::notification::{start as incident_notification, words};
+use mxfleet_delivery::check::ServerCheck;
+use mxfleet_delivery::client::Client;
+use mxfleet_delivery::route::Router;
+
 use self::notify::IncidentNotifier;
 use self::report::IncidentReporter;
 use self::waited::WaitedCounter;
-use crate::delivery::check::ServerCheck;
-use crate::delivery::client::Client;
-use crate::delivery::route::Router;
-use crate::service::customers::mail::Mailer;
+use crate::customers::mail::Mailer;
 
-/// How often reports and letters are checked, as a part of `incident.after`.
+/// How often reports and notifications are checked, as a part of `incident.after`.
 const CHECKS: u32 = 6;
 const INTERVAL_MIN: Duration = Duration::from_millis(200);
 const INTERVAL_MAX: Duration = Duration::from_secs(10);
@@ -47,7 +48,7 @@ pub struct Incidents {
 pub struct Parts {
     /// The replicated state.
     pub cluster: Cluster,
-    /// Queues letters, and has the queue.
+    /// Queues notifications, and has the queue.
     pub mailer: Mailer,
 
     /// Finds the servers of a domain.

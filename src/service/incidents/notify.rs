@@ -1,20 +1,20 @@
 //! The leader notifies customers when an incident starts and when it ends.
 //!
-//! A letter is queued first and recorded after that. If the leader stops in between, the next one
-//! sends it again with the same Message-ID.
+//! A notification is queued first and recorded after that. If the leader stops in between, the next
+//! one sends it again with the same Message-ID.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
+use mxfleet_base::smtp::Address;
+use mxfleet_base::system::clock::wall_ms;
 use mxfleet_cluster::{Cluster, Incident, IncidentCommand, Request, State, random_id};
 use tokio::time::sleep;
 
 use super::contacts::contacts_outside;
 use super::due::{Ended, started};
-use super::{letter, pace};
-use crate::base::smtp::Address;
-use crate::base::system::clock::wall_ms;
-use crate::service::customers::mail::{Draft, Mailer, are_letters_on};
+use super::{notification, pace};
+use crate::customers::mail::{Draft, Mailer, are_notifications_on};
 
 /// For the audit log.
 const ACTOR: &str = "incidents";
@@ -35,7 +35,7 @@ impl IncidentNotifier {
             if self.cluster.is_leader() {
                 let agreed = self.cluster.clock(wall_ms()).agreed();
                 // Nothing is recorded meanwhile, so incidents that outlast a pilot are due then.
-                let new = match are_letters_on(&state) {
+                let new = match are_notifications_on(&state) {
                     true => started(&state, after, agreed),
                     false => BTreeMap::new(),
                 };
@@ -64,7 +64,7 @@ impl IncidentNotifier {
         };
         let (domain, reply) = (first.domain, first.reply);
         let to = contacts_outside(state, row, &incidents.iter().map(|incident| incident.domain));
-        if self.send(state, customer, &to, letter::start(state, row, incidents)).await {
+        if self.send(state, customer, &to, notification::start(state, row, incidents)).await {
             let domains = incidents.iter().map(|incident| incident.domain.to_owned()).collect();
             tracing::warn!(
                 customer,
@@ -87,28 +87,37 @@ impl IncidentNotifier {
     async fn end(&self, state: &State, customer: &str, domains: Vec<String>) {
         let Some(row) = state.customers().get(customer) else { return };
         let to = contacts_outside(state, row, &domains.iter().map(String::as_str));
-        // A removed domain needs no letter. One that waited for `service.letters` would be stale.
+        // A removed domain needs no notification. One that waited for `service.notifications` would
+        // be stale.
         let is_served = domains.iter().any(|domain| state.domains().get(domain).is_some());
-        let is_needed = is_served && !to.is_empty() && are_letters_on(state);
-        if !is_needed || self.send(state, customer, &to, letter::end(state, row, &domains)).await {
+        let is_needed = is_served && !to.is_empty() && are_notifications_on(state);
+        if !is_needed
+            || self.send(state, customer, &to, notification::end(state, row, &domains)).await
+        {
             tracing::info!(customer, domain = domains[0], "a customer's server works again");
             self.record(customer, Vec::new(), domains).await;
         }
     }
 
-    /// Returns `false` if there is nobody to notify, or the letter cannot be queued yet.
-    async fn send(&self, state: &State, customer: &str, to: &[Address], letter: Draft) -> bool {
-        if to.is_empty() {
+    /// Returns `false` if there is nobody to notify, or the notification cannot be queued yet.
+    async fn send(
+        &self,
+        state: &State,
+        customer: &str,
+        to: &[Address],
+        notification: Draft,
+    ) -> bool {
+        if to.is_empty() || !self.cluster.is_leader() {
             return false;
         }
-        let queued = self.mailer.queue(state, to, &letter).await;
+        let queued = self.mailer.queue(state, to, &notification).await;
         if let Err(error) = &queued {
-            tracing::warn!(customer, %error, "cannot queue a letter yet");
+            tracing::warn!(customer, %error, "cannot queue a notification yet");
         }
         queued.is_ok()
     }
 
-    /// Repeats the command until it is decided: without a record the letter is due again.
+    /// Repeats the command until it is decided: without a record the notification is due again.
     async fn record(&self, customer: &str, started: Vec<String>, ended: Vec<String>) {
         let customer = customer.to_owned();
         let command = IncidentCommand::Notified { customer, started, ended };
@@ -117,9 +126,9 @@ impl IncidentNotifier {
             match self.cluster.propose(request.clone()).await {
                 Ok(Ok(_)) => return,
                 Ok(Err(refusal)) => {
-                    return tracing::error!(%refusal, "the fleet refused the record of a letter");
+                    return tracing::error!(%refusal, "cannot record a notification");
                 }
-                Err(error) => tracing::debug!(%error, "cannot record a letter yet"),
+                Err(error) => tracing::debug!(%error, "cannot record a notification yet"),
             }
             sleep(super::INTERVAL_MIN).await;
         }

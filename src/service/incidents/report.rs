@@ -6,18 +6,19 @@
 use std::collections::{BTreeMap, HashMap};
 use std::time::{Duration, Instant};
 
+use mxfleet_base::smtp::Destination;
+use mxfleet_base::system::clock::wall_ms;
 use mxfleet_cluster::{
     AgreedTime, Cluster, Finding, HostId, Incident, IncidentCommand, OwnReport, ProblemKind,
     ServerReport, State,
 };
+use mxfleet_delivery::check::ServerCheck;
+use mxfleet_delivery::queue::Silence;
+use mxfleet_delivery::worker::QueueManager;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use super::pace;
-use crate::base::system::clock::wall_ms;
-use crate::delivery::check::ServerCheck;
-use crate::delivery::queue::Silence;
-use crate::delivery::worker::QueueManager;
 
 /// Reports are repeated after this time; the fleet forgets them after 30 minutes.
 const REPEAT_MS: u64 = 10 * 60_000;
@@ -42,9 +43,9 @@ pub(super) struct IncidentReporter {
 /// The results of connections to servers, by domain.
 #[derive(Default)]
 struct Checks {
-    results: HashMap<String, (Instant, Finding)>,
-    running: JoinSet<(String, Finding)>,
-    waiting: Vec<String>,
+    results: HashMap<Destination, (Instant, Finding)>,
+    running: JoinSet<(Destination, Finding)>,
+    waiting: Vec<Destination>,
     silence: Silence,
 }
 
@@ -77,12 +78,12 @@ impl IncidentReporter {
         let unknown: Vec<_> = down.filter(is_unknown).collect();
         // The server may be back. This host's old result must not prolong the incident.
         for incident in unknown.iter().filter(|incident| !incident.working.is_empty()) {
-            checks.forget_failure(incident.domain, after);
+            checks.forget_failure(&Destination::of(state, incident.domain), after);
         }
         let unknown = unknown.into_iter().map(|incident| incident.domain.to_owned());
         let silent = checks.silence.domains(&self.queue, after);
         for domain in unknown.chain(silent) {
-            if let Some(found) = checks.result(&domain, &self.check) {
+            if let Some(found) = checks.result(&Destination::of(state, &domain), &self.check) {
                 findings.insert(domain, found);
             }
         }
@@ -110,7 +111,7 @@ impl Checks {
     }
 
     /// Check a domain again if its failure is older than `age`.
-    fn forget_failure(&mut self, domain: &str, age: Duration) {
+    fn forget_failure(&mut self, domain: &Destination, age: Duration) {
         if matches!(self.results.get(domain), Some((at, Finding::Fails(_))) if at.elapsed() >= age)
         {
             self.results.remove(domain);
@@ -118,16 +119,16 @@ impl Checks {
     }
 
     /// The result for a domain. If there is none, it is checked now.
-    fn result(&mut self, domain: &str, check: &ServerCheck) -> Option<Finding> {
+    fn result(&mut self, domain: &Destination, check: &ServerCheck) -> Option<Finding> {
         if let Some((_, finding)) = self.results.get(domain) {
             return Some(finding.clone());
         }
         let is_running = self.waiting.iter().any(|waiting| waiting == domain);
         if !is_running && self.waiting.len() < CHECKS_MAX {
-            self.waiting.push(domain.to_owned());
-            let (check, domain) = (check.clone(), domain.to_owned());
+            self.waiting.push(domain.clone());
+            let (check, domain) = (check.clone(), domain.clone());
             self.running.spawn(async move {
-                let finding = check.check(&domain.as_str().into()).await;
+                let finding = check.check(&domain).await;
                 (domain, finding)
             });
         }
@@ -139,22 +140,13 @@ impl Checks {
 pub(super) fn changes(
     state: &State,
     host: HostId,
-    mut findings: BTreeMap<String, Finding>,
+    findings: BTreeMap<String, Finding>,
     now: AgreedTime,
 ) -> Vec<ServerReport> {
-    // During an upgrade, other hosts cannot read a newer kind. They would call it down.
-    let version = state.hosts().cluster_version().unwrap_or(u16::MAX);
-    for finding in findings.values_mut() {
-        if let Finding::Fails(problem) = finding
-            && problem.kind.since() > version
-        {
-            problem.kind = ProblemKind::Down;
-        }
-    }
     let reported = state.incidents().reported(host);
     let is_change = |(domain, finding): &(String, Finding)| {
         let is_served = state.domains().get(domain).is_some();
-        let is_maintained = state.incidents().waiting(domain).maintenance_until(now).is_some();
+        let is_maintained = state.incidents().maintenance_until(domain, now).is_some();
         is_served && !is_maintained && is_new(finding, reported.get(domain.as_str()), now.ms())
     };
     let changed = findings.into_iter().filter(is_change).take(REPORTS_MAX);

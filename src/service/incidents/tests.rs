@@ -4,20 +4,20 @@
 use std::collections::{BTreeSet, HashMap};
 use std::time::{Duration, Instant};
 
+use mxfleet_base::smtp::{Enhanced, Failure, Reply, Stage};
+use mxfleet_base::testing::new_host;
 use mxfleet_cluster::{
     AgreedTime, CLUSTER_VERSION, ClusterCommand, Command, Customer, CustomerCommand,
     CustomerStatus, Domain, DomainCommand, HostCommand, HostId, IncidentCommand, NewHost,
-    ProblemKind, RecipientPolicy, Request, ServerProblem, State, TlsPolicy,
+    ProblemKind, Request, ServerProblem, State,
 };
+use mxfleet_delivery::health::{Observation, ServerHealth};
+use mxfleet_delivery::queue::add_problems;
+use mxfleet_delivery::verdict::{FailureContext, Verdict, judge};
 
 use super::due::{Ended, started};
 use super::report::changes;
-use super::{contacts, letter};
-use crate::base::smtp::{Enhanced, Failure, Reply, Stage};
-use crate::delivery::memory::{Observation, ServerMemory};
-use crate::delivery::queue::add_problems;
-use crate::delivery::verdict::{Facts, Verdict, judge};
-use crate::fleet::tests::new_host;
+use super::{contacts, notification};
 
 const CUSTOMERS: u64 = 500;
 const HOSTS: usize = 3;
@@ -34,24 +34,20 @@ struct World {
     state: State,
     index: u64,
     now_ms: u64,
-    hosts: [ServerMemory; HOSTS],
+    hosts: [ServerHealth; HOSTS],
     /// Since when a host cannot reach a server or is rejected by it.
     problems: Vec<HashMap<u64, ServerProblem>>,
-    dice: u64,
+    rng: u64,
 }
 
 impl World {
     fn new() -> Self {
-        Self::with_version(CLUSTER_VERSION)
-    }
-
-    /// Its hosts support this cluster version.
-    fn with_version(protocol_version: u16) -> Self {
+        let protocol_version = CLUSTER_VERSION;
         let new_host = |n| NewHost { protocol_version, ..new_host(n) };
         let hosts = Default::default();
         let problems = vec![HashMap::new(); HOSTS];
         let (state, now_ms) = (State::default(), START);
-        let mut world = Self { state, index: 0, now_ms, hosts, problems, dice: 1 };
+        let mut world = Self { state, index: 0, now_ms, hosts, problems, rng: 1 };
         world.apply(ClusterCommand::Bootstrap { host: new_host(1), seed: 1 });
         for n in 2..=HOSTS {
             let host = new_host(u8::try_from(n).unwrap());
@@ -70,17 +66,11 @@ impl World {
                 contacts,
                 status,
             }));
-            world.apply(DomainCommand::Add(Domain {
-                name: format!("c{n}.test"),
-                customer: id,
-                route: format!("mail{n}.test:25").parse().unwrap(),
-                tls: TlsPolicy::Opportunistic,
-                connections_max: None,
-                copies: None,
-                smtp: mxfleet_cluster::SmtpOptions::default(),
-                recipients: RecipientPolicy::default(),
-                filter: Default::default(),
-            }));
+            world.apply(DomainCommand::Add(Domain::new(
+                &format!("c{n}.test"),
+                &id,
+                format!("mail{n}.test:25").parse().unwrap(),
+            )));
         }
         world
     }
@@ -92,8 +82,8 @@ impl World {
     }
 
     fn roll(&mut self, sides: u64) -> u64 {
-        self.dice = self.dice.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-        (self.dice >> 33) % sides
+        self.rng = self.rng.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+        (self.rng >> 33) % sides
     }
 
     /// One message for one customer at one host: most recipients do not exist.
@@ -111,7 +101,7 @@ impl World {
         let reply = Reply { code, enhanced: Some(enhanced), lines: vec![text.to_owned()] };
         let verdict = match code {
             250 => Verdict::Delivered { reply },
-            _ => judge(Failure::reply(Stage::Rcpt, reply), &Facts::NONE),
+            _ => judge(Failure::reply(Stage::Rcpt, reply), &FailureContext::NONE),
         };
         let took = Duration::from_millis(50 + self.roll(3000));
         let seen = Observation {
@@ -195,7 +185,7 @@ fn two_failing_servers_of_500_are_named_within_five_minutes() {
     let before = world.index;
     (0..60).for_each(|_| world.step(&[]));
     let began = world.now_ms;
-    let mut letters = Vec::new();
+    let mut notifications = Vec::new();
     while world.now_ms < began + 5 * MINUTE {
         world.step(&failing);
         let due = started(&world.state, AFTER, AgreedTime::from_ms(world.now_ms));
@@ -206,20 +196,22 @@ fn two_failing_servers_of_500_are_named_within_five_minutes() {
                 let domains = incidents.iter().map(|incident| incident.domain);
                 assert_eq!(contacts::contacts_outside(&world.state, row, &domains).len(), 1);
                 let started = incidents.iter().map(|i| i.domain.to_owned()).collect();
-                (letter::start(&world.state, row, &incidents), customer.to_owned(), started)
+                (notification::start(&world.state, row, &incidents), customer.to_owned(), started)
             })
             .collect();
-        for (letter, customer, started) in due {
-            letters.push(letter.letter(&world.state).unwrap());
+        for (notification, customer, started) in due {
+            notifications.push(notification.notification(&world.state).unwrap());
             world.apply(IncidentCommand::Notified { customer, started, ended: Vec::new() });
         }
     }
     assert_eq!(world.open(), ["c17.test down server", "c400.test rejects_relay server"]);
-    let mut subjects: Vec<&str> = letters.iter().map(|letter| letter.subject.as_str()).collect();
+    let mut subjects: Vec<&str> =
+        notifications.iter().map(|notification| notification.subject.as_str()).collect();
     subjects.sort_unstable();
     let expected = ["we cannot reach your mail server", "your mail server rejects your mail"];
     assert_eq!(subjects, expected.map(|what| format!("Action required: {what}")));
-    let letter = letters.iter().find(|letter| letter.subject.contains("rejects")).unwrap();
+    let notification =
+        notifications.iter().find(|notification| notification.subject.contains("rejects")).unwrap();
     for part in [
         "Dear c400,",
         "    Domain:   c400.test\n    Problem:  the server rejects mail from us\n    Since:",
@@ -227,19 +219,10 @@ fn two_failing_servers_of_500_are_named_within_five_minutes() {
         "    192.0.2.1  (mx1)\n",
         "We keep each message for 5 days",
     ] {
-        assert!(letter.body.contains(part), "{part:?} is not in\n{}", letter.body);
+        assert!(notification.body.contains(part), "{part:?} is not in\n{}", notification.body);
     }
     assert!(world.index - before < 40, "{} commands", world.index - before);
     recover(&mut world);
-}
-
-#[test]
-fn a_kind_of_incident_is_reported_only_when_all_hosts_can_read_it() {
-    for (version, kind) in [(1, "down"), (2, "incompatible")] {
-        let mut world = World::with_version(version);
-        (0..30).for_each(|_| world.step(&[(DOWN, ProblemKind::Incompatible, "no TLS")]));
-        assert_eq!(world.open(), [format!("c17.test {kind} server")]);
-    }
 }
 
 /// The servers work again, and the customers are notified.
@@ -257,8 +240,9 @@ fn recover(world: &mut World) {
             ended.due(&world.state, AFTER, now, AgreedTime::from_ms(world.now_ms))
         {
             let row = world.state.customers().get(&customer).unwrap();
-            let letter = letter::end(&world.state, row, &ended).letter(&world.state).unwrap();
-            assert!(letter.body.contains(&ended[0]));
+            let notification =
+                notification::end(&world.state, row, &ended).notification(&world.state).unwrap();
+            assert!(notification.body.contains(&ended[0]));
             notified.push(customer.clone());
             world.apply(IncidentCommand::Notified { customer, started: Vec::new(), ended });
         }

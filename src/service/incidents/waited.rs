@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use mxfleet_base::smtp::Destination;
+use mxfleet_base::system::clock::wall_ms;
 use mxfleet_cluster::{Cluster, Finding, HostId, IncidentCommand, State, WaitedMail};
+use mxfleet_delivery::worker::QueueManager;
 use tokio::time::sleep;
 
 use super::pace;
-use crate::base::smtp::Destination;
-use crate::base::system::clock::wall_ms;
-use crate::delivery::worker::QueueManager;
 
 /// How often the queue is read. It is soon empty when the server is back, so this is more often
 /// than counts are reported.
@@ -52,7 +52,7 @@ impl WaitedCounter {
             if matches!(report.own, Some((_, Finding::Works { at_ms })) if *at_ms > began_ms) {
                 continue; // this host's mail only passes through
             }
-            let destination = Destination::from(domain);
+            let destination = Destination::of(state, domain);
             let queued = self.queue.schedule(|schedule| schedule.jobs.by_origin(&destination));
             for (accepted_by, messages) in queued {
                 let (domain, messages) = (domain.to_owned(), u64::from(messages));

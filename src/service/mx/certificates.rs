@@ -4,11 +4,10 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 use std::time::Duration;
 
+use mxfleet_base::system::clock::wall_ms;
 use mxfleet_cluster::{Certificate, Cluster, HostId, State, VaultError};
+use mxfleet_inbound::connection::{CertificatePair, TlsError, TlsIdentity};
 use tokio::time::sleep;
-
-use crate::base::system::clock::wall_ms;
-use crate::inbound::connection::{CertificatePair, TlsError, TlsIdentity};
 
 /// How often this node checks whether it has the key to open them.
 const CHECK_EVERY: Duration = Duration::from_secs(1);

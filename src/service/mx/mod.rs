@@ -24,19 +24,20 @@ use self::acme::CertificateIssuer;
 use self::certificates::CertificateLoader;
 pub use self::dns::DnsCommand;
 use self::dns::{DnsAccess, DnsController};
-pub use self::migration::{Findings, SurveyError, Surveyor, is_incomplete, migration_letter};
+pub use self::migration::{Findings, SurveyError, Surveyor, is_incomplete, migration_notification};
 use self::migration::{MigrationNotifier, PolicyReader};
 use self::mta_sts::Policies;
 use self::service::Service;
 pub use self::traffic::TrafficMeter;
-use crate::base::resolver::Dns;
-use crate::base::system::public_address::AllowedAddresses;
-use crate::delivery::route::Router;
-use crate::fleet::copies::Copies;
-use crate::fleet::history::History;
-use crate::inbound::connection::{Serving, TlsIdentity};
-use crate::reports::blacklist::EventRecorder;
-use crate::service::customers::mail::Mailer;
+use mxfleet_base::resolver::Dns;
+use mxfleet_base::system::public_address::AllowedAddresses;
+use mxfleet_delivery::route::Router;
+use mxfleet_fleet::copies::Copies;
+use mxfleet_fleet::trace_log::TraceReplicator;
+use mxfleet_inbound::connection::{Serving, TlsIdentity};
+use mxfleet_reports::blacklist::EventRecorder;
+
+use crate::customers::mail::Mailer;
 
 /// Whether this file contains a usable key for DNS updates.
 pub fn check_tsig_key(file: &Path) -> Result<(), impl std::fmt::Display + use<>> {
@@ -60,7 +61,7 @@ pub struct MxControllers {
 pub struct Parts {
     /// The replicated state.
     pub cluster: Cluster,
-    /// Queues letters to customers.
+    /// Queues notifications to customers.
     pub mailer: Mailer,
     /// Has the rejections that the fleet has not counted yet.
     pub blacklist: EventRecorder,
@@ -89,7 +90,7 @@ pub struct Parts {
     /// The MTA-STS policies that the fleet hosts.
     pub mta_sts: Policies,
     /// Knows whether other hosts have this one's trace.
-    pub history: History,
+    pub trace_log: TraceReplicator,
 }
 
 impl MxControllers {
@@ -101,7 +102,7 @@ impl MxControllers {
             cluster: cluster.clone(),
             spool,
             copies,
-            history: parts.history,
+            trace_log: parts.trace_log,
             blacklist,
             serving,
             node,

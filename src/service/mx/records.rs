@@ -37,12 +37,12 @@ pub fn preferences() -> impl Iterator<Item = u16> {
 }
 
 /// The owner of the TLSA records of an MX name (RFC 7672 section 2.2.3).
-pub fn tlsa_owner(name: &str) -> String {
+pub(crate) fn tlsa_owner(name: &str) -> String {
     format!("{TLSA_PREFIX}{name}")
 }
 
 /// The MX name that records of this owner belong to.
-pub fn mx_name_of(owner: &str) -> &str {
+pub(crate) fn mx_name_of(owner: &str) -> &str {
     owner.strip_prefix(TLSA_PREFIX).unwrap_or(owner)
 }
 

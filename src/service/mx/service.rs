@@ -4,17 +4,16 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use mxfleet_base::system::clock::wall_ms;
 use mxfleet_cluster::{
-    Cluster, Command, HistoryCommand, HostCommand, HostId, HostState, Presence, State,
+    Cluster, Command, HostCommand, HostId, HostState, Presence, State, TraceLogCommand,
 };
+use mxfleet_fleet::copies::Copies;
+use mxfleet_fleet::trace_log::TraceReplicator;
+use mxfleet_inbound::connection::{Serving, ServingState};
+use mxfleet_reports::blacklist::EventRecorder;
+use mxfleet_spool::Spool;
 use tokio::time::interval;
-
-use crate::base::system::clock::wall_ms;
-use crate::fleet::copies::Copies;
-use crate::fleet::history::History;
-use crate::inbound::connection::{Serving, ServingState};
-use crate::reports::blacklist::EventRecorder;
-use crate::spool::Spool;
 
 /// How often this host checks its state.
 const CHECK_EVERY: Duration = Duration::from_millis(500);
@@ -29,7 +28,7 @@ pub(super) struct Service {
     pub(super) cluster: Cluster,
     pub(super) spool: Spool,
     pub(super) copies: Copies,
-    pub(super) history: History,
+    pub(super) trace_log: TraceReplicator,
     /// Has the rejections that the fleet has not counted yet.
     pub(super) blacklist: EventRecorder,
     pub(super) serving: Serving,
@@ -55,12 +54,12 @@ impl Service {
             let is_empty =
                 is_closed && messages == 0 && matches!(host.state, HostState::Draining(_));
             empty_since = is_empty.then(|| empty_since.unwrap_or_else(Instant::now));
-            let waits_for = empty_since.and_then(|since| self.history.waits_for(since));
-            let handover = state.history().handover(id);
+            let waits_for = empty_since.and_then(|since| self.trace_log.waits_for(since));
+            let handover = state.trace_log().handover(id);
             let mut reports = Vec::new();
             // It comes first: a host with an empty queue is retired unless it waits for something.
             if handover != waits_for.as_deref() {
-                reports.push(Command::from(HistoryCommand::Handover { id, waits_for }));
+                reports.push(Command::from(TraceLogCommand::Handover { id, waits_for }));
             }
             if is_closed && is_outdated(&host.state, messages) {
                 let applied = state.applied_index();
@@ -131,28 +130,25 @@ fn is_outdated(state: &HostState, messages: u64) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use mxfleet_base::testing::with_host_2;
     use mxfleet_cluster::ClusterCommand;
+    use mxfleet_fleet::testing::World;
+    use mxfleet_reports::blacklist::Event;
+    use mxfleet_reports::stats::Stats;
+    use mxfleet_spool::EntryId;
+    use mxfleet_spool::sim_fs::SimFs;
 
     use super::*;
-    use crate::delivery::worker::tests::{World, limits};
-    use crate::fleet::copies::tests::settled;
-    use crate::fleet::tests::with_host_2;
-    use crate::reports::blacklist::Event;
-    use crate::reports::stats::Stats;
-    use crate::spool::EntryId;
-    use crate::spool::sim_fs::SimFs;
 
     /// The service of host 2.
     fn service() -> (Service, World) {
-        let dir = Arc::new(tempfile::tempdir().unwrap());
-        let path = dir.path().join("stats.sqlite");
-        let world = World::on(Arc::new(SimFs::new()), dir, Cluster::detached(), limits());
-        let stats = Stats::new(world.cluster.clone(), path, 0);
+        let world = World::on(&SimFs::new());
+        let stats = Stats::new(world.cluster.clone(), world.dir.path().join("stats.sqlite"), 0);
         let service = Service {
             cluster: world.cluster.clone(),
             spool: world.spool.clone(),
-            copies: settled(&world),
-            history: History::new(world.cluster.clone(), world.trace.clone(), stats, 2),
+            copies: world.copies(),
+            trace_log: TraceReplicator::new(world.cluster.clone(), world.trace.clone(), stats, 2),
             blacklist: world.blacklist.clone(),
             serving: Serving::default(),
             node: 2,

@@ -9,15 +9,14 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
+use mxfleet_base::smtp::Envelope;
+use mxfleet_base::system::clock::wall_ms;
 use mxfleet_cluster::{
     Cluster, Command, NameStage, State, TRAFFIC_COUNTS_MAX, TrafficCount, settings,
 };
 use parking_lot::Mutex;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
-
-use crate::base::smtp::Envelope;
-use crate::base::system::clock::wall_ms;
 
 /// Customers that are counted between two reports; others are ignored.
 const CUSTOMERS_MAX: usize = 20_000;

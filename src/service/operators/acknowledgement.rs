@@ -1,7 +1,8 @@
 //! The automatic reply to the author of a message to a role address (RFC 3834). Pure.
 
+use mxfleet_base::smtp::{Address, Role, field};
+
 use super::{Mail, subject};
-use crate::base::smtp::{Address, Role, field};
 
 /// Local parts of automatic senders (RFC 3834 section 2 and common practice):
 const PROGRAMS: &[&str] = &[
@@ -23,7 +24,7 @@ const PROGRAMS_END: &[&str] =
 
 /// The input of the decision whether the author receives a reply.
 #[derive(Debug, Clone, Copy)]
-pub struct Facts<'a> {
+pub(crate) struct AutoReplyInput<'a> {
     /// MAIL FROM, which receives the reply (RFC 3834 section 4).
     pub sender: Option<&'a Address>,
     /// The message.
@@ -35,7 +36,7 @@ pub struct Facts<'a> {
 }
 
 /// Why there is no reply; `None` if there is one.
-pub fn objection(facts: Facts<'_>) -> Option<&'static str> {
+pub(crate) fn objection(facts: AutoReplyInput<'_>) -> Option<&'static str> {
     let Some(sender) = facts.sender else { return Some("null_sender") };
     if facts.is_ours {
         return Some("ours");
@@ -58,7 +59,7 @@ fn is_program(sender: &Address) -> bool {
 
 /// A reply. The caller sets the empty return path.
 #[derive(Debug, Clone, Copy)]
-pub struct Acknowledgement<'a> {
+pub(crate) struct Acknowledgement<'a> {
     /// The role address that the message was sent to.
     pub from: (Role, &'a Address),
     /// The author.
@@ -78,12 +79,12 @@ pub struct Acknowledgement<'a> {
 
 impl Acknowledgement<'_> {
     /// Whether it requires SMTPUTF8.
-    pub fn needs_smtputf8(&self) -> bool {
+    pub(crate) fn needs_smtputf8(&self) -> bool {
         !self.to.is_ascii()
     }
 
     /// The complete message.
-    pub fn text(&self) -> String {
+    pub(crate) fn text(&self) -> String {
         let utf8 = self.needs_smtputf8();
         let (role, from) = self.from;
         let mut out = String::with_capacity(1024);
@@ -148,9 +149,9 @@ mod tests {
             ("x-bounces@acme.test", &person, true, false, Some("program")),
         ] {
             let sender = address(sender);
-            let facts = Facts { sender: Some(&sender), mail, is_authentic, is_ours };
+            let facts = AutoReplyInput { sender: Some(&sender), mail, is_authentic, is_ours };
             assert_eq!(objection(facts), expected, "{sender}");
-            assert_eq!(objection(Facts { sender: None, ..facts }), Some("null_sender"));
+            assert_eq!(objection(AutoReplyInput { sender: None, ..facts }), Some("null_sender"));
         }
     }
 

@@ -1,18 +1,18 @@
 //! The alert about a message to `trouble`: a JSON object for the webhook. It is queued as the text
 //! of a generated message, in one line. Pure.
 
+use mxfleet_base::smtp::is_unprintable;
 use serde::{Deserialize, Serialize};
 
 use super::Mail;
-use crate::base::smtp::is_unprintable;
 
 /// Maximum size of an alert; [`Alert::line`] is shorter.
-pub const BYTES_MAX: usize = 512 * 1024;
+pub(crate) const BYTES_MAX: usize = 512 * 1024;
 /// Maximum length of the subject.
 const SUBJECT_BYTES_MAX: usize = 500;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Alert {
+pub(crate) struct Alert {
     /// Its queue ID. An alert that is repeated because the response was lost has the same one.
     pub id: String,
     /// The recipient of the message.
@@ -35,7 +35,7 @@ pub struct Alert {
 impl Alert {
     /// Add author, subject and text of the message.
     #[must_use]
-    pub fn about(self, mail: &Mail) -> Self {
+    pub(crate) fn about(self, mail: &Mail) -> Self {
         let subject = &mail.subject[..mail.subject.floor_char_boundary(SUBJECT_BYTES_MAX)];
         Self {
             from: mail.author.as_ref().map(ToString::to_string).unwrap_or_default(),
@@ -46,7 +46,7 @@ impl Alert {
     }
 
     /// The alert as it is queued.
-    pub fn line(&self) -> String {
+    pub(crate) fn line(&self) -> String {
         // Strings can always be serialized, and JSON escapes newlines.
         format!("{}\r\n", serde_json::to_string(self).unwrap_or_default())
     }
@@ -64,7 +64,7 @@ mod tests {
     #[test]
     fn an_alert_is_one_line_of_limited_size() {
         let mail = Mail {
-            author: crate::base::smtp::Address::parse("jane@acme.test", false).ok(),
+            author: mxfleet_base::smtp::Address::parse("jane@acme.test", false).ok(),
             subject: format!("Störung\r\n\x1b[2J{}", "x".repeat(100_000)),
             excerpt: "mail is\r\nstuck \u{7}".to_owned(),
             ..Mail::default()

@@ -8,17 +8,17 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use mxfleet_base::smtp::{Address, Envelope, Generated, GeneratedKind, OperatorMail};
+use mxfleet_base::system::clock::{timestamp, wall_ms, wall_us};
+use mxfleet_base::system::quota::Window;
 use mxfleet_cluster::Cluster;
+use mxfleet_delivery::worker::QueueManager;
+use mxfleet_spool::{EntryId, SpoolError};
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use super::alert::Alert;
 use super::lookup::customers_of;
-use crate::base::smtp::{Address, Envelope, Generated, GeneratedKind, OperatorMail};
-use crate::base::system::clock::{timestamp, wall_ms, wall_us};
-use crate::base::system::quota::Window;
-use crate::delivery::worker::QueueManager;
-use crate::spool::{EntryId, SpoolError};
 
 const HOUR: Duration = Duration::from_hours(1);
 /// Pause after the spool rejected a summary.

@@ -3,12 +3,13 @@
 
 use std::fmt::Write as _;
 
+use mxfleet_base::smtp::{Address, Role, field};
+
 use super::subject;
-use crate::base::smtp::{Address, Role, field};
 
 /// The contents of a copy without the original message, which is streamed.
 #[derive(Debug, Clone, Copy)]
-pub struct Copy<'a> {
+pub(crate) struct Copy<'a> {
     /// The role addresses that the message was sent to. The first one is the sender of the copy.
     pub written_to: &'a [(Role, Address)],
     /// The recipients of the copy.
@@ -31,7 +32,7 @@ pub struct Copy<'a> {
 
 impl Copy<'_> {
     /// The part before the original message.
-    pub fn head(&self) -> String {
+    pub(crate) fn head(&self) -> String {
         let utf8 = self.smtputf8;
         let roles: Vec<&str> = self.written_to.iter().map(|(role, _)| role.as_str()).collect();
         let mut out = String::with_capacity(2048);
@@ -68,7 +69,7 @@ impl Copy<'_> {
     }
 
     /// The part after the original message.
-    pub fn tail(&self) -> String {
+    pub(crate) fn tail(&self) -> String {
         format!("\r\n--{}--\r\n", self.boundary)
     }
 }

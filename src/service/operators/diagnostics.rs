@@ -3,23 +3,24 @@
 
 use std::fmt::Write as _;
 
-use mxfleet_cluster::{Customer, CustomerStatus, Domain, MigrationStep, Notified, Survey};
-
-use crate::base::smtp::{Address, Authentication, field};
-use crate::base::system::clock::moment;
+use mxfleet_base::smtp::{Address, Authentication, field};
+use mxfleet_base::system::clock::moment;
+use mxfleet_cluster::{
+    Customer, CustomerStatus, Domain, DomainOptions, MigrationStep, Notified, Survey,
+};
 
 /// Maximum number of customers for an author who is a contact of several.
-pub const CUSTOMERS_MAX: usize = 3;
+pub(crate) const CUSTOMERS_MAX: usize = 3;
 /// Maximum number of domains that are shown for a customer.
-pub const DOMAINS_MAX: usize = 50;
+pub(crate) const DOMAINS_MAX: usize = 50;
 /// Maximum number of failures that are shown for a customer.
-pub const FAILURES_MAX: usize = 20;
+pub(crate) const FAILURES_MAX: usize = 20;
 /// Maximum size of the text.
 const TEXT_BYTES_MAX: usize = 48 * 1024;
 
 /// Where a message came from.
 #[derive(Debug, Clone, Copy)]
-pub struct Arrival<'a> {
+pub(crate) struct Arrival<'a> {
     /// The host that received it.
     pub host: &'a str,
     /// Its queue ID.
@@ -40,7 +41,7 @@ pub struct Arrival<'a> {
 
 /// The state of a customer.
 #[derive(Debug, Clone)]
-pub struct CustomerFacts<'a> {
+pub(crate) struct CustomerFacts<'a> {
     /// Its row.
     pub customer: &'a Customer,
     /// Its MX names.
@@ -57,7 +58,7 @@ pub struct CustomerFacts<'a> {
 
 /// The state of a domain.
 #[derive(Debug, Clone)]
-pub struct DomainFacts<'a> {
+pub(crate) struct DomainFacts<'a> {
     pub row: &'a Domain,
     /// The number of blacklisted recipients, if available.
     pub blacklisted: Option<u64>,
@@ -68,7 +69,7 @@ pub struct DomainFacts<'a> {
 }
 
 /// The diagnostics as text.
-pub fn text(arrival: &Arrival<'_>, customers: &[CustomerFacts<'_>]) -> String {
+pub(crate) fn text(arrival: &Arrival<'_>, customers: &[CustomerFacts<'_>]) -> String {
     let mut out = Lines::default();
     let Arrival { host, id, date, client, mail_from, .. } = arrival;
     out.add(&format!("{host} received this message on {date} as {id} from {client},"));
@@ -123,7 +124,7 @@ fn customer(out: &mut Lines, facts: &CustomerFacts<'_>) {
     }
     out.add(&format!("Domains: {}", facts.domains_in_all));
     for domain in &facts.domains {
-        let Domain { name, route, tls, .. } = domain.row;
+        let Domain { name, route, options: DomainOptions { tls, .. }, .. } = domain.row;
         out.add(&format!("  {name}: route {route}, TLS {tls}"));
         out.add(&format!("    queue here: {}", domain.queue));
         let frozen = match domain.frozen_since_ms {
@@ -181,10 +182,10 @@ impl Lines {
 
 #[cfg(test)]
 mod tests {
-    use mxfleet_cluster::{RecipientPolicy, TlsPolicy};
+    use mxfleet_base::smtp::authentication::{Checked, Finding, Signature};
+    use mxfleet_cluster::TlsPolicy;
 
     use super::*;
-    use crate::base::smtp::authentication::{Checked, Finding, Signature};
 
     fn acme() -> Customer {
         Customer {
@@ -197,15 +198,8 @@ mod tests {
 
     fn domain(name: &str) -> Domain {
         Domain {
-            name: name.into(),
-            customer: "acme".into(),
-            route: "mail.acme.test:25".parse().unwrap(),
-            tls: TlsPolicy::Require,
-            connections_max: None,
-            copies: None,
-            smtp: mxfleet_cluster::SmtpOptions::default(),
-            recipients: RecipientPolicy::default(),
-            filter: Default::default(),
+            options: DomainOptions { tls: TlsPolicy::Require, ..Default::default() },
+            ..Domain::new(name, "acme", "mail.acme.test:25".parse().unwrap())
         }
     }
 

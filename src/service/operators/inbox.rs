@@ -8,7 +8,24 @@ use std::fmt::Write as _;
 use std::sync::Arc;
 use std::time::Duration;
 
+use mxfleet_base::config::Limits;
+use mxfleet_base::smtp::dots::Unstuffer;
+use mxfleet_base::smtp::{
+    Address, Authentication, Enhanced, Envelope, Failure, Generated, GeneratedKind, OperatorMail,
+    Reply, Role,
+};
+use mxfleet_base::store::{Presence, Store, Table};
+use mxfleet_base::system::clock::{timestamp, wall_us};
+use mxfleet_base::system::random::random_u64;
+use mxfleet_base::telemetry::metrics::METRICS;
 use mxfleet_cluster::settings;
+use mxfleet_delivery::attempt::LoadedMessage;
+use mxfleet_delivery::client::{Text, TextError};
+use mxfleet_delivery::verdict::{Reason, Scope, Verdict};
+use mxfleet_delivery::worker::QueueManager;
+use mxfleet_reports::bounce::notify::Notifier;
+use mxfleet_reports::trace::Trace;
+use mxfleet_spool::{Draft, EntryId, Queued, SpoolError};
 
 use super::acknowledgement::{self, Acknowledgement};
 use super::alert::Alert;
@@ -17,30 +34,13 @@ use super::copy::Copy;
 use super::lookup::{Lookup, Subject};
 use super::mail::{Mail, READ_BYTES_MAX};
 use super::webhook::Webhook;
-use crate::base::config::Limits;
-use crate::base::smtp::dots::Unstuffer;
-use crate::base::smtp::{
-    Address, Authentication, Enhanced, Envelope, Failure, Generated, GeneratedKind, OperatorMail,
-    Reply, Role,
-};
-use crate::base::store::{Presence, Store, Table};
-use crate::base::system::clock::{timestamp, wall_us};
-use crate::base::system::random::random_u64;
-use crate::base::telemetry::metrics::METRICS;
-use crate::delivery::attempt::LoadedMessage;
-use crate::delivery::client::{Text, TextError};
-use crate::delivery::verdict::{Reason, Scope, Verdict};
-use crate::delivery::worker::QueueManager;
-use crate::reports::bounce::notify::Notifier;
-use crate::reports::trace::Trace;
-use crate::spool::{Draft, EntryId, Queued, SpoolError};
 
 /// Time between two acknowledgements to one author (RFC 3834 section 2).
 const ACKNOWLEDGEMENT_PAUSE: Duration = Duration::from_hours(24);
 
 /// The mailboxes of the operators. One serves the whole node.
 pub struct Inbox {
-    pub(crate) notifier: Arc<Notifier>,
+    pub notifier: Arc<Notifier>,
     pub(super) webhook: Option<Webhook>,
     store: Store,
     limits: Arc<Limits>,
@@ -105,7 +105,7 @@ impl Inbox {
         }
         for recipient in &envelope.recipients {
             if let Some(role) = Role::of(&recipient.address)
-                && self.notifier.domains.contains(recipient.address.domain())
+                && self.notifier.domains.has(recipient)
             {
                 METRICS.operator_mail_received_total.with_label_values(&[role.as_str()]).inc();
             }
@@ -113,7 +113,7 @@ impl Inbox {
     }
 
     /// Pass a message to these role addresses on. The messages to queue are added to `generated`.
-    pub(crate) async fn forward(
+    pub async fn forward(
         &self,
         queue: &QueueManager,
         id: EntryId,
@@ -316,7 +316,7 @@ impl Inbox {
         let found = forwarding.authentication.as_ref();
         let is_authentic =
             |sender: &Address| found.is_some_and(|found| found.is_of(sender.domain()));
-        let facts = acknowledgement::Facts {
+        let facts = acknowledgement::AutoReplyInput {
             sender,
             mail: &forwarding.mail,
             is_authentic: sender.is_some_and(is_authentic),
@@ -376,6 +376,7 @@ impl Inbox {
         smtputf8: bool,
     ) -> Envelope {
         Envelope::own(to, &self.notifier.hostname, wall_us(), is_ascii, smtputf8)
+            .with_owners(&self.notifier.cluster.view(), None)
     }
 
     fn is_written(&self, forwarding: &Forwarding<'_>, part: OperatorMail) -> bool {

@@ -4,17 +4,17 @@
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
+use mxfleet_base::smtp::{Destination, Enhanced, Failure, Reply, Role};
+use mxfleet_delivery::attempt::{AttemptResults, LoadedMessage, RecipientResult};
+use mxfleet_delivery::health::Effect;
+use mxfleet_delivery::verdict::Verdict;
+use mxfleet_delivery::worker::{LocalDelivery, QueueManager};
+use mxfleet_reports::bounce::verp::VerpReceiver;
+use mxfleet_spool::EntryId;
 
 use super::alert;
 use super::inbox::{Inbox, defer};
 use super::webhook::NotTaken;
-use crate::base::smtp::{Destination, Enhanced, Failure, Reply, Role};
-use crate::delivery::attempt::{AttemptResults, LoadedMessage, RecipientResult};
-use crate::delivery::memory::Effect;
-use crate::delivery::verdict::Verdict;
-use crate::delivery::worker::{LocalDelivery, QueueManager};
-use crate::reports::bounce::verp::VerpReceiver;
-use crate::spool::EntryId;
 
 /// Implements [`LocalDelivery`].
 pub struct LocalMail {
@@ -85,8 +85,8 @@ impl LocalDelivery for LocalMail {
     fn accepts(&self, destination: &Destination) -> bool {
         match destination {
             Destination::Webhook => true,
-            Destination::Relayed(domain) => self.inbox.notifier.domains.contains(domain),
-            Destination::Subdomain(_) | Destination::Generated(_) => false,
+            Destination::Relayed(domain, _) => self.inbox.notifier.domains.contains(domain),
+            Destination::Subdomain(..) | Destination::Generated(..) => false,
         }
     }
 

@@ -4,18 +4,18 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use mxfleet_base::smtp::{Address, Authentication, Destination, Envelope, date};
+use mxfleet_base::system::clock::{exact_moment, wall_ms};
 use mxfleet_cluster::{Cluster, Customer, Domain, State, domain_of};
+use mxfleet_delivery::worker::QueueManager;
+use mxfleet_inbound::policy::contacts;
+use mxfleet_reports::trace::{Failure, FailureQuery, Trace};
+use mxfleet_spool::EntryId;
 use tokio::sync::Semaphore;
 
 use super::diagnostics::{
     self, Arrival, CUSTOMERS_MAX, CustomerFacts, DOMAINS_MAX, DomainFacts, FAILURES_MAX,
 };
-use crate::base::smtp::{Address, Authentication, Destination, Envelope, date};
-use crate::base::system::clock::{exact_moment, wall_ms};
-use crate::delivery::worker::QueueManager;
-use crate::inbound::policy::contacts;
-use crate::reports::trace::{Failure, FailureQuery, Trace};
-use crate::spool::EntryId;
 
 /// Days of the trace that are searched, including today.
 const TRACE_DAYS: usize = 2;
@@ -63,11 +63,11 @@ impl Lookup {
             None => Vec::new(),
         };
         let found = if customers.is_empty() {
-            Found::default()
+            DomainDiagnostics::default()
         } else {
             let names = customers.iter().flat_map(|(_, names)| names).cloned().collect();
             let lookup = tokio::time::timeout(TIMEOUT, self.look_up(queue, &view, names)).await;
-            lookup.ok().flatten().unwrap_or_else(Found::unavailable)
+            lookup.ok().flatten().unwrap_or_else(DomainDiagnostics::unavailable)
         };
         let facts = customers
             .iter()
@@ -91,7 +91,7 @@ impl Lookup {
         queue: &QueueManager,
         view: &Arc<State>,
         names: HashSet<String>,
-    ) -> Option<Found> {
+    ) -> Option<DomainDiagnostics> {
         let turn = Arc::clone(&self.turns).acquire_owned().await.ok()?;
         let (queue, trace, view) = (queue.clone(), self.trace.clone(), Arc::clone(view));
         let lookup = tokio::task::spawn_blocking(move || {
@@ -103,9 +103,15 @@ impl Lookup {
     }
 }
 
-fn look_up(queue: &QueueManager, trace: &Trace, view: &State, names: &HashSet<String>) -> Found {
+fn look_up(
+    queue: &QueueManager,
+    trace: &Trace,
+    view: &State,
+    names: &HashSet<String>,
+) -> DomainDiagnostics {
     let now_ms = wall_ms();
-    let mut found = Found { queues: queues(queue, names), ..Found::default() };
+    let mut found =
+        DomainDiagnostics { queues: queues(queue, view, names), ..DomainDiagnostics::default() };
     for (address, _) in view.blacklist().listed(now_ms) {
         if let Some(name) = names.get(domain_of(address)) {
             *found.blacklisted.entry(name.clone()).or_default() += 1;
@@ -113,7 +119,8 @@ fn look_up(queue: &QueueManager, trace: &Trace, view: &State, names: &HashSet<St
     }
     let frozen = view.blacklist().frozen(now_ms).filter(|row| names.contains(row.domain));
     found.frozen = frozen.map(|row| (row.domain.to_owned(), row.since_ms)).collect();
-    let domains: Vec<&str> = names.iter().map(String::as_str).collect();
+    let rows = names.iter().filter_map(|name| view.domains().get(name));
+    let domains: Vec<_> = rows.map(|row| (row.name.as_str(), row.owner)).collect();
     let failures = trace.failures(&FailureQuery {
         inherited: &[],
         domains: &domains,
@@ -129,8 +136,8 @@ fn look_up(queue: &QueueManager, trace: &Trace, view: &State, names: &HashSet<St
     found
 }
 
-fn queues(queue: &QueueManager, names: &HashSet<String>) -> HashMap<String, String> {
-    let is_theirs = |to: &Destination| to.relayed_domain().is_some_and(|name| names.contains(name));
+fn queues(queue: &QueueManager, state: &State, names: &HashSet<String>) -> HashMap<String, String> {
+    let is_theirs = |to: &Destination| to.row(state).is_some_and(|row| names.contains(&row.name));
     let rows = queue.destinations(is_theirs).into_iter().map(|row| {
         let oldest = row.oldest_seconds.map(|age_s| format!(", the oldest for {age_s} s"));
         let failing = row.failing_seconds.zip(row.error);
@@ -143,7 +150,7 @@ fn queues(queue: &QueueManager, names: &HashSet<String>) -> HashMap<String, Stri
 
 /// The results by domain.
 #[derive(Default)]
-struct Found {
+struct DomainDiagnostics {
     queues: HashMap<String, String>,
     blacklisted: HashMap<String, u64>,
     frozen: HashMap<String, u64>,
@@ -151,7 +158,7 @@ struct Found {
     is_unavailable: bool,
 }
 
-impl Found {
+impl DomainDiagnostics {
     fn unavailable() -> Self {
         Self { is_unavailable: true, ..Self::default() }
     }

@@ -1,11 +1,10 @@
 //! Parses a message to a role address: its author and subject, and whether a person wrote it. Pure.
 
-use mail_parser::{Message, MessageParser, MimeHeaders as _};
-
-use crate::base::smtp::Address;
+use mxfleet_base::mime::Entity;
+use mxfleet_base::smtp::Address;
 
 /// Maximum number of bytes that are parsed.
-pub const READ_BYTES_MAX: usize = 64 * 1024;
+pub(crate) const READ_BYTES_MAX: usize = 64 * 1024;
 /// Maximum length of the text in an alert.
 const EXCERPT_BYTES_MAX: usize = 1024;
 /// Longer Message-IDs are ignored.
@@ -32,24 +31,26 @@ pub struct Mail {
 impl Mail {
     /// Parse the beginning of a message.
     pub fn read(text: &[u8]) -> Self {
-        let Some(message) = MessageParser::default().parse(text) else { return Self::default() };
-        let id = |id: &str| {
-            let fits = id.len() <= ID_BYTES_MAX && id.bytes().all(|b| b.is_ascii_graphic());
-            (fits && !id.contains(['<', '>'])).then(|| id.to_owned())
+        let message = Entity::parse(text);
+        let is_id = |id: &String| {
+            id.len() <= ID_BYTES_MAX
+                && id.bytes().all(|b| b.is_ascii_graphic())
+                && !id.contains(['<', '>'])
         };
-        let excerpt = message.body_text(0).unwrap_or_default();
+        let text = message.text().plain;
+        let excerpt = text.trim_end();
         Self {
             author: author(&message),
-            subject: message.subject().unwrap_or_default().to_owned(),
-            message_id: message.message_id().and_then(id),
+            subject: message.subject().unwrap_or_default(),
+            message_id: message.message_id().filter(is_id),
             excerpt: excerpt[..excerpt.floor_char_boundary(EXCERPT_BYTES_MAX)].to_owned(),
             automatic: automatic(&message),
-            delivered_to: fields(&message, DELIVERED_TO).map(str::to_ascii_lowercase).collect(),
+            delivered_to: message.values(DELIVERED_TO).map(|to| to.to_ascii_lowercase()).collect(),
         }
     }
 
     /// Whether it was already delivered to one of these addresses.
-    pub fn loops_at<'a>(&self, mut addresses: impl Iterator<Item = &'a Address>) -> bool {
+    pub(crate) fn loops_at<'a>(&self, mut addresses: impl Iterator<Item = &'a Address>) -> bool {
         let was_at = |address: &Address| {
             let address = address.as_str().to_ascii_lowercase();
             self.delivered_to.iter().any(|before| before.trim_matches(['<', '>']) == address)
@@ -59,20 +60,18 @@ impl Mail {
 }
 
 /// With several authors, mail programs show different ones.
-fn author(message: &Message<'_>) -> Option<Address> {
-    let is_from = |name: &str| name.eq_ignore_ascii_case("From");
-    if message.headers().iter().filter(|header| is_from(header.name())).count() != 1 {
+fn author(message: &Entity<'_>) -> Option<Address> {
+    if message.values("From").count() != 1 {
         return None;
     }
-    let mut addresses = message.from()?.iter();
-    let first = addresses.next()?.address()?;
-    let author = Address::parse(first, true).ok()?;
+    let mut addresses = message.addresses("From");
+    let author = Address::parse(&addresses.next()?, true).ok()?;
     addresses.next().is_none().then_some(author)
 }
 
 /// Why a program must not reply (RFC 3834 section 2).
-fn automatic(message: &Message<'_>) -> Option<&'static str> {
-    let word = |name: &str| fields(message, name).next().map(first_word);
+fn automatic(message: &Entity<'_>) -> Option<&'static str> {
+    let word = |name: &str| message.values(name).next().as_deref().map(first_word);
     if word("Auto-Submitted").is_some_and(|word| word != "no") {
         return Some("auto_submitted");
     }
@@ -80,25 +79,15 @@ fn automatic(message: &Message<'_>) -> Option<&'static str> {
         return Some("precedence");
     }
     let is_of_list = |name: &str| name.get(..5).is_some_and(|n| n.eq_ignore_ascii_case("list-"));
-    if message.headers().iter().any(|header| is_of_list(header.name())) {
+    if message.names().any(is_of_list) {
         return Some("mailing_list");
     }
-    let is_report = message.content_type().is_some_and(|kind| {
-        kind.ctype().eq_ignore_ascii_case("multipart")
-            && kind.subtype().is_some_and(|subtype| subtype.eq_ignore_ascii_case("report"))
-    });
-    is_report.then_some("report")
+    message.is_report().then_some("report")
 }
 
 fn first_word(text: &str) -> String {
     let end = |c: char| c == ';' || c == '(' || c.is_whitespace();
     text.split(end).next().unwrap_or_default().to_ascii_lowercase()
-}
-
-/// The raw values of all fields with this name.
-fn fields<'m>(message: &'m Message<'_>, name: &'m str) -> impl Iterator<Item = &'m str> {
-    let raw = message.headers_raw().filter(move |(found, _)| found.eq_ignore_ascii_case(name));
-    raw.map(|(_, value)| value.trim())
 }
 
 #[cfg(test)]

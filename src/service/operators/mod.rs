@@ -11,17 +11,17 @@
 //!    [`webhook`]).
 //! 3. The author receives an *acknowledgement* if RFC 3834 permits it ([`acknowledgement`]).
 
-pub mod acknowledgement;
-pub mod alert;
+pub(crate) mod acknowledgement;
+pub(crate) mod alert;
 mod alerts;
-pub mod copy;
-pub mod diagnostics;
+pub(crate) mod copy;
+pub(crate) mod diagnostics;
 pub mod inbox;
 pub mod local;
 mod lookup;
 pub mod mail;
 mod subject;
-pub mod webhook;
+pub(crate) mod webhook;
 
 pub use mail::Mail;
 pub use webhook::Webhook;

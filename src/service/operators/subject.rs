@@ -1,6 +1,6 @@
 //! Quotes the subject of a message in the header of a generated one. Pure.
 
-use crate::base::smtp::field;
+use mxfleet_base::smtp::field;
 
 /// Maximum length of a quoted subject.
 const SUBJECT_BYTES_MAX: usize = 200;

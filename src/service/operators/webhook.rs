@@ -8,13 +8,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use http_body_util::Full;
 use hyper::{Request, StatusCode, Uri};
+use mxfleet_base::system::{http_client, text_file};
+use mxfleet_delivery::client::{self, ClientError, Roots};
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
-
-use crate::base::system::{http_client, text_file};
-use crate::delivery::client::{self, ClientError, Roots};
 
 /// Time limit from the connection to the status line.
 const TIMEOUT: Duration = Duration::from_secs(20);

@@ -1,8 +1,8 @@
 //! What a server's reply in a test means for mail. Pure.
 
-use crate::base::smtp::{Reply, Response, Stage};
-use crate::delivery::client::Grade;
-use crate::delivery::verdict::{self, Facts, Reason, Verdict};
+use mxfleet_base::smtp::{Reply, Response, Stage};
+use mxfleet_delivery::client::Grade;
+use mxfleet_delivery::verdict::{self, FailureContext, Reason, Verdict};
 
 const NO_POSTMASTER: &str = "there is no postmaster mailbox, which RFC 5321 section 4.5.1 \
                              requires; mail to other recipients is not affected";
@@ -16,7 +16,7 @@ pub(super) fn judge(response: &Response, is_postmaster: bool) -> (Grade, Option<
         Response::Failed(failure) => failure,
         Response::NotTried => return (Grade::Bad, None),
     };
-    match verdict::judge(failure.clone(), &Facts::NONE) {
+    match verdict::judge(failure.clone(), &FailureContext::NONE) {
         Verdict::Fail { reason, .. } if is_postmaster && failure.stage == Stage::Rcpt => {
             let remark = if reason == Reason::UnknownUser { NO_POSTMASTER } else { UNCLEAR };
             (Grade::Fair, Some(remark))
@@ -29,8 +29,9 @@ pub(super) fn judge(response: &Response, is_postmaster: bool) -> (Grade, Option<
 
 #[cfg(test)]
 mod tests {
+    use mxfleet_base::smtp::{Cause, Enhanced, Failure};
+
     use super::*;
-    use crate::base::smtp::{Cause, Enhanced, Failure};
 
     fn grade(code: u16, enhanced: Option<Enhanced>, text: &str, is_postmaster: bool) -> Grade {
         let reply = Reply { code, enhanced, lines: vec![text.to_owned()] };

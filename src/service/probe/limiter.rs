@@ -6,9 +6,8 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use mxfleet_base::system::quota::Quota;
 use parking_lot::Mutex;
-
-use crate::base::system::quota::Quota;
 
 /// Tests of one client within [`PERIOD`]. Larger networks may use a multiple.
 const USES_MAX: usize = 6;

@@ -20,19 +20,18 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use mxfleet_cluster::{Cluster, SmtpOptions, TlsPolicy, Topic};
+use mxfleet_base::config::Limits;
+use mxfleet_base::resolver::Dns;
+use mxfleet_base::smtp::{Address, Response};
+use mxfleet_base::system::public_address::is_public;
+use mxfleet_base::system::source_address::source_for;
+use mxfleet_cluster::{Cluster, Proof, SmtpOptions, TlsPolicy, Topic};
+use mxfleet_delivery::client::{Client, ClientError, Hop, Question, Roots};
+use mxfleet_delivery::route::{RouteFailure, Router, resolve};
+use mxfleet_fleet::peers::{QUERY_TIMEOUT, QueryAll, QueryHandler};
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
-
-use crate::base::config::Limits;
-use crate::base::resolver::Dns;
-use crate::base::smtp::{Address, Response};
-use crate::base::system::public_address::is_public;
-use crate::base::system::source_address::source_for;
-use crate::delivery::client::{Client, ClientError, Hop, Question, Roots};
-use crate::delivery::route::{RouteFailure, Router, proof_name, resolve};
-use crate::fleet::peers::{QUERY_TIMEOUT, QueryAll, QueryHandler};
 
 pub use limiter::{LimitExceeded, TestLimiter, TestPermit};
 pub use report::{Details, Finding, Report, Requester, ServerReport, TestRequest, Tool};
@@ -139,7 +138,7 @@ impl Prober {
         let recipient = Address::parse(&format!("{local_part}@{}", tested_domain(domain)), true)
             .map_err(|_| RouteFailure::NotServed(domain.clone()))?;
         let recipient = resolve(&view, recipient).address;
-        let tls = view.target_of(domain).map(|row| row.tls.clone());
+        let tls = view.target_of(domain).map(|row| row.options.tls.clone());
         let tls = tls.unwrap_or(TlsPolicy::Opportunistic);
         let look = Arc::new(Look { request, recipient, tls });
         let places = servers.flat_map(|server| match server.addresses {
@@ -219,7 +218,7 @@ impl Prober {
     }
 
     /// Why a sender that requires a valid certificate cannot use an MX host; `None` if it can.
-    pub async fn tls_problem(&self, host: &str) -> Option<String> {
+    pub(crate) async fn tls_problem(&self, host: &str) -> Option<String> {
         let addresses = match self.dns.addresses(host).await {
             Ok(addresses) => addresses,
             Err(error) => return Some(error.to_string()),
@@ -248,7 +247,7 @@ impl Prober {
 
     /// Whether DNS has this code, which proves control of the domain.
     pub async fn is_proven(&self, domain: &str, code: &str) -> Result<bool, RouteFailure> {
-        let texts = self.dns.texts(&proof_name(domain)).await?;
+        let texts = self.dns.texts(&Proof::name_for(domain)).await?;
         Ok(texts.iter().any(|text| text.trim() == proof(code)))
     }
 

@@ -7,14 +7,14 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
 
+use mxfleet_base::system::clock::micros;
+use mxfleet_base::system::source_address::connect;
+use mxfleet_delivery::client::Grade;
 use socket2::{Domain, Protocol, Socket, Type};
 use tokio::net::UdpSocket;
 use tokio::time::timeout_at;
 
 use super::report::{Details, Finding, milliseconds};
-use crate::base::system::clock::micros;
-use crate::base::system::source_address::connect;
-use crate::delivery::client::Grade;
 
 /// Number of echo requests.
 const ECHOES: u16 = 5;

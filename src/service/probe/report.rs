@@ -3,11 +3,10 @@
 use std::net::{IpAddr, SocketAddr};
 
 use clap::ValueEnum;
+use mxfleet_base::smtp::is_unprintable;
+use mxfleet_delivery::client::{self, DialogStep, Grade, Speaker, TranscriptLine};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-
-use crate::base::smtp::is_unprintable;
-use crate::delivery::client::{self, DialogStep, Grade, Speaker, TranscriptLine};
 
 /// Maximum length of a finding, part of which may come from a foreign server.
 const TEXT_LENGTH_MAX: usize = 300;

@@ -1,6 +1,6 @@
 //! Compares the findings of several nodes about the same servers. Pure.
 
-use crate::delivery::client::Grade;
+use mxfleet_delivery::client::Grade;
 
 /// The grade of each address of each server, by node.
 #[derive(Debug, Clone, PartialEq, Eq)]

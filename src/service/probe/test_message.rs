@@ -6,20 +6,21 @@
 
 use std::time::Duration;
 
+use mxfleet_base::smtp::{Address, Envelope, Reply, Response, field};
+use mxfleet_base::system::clock::wall_us;
+use mxfleet_base::system::random::random_u64;
 use mxfleet_cluster::{SmtpOptions, State, TlsPolicy, settings};
+use mxfleet_delivery::client::{Hop, Outgoing, Text};
+use mxfleet_delivery::route::resolve;
+use mxfleet_delivery::verdict::{
+    Class, FailureContext, Grounds, Reason, Scope, Verdict, classify_deferral, judge,
+    names_greylisting,
+};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
 use super::{Prober, Requester};
-use crate::base::smtp::{Address, Envelope, Reply, Response, field};
-use crate::base::system::clock::wall_us;
-use crate::base::system::random::random_u64;
-use crate::delivery::client::{Hop, Outgoing, Text};
-use crate::delivery::route::resolve;
-use crate::delivery::verdict::{
-    Class, Facts, Grounds, Reason, Scope, Verdict, classify_deferral, judge, names_greylisting,
-};
 
 /// Time limit for the whole test. Servers may examine a message for long before they reply.
 const TEST: Duration = Duration::from_secs(90);
@@ -75,7 +76,7 @@ impl Prober {
         let domain = recipient.domain();
         let servers = self.router.servers(domain).await;
         let servers = servers.map_err(|why| NotTested(why.to_string()))?;
-        let options = state.row_of(domain).map(|row| (row.tls.clone(), row.smtp));
+        let options = state.row_of(domain).map(|row| (row.options.tls.clone(), row.options.smtp()));
         let (tls, smtp) = options.unwrap_or((TlsPolicy::Opportunistic, SmtpOptions::default()));
         let mut result = TestResult {
             sender: sender.to_string(),
@@ -181,7 +182,7 @@ fn obstacle(response: &Response) -> Option<Obstacle> {
         Response::Failed(failure) => failure,
         Response::NotTried => return Some(Obstacle::Connection),
     };
-    Some(match judge(failure.clone(), &Facts::NONE) {
+    Some(match judge(failure.clone(), &FailureContext::NONE) {
         Verdict::Delivered { .. } => return None,
         Verdict::Fail { reason: Reason::UnknownUser, .. } => Obstacle::Recipient,
         Verdict::Fail { .. } => Obstacle::Message,
@@ -227,8 +228,9 @@ fn message(service: &str, sender: &Address, recipient: &Address) -> (Envelope, S
 
 #[cfg(test)]
 mod tests {
+    use mxfleet_base::smtp::{Cause, Enhanced, Failure, Stage};
+
     use super::*;
-    use crate::base::smtp::{Cause, Enhanced, Failure, Stage};
 
     fn at(stage: Stage, code: u16, enhanced: Option<Enhanced>, text: &str) -> Option<Obstacle> {
         let reply = Reply { code, enhanced, lines: vec![text.to_owned()] };

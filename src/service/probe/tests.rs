@@ -4,12 +4,11 @@ use std::collections::HashSet;
 use std::net::TcpListener;
 
 use mxfleet_cluster::{
-    Command, Customer, CustomerCommand, CustomerStatus, Domain, DomainCommand, RecipientPolicy,
-    Request, TlsPolicy,
+    Command, Customer, CustomerCommand, CustomerStatus, Domain, DomainCommand, Request,
 };
+use mxfleet_delivery::route::HostIdentity;
 
 use super::*;
-use crate::delivery::route::HostIdentity;
 
 /// A node whose route for `acme.test` is this one, configured as in production.
 async fn prober(route: &str) -> Prober {
@@ -20,17 +19,7 @@ async fn prober(route: &str) -> Prober {
         contacts: vec!["ops@acme.test".to_owned()],
         status: CustomerStatus::Active,
     };
-    let domain = Domain {
-        name: "acme.test".to_owned(),
-        customer: "acme".to_owned(),
-        route: route.parse().unwrap(),
-        tls: TlsPolicy::Opportunistic,
-        connections_max: None,
-        copies: None,
-        smtp: SmtpOptions::default(),
-        recipients: RecipientPolicy::default(),
-        filter: Default::default(),
-    };
+    let domain = Domain::new("acme.test", "acme", route.parse().unwrap());
     for (id, command) in (1..).zip([
         Command::Customer(CustomerCommand::Add(customer)),
         Command::Domain(DomainCommand::Add(domain)),

@@ -1,11 +1,13 @@
 //! Committing, loading, updating and restarting without failures.
 
-use super::support::*;
-use crate::base::smtp::{DsnKind, Envelope, Generated, GeneratedKind};
-use crate::spool::sim_fs::SimFs;
-use crate::spool::{Hold, OpenError, OsFs, Outcome, RecoveredDestination, Spool, SpoolConfig};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+
+use mxfleet_base::smtp::{DsnKind, Envelope, Generated, GeneratedKind};
+
+use super::support::*;
+use crate::sim_fs::SimFs;
+use crate::{Hold, OpenError, OsFs, Outcome, RecoveredDestination, Spool, SpoolConfig};
 
 #[tokio::test]
 async fn a_committed_message_is_loaded_unchanged() {
@@ -83,12 +85,12 @@ async fn a_spool_that_was_emptied_before_a_restart_is_not_new() {
     let mut spool = spool;
     for _ in 0..3 {
         spool.close().await.unwrap();
-        upkeep(&spool);
+        housekeeping(&spool);
         fs = fs.kill();
         let (next, recovered) = open(&fs);
         assert!(recovered.report().newest_us >= message.id.micros());
         assert!(next.newest_id_time() >= message.id.time());
-        upkeep(&next);
+        housekeeping(&next);
         assert_eq!(next.stats().segments, 1, "obsolete segments are removed");
         spool = next;
     }
@@ -97,7 +99,7 @@ async fn a_spool_that_was_emptied_before_a_restart_is_not_new() {
 #[tokio::test]
 async fn one_message_on_one_connection_costs_exactly_one_sync() {
     let fs = SimFs::new();
-    let (spool, _) = open_with(&fs, crate::base::config::Limits::default());
+    let (spool, _) = open_with(&fs, mxfleet_base::config::Limits::default());
     let before = fs.syncs();
     for number in 0..20 {
         let queued = put(&spool, &["a@one.test"], b"text").await.unwrap();
@@ -109,7 +111,7 @@ async fn one_message_on_one_connection_costs_exactly_one_sync() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn simultaneous_messages_share_a_sync() {
     let fs = SimFs::new();
-    let (spool, _) = open_with(&fs, crate::base::config::Limits::default());
+    let (spool, _) = open_with(&fs, mxfleet_base::config::Limits::default());
     let before = fs.syncs();
     let writers: Vec<_> = (0..50)
         .map(|_| {
@@ -169,7 +171,7 @@ async fn a_dropped_draft_leaves_nothing() {
     draft.push(b"small").await.unwrap();
     drop(draft);
     spool.flush().await.unwrap();
-    upkeep(&spool);
+    housekeeping(&spool);
     assert_eq!(spool.stats().messages, 0);
     assert_eq!(spool.stats().segments, 1);
     spool.close().await.unwrap();
@@ -237,7 +239,7 @@ async fn ids_increase_even_if_the_clock_is_set_back() {
     let fs = SimFs::new();
     let (spool, _) = open(&fs);
     // As if the clock had been a year ahead.
-    let ahead = crate::base::system::clock::wall_us() + 365 * 86_400 * 1_000_000;
+    let ahead = mxfleet_base::system::clock::wall_us() + 365 * 86_400 * 1_000_000;
     let last = spool.handle.shared.ids.next(ahead);
     let kept = put(&spool, &["a@one.test"], b"x").await.unwrap();
     assert!(kept.id > last);
@@ -245,7 +247,7 @@ async fn ids_increase_even_if_the_clock_is_set_back() {
     spool.close().await.unwrap();
     for _ in 0..3 {
         let (spool, _) = open(&fs);
-        upkeep(&spool);
+        housekeeping(&spool);
         assert!(spool.begin(0).unwrap().id() > kept.id);
         spool.close().await.unwrap();
     }

@@ -3,10 +3,11 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use mxfleet_base::config::Limits;
+
 use super::support::*;
-use crate::base::config::Limits;
-use crate::spool::sim_fs::{EIO, Fault, SimFs};
-use crate::spool::{EntryId, Hold, Outcome, Spool, SpoolFs as _};
+use crate::sim_fs::{EIO, Fault, SimFs};
+use crate::{EntryId, Hold, Outcome, Spool, SpoolFs as _};
 
 /// Fill several segments with delivered entries and a few undelivered ones, which are returned.
 async fn mostly_done(spool: &Spool) -> Vec<(EntryId, Vec<u8>)> {
@@ -51,7 +52,7 @@ async fn a_segment_without_undelivered_entries_is_removed() {
     }
     spool.flush().await.unwrap();
     assert!(spool.stats().segments > 4);
-    upkeep(&spool);
+    housekeeping(&spool);
     assert_eq!(spool.stats().segments, 1);
     let files = fs.names().iter().filter(|path| path.extension().is_some()).count();
     assert_eq!(files, 1, "{:?}", fs.names());
@@ -79,16 +80,16 @@ async fn the_text_of_a_delivered_message_is_removed_without_further_mail() {
     let (spool, _) = open_with(&fs, no_retention());
     let queued = put(&spool, &["a@one.test"], b"my secret diagnosis").await.unwrap();
     assert!(is_on_disk(&fs, b"secret diagnosis"));
-    upkeep(&spool);
+    housekeeping(&spool);
     assert!(is_on_disk(&fs, b"secret diagnosis"), "it is still to be delivered");
     spool.record(queued.id, vec![delivered(0)]);
     spool.flush().await.unwrap();
-    upkeep(&spool);
+    housekeeping(&spool);
     assert!(!is_on_disk(&fs, b"secret diagnosis"));
     let next = put(&spool, &["a@one.test"], b"the next").await.unwrap();
     assert!(next.id > queued.id);
     assert_eq!(spool.stats().segments, 1, "there is nothing more to move");
-    assert!(!upkeep_step(&spool).unwrap());
+    assert!(!housekeeping_step(&spool).unwrap());
 }
 
 #[tokio::test]
@@ -110,11 +111,11 @@ async fn an_undelivered_message_does_not_keep_delivered_texts() {
             assert_eq!(recovered_ids(recovered), [waiting.id]);
             spool = again;
         }
-        upkeep(&spool);
+        housekeeping(&spool);
         assert!(!is_on_disk(&disk, b"secret diagnosis"), "restart: {restart}");
         let message = spool.load(waiting.id).unwrap().unwrap();
         assert_eq!(text_of(&message).await, large, "restart: {restart}");
-        assert!(!upkeep_step(&spool).unwrap(), "what is left is not written again");
+        assert!(!housekeeping_step(&spool).unwrap(), "what is left is not written again");
     }
 }
 
@@ -136,7 +137,7 @@ async fn the_text_of_an_incomplete_message_is_removed() {
             drop(draft);
             spool.flush().await.unwrap();
         }
-        upkeep(&spool);
+        housekeeping(&spool);
         assert!(!is_on_disk(&disk, &[b'x'; 100]), "restart: {restart}");
     }
 }
@@ -154,7 +155,7 @@ async fn a_message_with_an_unsynced_end_does_not_reappear_without_its_text() {
         tokio::task::yield_now().await;
     }
     assert_eq!(spool.stats().segments, 2);
-    upkeep(&spool);
+    housekeeping(&spool);
     for seed in 0..10 {
         let (spool, recovered) = open(&fs.crash(seed));
         for id in recovered_ids(recovered) {
@@ -197,7 +198,7 @@ async fn a_segment_is_removed_only_after_its_replacement_is_durable() {
     while spool.ids().len() > entries - 2 {
         tokio::task::yield_now().await;
     }
-    upkeep(&spool);
+    housekeeping(&spool);
     for seed in 0..10 {
         let (spool, recovered) = open(&fs.crash(seed));
         drop(recovered);
@@ -216,7 +217,7 @@ async fn compaction_keeps_the_state_of_entries() {
     let (spool, _) = open(&fs);
     let kept = mostly_done(&spool).await;
     let before = spool.stats().segment_bytes;
-    upkeep(&spool);
+    housekeeping(&spool);
     assert!(spool.stats().segment_bytes * 10 < before * 9, "{:?}", spool.stats());
     check(&spool, &kept, "moved").await;
     spool.close().await.unwrap();
@@ -234,14 +235,14 @@ async fn compaction_waits_for_the_iterator_of_recovered_entries() {
     let (spool, mut recovered) = open(&fs.kill());
     let first = recovered.next().unwrap().unwrap();
     let segments = spool.stats().segments;
-    upkeep(&spool);
+    housekeeping(&spool);
     assert!(spool.stats().segments + 2 >= segments);
     let mut ids: Vec<EntryId> = recovered.by_ref().map(|entry| entry.unwrap().id).collect();
     ids.push(first.id);
     ids.sort();
     assert_eq!(ids, kept.iter().map(|(id, _)| *id).collect::<Vec<_>>());
     drop(recovered);
-    upkeep(&spool);
+    housekeeping(&spool);
     assert!(spool.stats().segments < segments);
 }
 
@@ -254,7 +255,7 @@ async fn a_crash_at_any_call_of_compaction_loses_nothing() {
         let kept = mostly_done(&spool).await;
         fs.fail_nth(nth, Fault::Stop);
         let finished = loop {
-            match upkeep_step(&spool) {
+            match housekeeping_step(&spool) {
                 Ok(true) => {}
                 Ok(false) => break !fs.is_stopped(),
                 Err(_) => break false,
@@ -265,7 +266,7 @@ async fn a_crash_at_any_call_of_compaction_loses_nothing() {
             let context = format!("stop at {nth}, seed {seed}");
             assert_eq!(recovered.count(), kept.len(), "{context}");
             check(&spool, &kept, &context).await;
-            upkeep(&spool);
+            housekeeping(&spool);
             check(&spool, &kept, &context).await;
         }
         if finished {
@@ -286,8 +287,8 @@ async fn compaction_finishes_after_any_failed_call() {
         fs.fail_nth(nth, Fault::Errno(EIO));
         let mut idle = 0;
         while idle < 3 {
-            // The upkeep thread would wait after an error.
-            idle += usize::from(!matches!(upkeep_step(&spool), Ok(true)));
+            // The housekeeping thread would wait after an error.
+            idle += usize::from(!matches!(housekeeping_step(&spool), Ok(true)));
         }
         fs.clear_faults();
         let context = format!("EIO at {nth}");

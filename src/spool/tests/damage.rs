@@ -4,8 +4,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::support::*;
-use crate::spool::sim_fs::{Random, SimFs};
-use crate::spool::{EntryId, OpenError, ReadError, Spool, read_segment};
+use crate::sim_fs::{Random, SimFs};
+use crate::{EntryId, OpenError, ReadError, Spool, read_segment};
 
 fn segments(fs: &SimFs) -> Vec<PathBuf> {
     let is_segment = |path: &PathBuf| path.extension().is_some_and(|end| end == "seg");
@@ -164,10 +164,10 @@ async fn a_missing_or_damaged_sidecar_is_recreated() {
     for number in 0..40 {
         put(&spool, &["a@one.test"], &text(number, 6000)).await.unwrap();
     }
-    upkeep(&spool);
+    housekeeping(&spool);
     spool.close().await.unwrap();
     let (_, recovered) = open(&fs.kill());
-    // The last segment was sealed by the end of the writer, and upkeep had no time for it.
+    // The last segment was sealed by the end of the writer, and housekeeping had no time for it.
     assert_eq!(recovered.report().scanned, 1);
     drop(recovered);
     let fs = fs.kill();

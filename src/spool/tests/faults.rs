@@ -3,10 +3,11 @@
 
 use std::time::{Duration, Instant};
 
+use mxfleet_base::config::Limits;
+
 use super::support::*;
-use crate::base::config::Limits;
-use crate::spool::sim_fs::{EIO, ENOSPC, Fault, SimFs};
-use crate::spool::{EntryId, Full, Spool, SpoolError};
+use crate::sim_fs::{EIO, ENOSPC, Fault, SimFs};
+use crate::{EntryId, Full, Spool, SpoolError};
 
 /// The results of the messages of [`script`].
 #[derive(Default)]
@@ -38,7 +39,7 @@ async fn script(spool: &Spool, outcomes: &mut Outcomes) {
         }
     }
     for _ in 0..6 {
-        let _ = upkeep_step(spool);
+        let _ = housekeeping_step(spool);
     }
 }
 
@@ -53,7 +54,7 @@ async fn check(fs: &SimFs, outcomes: &Outcomes, context: &str) {
     for id in &outcomes.refused {
         assert!(!ids.contains(id), "{context}: {id} came back");
     }
-    upkeep(&spool);
+    housekeeping(&spool);
 }
 
 #[tokio::test]
@@ -155,7 +156,7 @@ async fn a_file_is_abandoned_after_a_failed_sync() {
     assert_eq!(spool.ids(), [before.id, after.id]);
     // What the failed file held is copied to a good one, and the file goes.
     assert_eq!(spool.stats().segments, 2);
-    upkeep(&spool);
+    housekeeping(&spool);
     assert_eq!(spool.stats().segments, 1);
     for seed in 0..10 {
         let (spool, recovered) = open(&fs.crash(seed));
@@ -193,7 +194,7 @@ async fn records_beyond_a_cut_never_reappear() {
         spool.record(filler.id, vec![delivered(0)]);
         spool.flush().await.unwrap();
         for _ in 0..seed % 8 {
-            upkeep_step(&spool).unwrap();
+            housekeeping_step(&spool).unwrap();
         }
         let (_, recovered) = open(&fs.crash(seed));
         assert_eq!(recovered_ids(recovered), [kept.id], "seed {seed}");
@@ -226,7 +227,7 @@ async fn mail_is_rejected_before_the_disk_is_full_and_accepted_again_later() {
         spool.record(id, vec![delivered(0)]);
     }
     spool.flush().await.unwrap();
-    upkeep(&spool);
+    housekeeping(&spool);
     assert!(spool.is_writable());
     put(&spool, &["a@one.test"], &text(1, 8000)).await.unwrap();
 }
@@ -246,7 +247,7 @@ async fn a_message_larger_than_announced_is_rejected_without_room() {
     assert_eq!(pushed, Err(SpoolError::Full));
     drop(draft);
     spool.flush().await.unwrap();
-    upkeep(&spool);
+    housekeeping(&spool);
     assert_eq!(spool.stats().segments, 1);
 }
 

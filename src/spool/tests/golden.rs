@@ -1,14 +1,15 @@
 //! Files in the current format stay readable, and the format does not change by accident.
 
+use mxfleet_base::smtp::Envelope;
+
 use super::support::*;
-use crate::base::smtp::Envelope;
-use crate::spool::format::{Cut, Kind, RecordHeader, SegmentHeader};
-use crate::spool::item::{self, Item};
-use crate::spool::record::{
+use crate::format::{Cut, Kind, RecordHeader, SegmentHeader};
+use crate::item::{self, Item};
+use crate::record::{
     EntryMeta, Part, RemovalReason, encode_removal_meta, encode_update_meta, header,
 };
-use crate::spool::sidecar::Sidecar;
-use crate::spool::{EntryId, Hold, StatusUpdate, read_segment};
+use crate::sidecar::Sidecar;
+use crate::{EntryId, Hold, StatusUpdate, read_segment};
 
 const SALT: u64 = 0x0123_4567_89ab_cdef;
 const SEGMENT: &[u8] = include_bytes!("golden/segment-v1.bin");

@@ -7,10 +7,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::thread;
 
+use mxfleet_base::smtp::Enhanced;
+
 use super::support::*;
-use crate::base::smtp::Enhanced;
-use crate::spool::sim_fs::{EIO, ENOSPC, Fault, Random, SimFs};
-use crate::spool::{EntryId, Hold, Outcome, RecipientState, Spool, StatusUpdate};
+use crate::sim_fs::{EIO, ENOSPC, Fault, Random, SimFs};
+use crate::{EntryId, Hold, Outcome, RecipientState, Spool, StatusUpdate};
 
 /// One recipient: the states it has had since it was last surely durable, oldest first.
 type History = Vec<RecipientState>;
@@ -68,10 +69,10 @@ impl Life {
             7..=11 => self.update(),
             12 | 13 => self.hold(),
             14 => self.flush().await,
-            15 | 16 => self.upkeep(),
+            15 | 16 => self.housekeeping(),
             17 => self.give_up().await,
             18 => self.arm(),
-            _ if self.random.below(2) == 0 => self.crash_in_upkeep().await,
+            _ if self.random.below(2) == 0 => self.crash_in_housekeeping().await,
             _ => self.restart().await,
         }
     }
@@ -191,13 +192,13 @@ impl Life {
         }
     }
 
-    /// Upkeep, while updates come in.
-    fn upkeep(&mut self) {
+    /// Housekeeping, while updates come in.
+    fn housekeeping(&mut self) {
         let spool = self.spool.clone();
         for _ in 0..=self.random.below(4) {
             thread::scope(|scope| {
                 // An armed fault may hit here.
-                scope.spawn(|| drop(upkeep_step(&spool)));
+                scope.spawn(|| drop(housekeeping_step(&spool)));
                 for _ in 0..self.random.below(12) {
                     self.update();
                     self.hold();
@@ -226,11 +227,11 @@ impl Life {
         self.fs.fail_nth(nth, fault[self.random.below(4)]);
     }
 
-    /// The machine stops somewhere in the middle of upkeep.
-    async fn crash_in_upkeep(&mut self) {
+    /// The machine stops somewhere in the middle of housekeeping.
+    async fn crash_in_housekeeping(&mut self) {
         self.fs.fail_nth(1 + self.random.below(30) as u64, Fault::Stop);
         for _ in 0..3 {
-            let _ = upkeep_step(&self.spool);
+            let _ = housekeeping_step(&self.spool);
         }
         let fs = self.fs.crash(self.random.next_u64());
         self.go_on_with(fs).await;
@@ -285,7 +286,7 @@ impl Life {
             }
         }
         self.spool.flush().await.unwrap();
-        upkeep(&self.spool);
+        housekeeping(&self.spool);
         let stats = self.spool.stats();
         assert_eq!((stats.messages, stats.recipients, stats.held, stats.bytes), (0, 0, 0, 0));
         assert_eq!(stats.segments, 1, "seed {}", self.seed);

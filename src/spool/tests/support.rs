@@ -5,11 +5,12 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::thread;
 
-use crate::base::config::Limits;
-use crate::base::smtp::envelope::Origin;
-use crate::base::smtp::{Address, BodyType, Enhanced, Envelope, Recipient};
-use crate::spool::sim_fs::SimFs;
-use crate::spool::{
+use mxfleet_base::config::Limits;
+use mxfleet_base::smtp::envelope::Origin;
+use mxfleet_base::smtp::{Address, BodyType, Enhanced, Envelope, Recipient};
+
+use crate::sim_fs::SimFs;
+use crate::{
     EntryId, Message, Outcome, Queued, Recovered, Spool, SpoolConfig, SpoolError, StatusUpdate,
 };
 
@@ -30,7 +31,7 @@ pub(super) fn config(limits: Limits) -> SpoolConfig {
     SpoolConfig { dir: PathBuf::from("/spool"), node_id: 3, limits: Arc::new(limits) }
 }
 
-/// Open without an upkeep thread.
+/// Open without an housekeeping thread.
 pub(super) fn open(fs: &SimFs) -> (Spool, Recovered) {
     open_with(fs, limits())
 }
@@ -52,7 +53,7 @@ pub(super) fn envelope(recipients: &[&str]) -> Envelope {
         envid: None,
         authentication: None,
         generated: None,
-        is_letter: false,
+        is_notification: false,
         filter_fields: String::new(),
         insertions: Vec::new(),
         origin: Origin {
@@ -66,7 +67,7 @@ pub(super) fn envelope(recipients: &[&str]) -> Envelope {
 
 /// Text of `bytes`, different for each `seed`.
 pub(super) fn text(seed: u64, bytes: usize) -> Vec<u8> {
-    let mut random = crate::spool::sim_fs::Random(seed);
+    let mut random = crate::sim_fs::Random(seed);
     let mut text: Vec<u8> =
         (0..bytes.div_ceil(8)).flat_map(|_| random.next_u64().to_le_bytes()).collect();
     text.truncate(bytes);
@@ -118,15 +119,15 @@ pub(super) fn deferred(recipient: u32, attempts: u32, due_us: u64) -> StatusUpda
     }
 }
 
-/// Run all pending upkeep.
-pub(super) fn upkeep(spool: &Spool) {
-    while upkeep_step(spool).unwrap() {}
+/// Run all pending housekeeping.
+pub(super) fn housekeeping(spool: &Spool) {
+    while housekeeping_step(spool).unwrap() {}
 }
 
-/// Run one task of upkeep in its own thread.
-pub(super) fn upkeep_step(spool: &Spool) -> io::Result<bool> {
+/// Run one task of housekeeping in its own thread.
+pub(super) fn housekeeping_step(spool: &Spool) -> io::Result<bool> {
     let shared = &spool.handle.shared;
-    thread::scope(|scope| scope.spawn(|| crate::spool::upkeep::step(shared)).join().unwrap())
+    thread::scope(|scope| scope.spawn(|| crate::housekeeping::step(shared)).join().unwrap())
 }
 
 /// The entries a restart would schedule.

@@ -5,10 +5,8 @@ use std::sync::{Arc, Weak};
 use futures_util::future::BoxFuture;
 
 use super::support::*;
-use crate::spool::sim_fs::SimFs;
-use crate::spool::{
-    EntryId, Hold, Message, MessageCopy, Queued, Replica, Spool, SpoolError, TextStream,
-};
+use crate::sim_fs::SimFs;
+use crate::{EntryId, Hold, Message, MessageCopy, Queued, Replica, Spool, SpoolError, TextStream};
 
 fn foreign(number: u64) -> EntryId {
     EntryId::new(1_780_000_000_000_000 + number, 9).unwrap()
@@ -115,7 +113,7 @@ async fn a_copy_keeps_its_id_text_and_recipient_states() {
         receiver.record(queued.id, vec![delivered(0)]);
     }
     receiver.flush().await.unwrap();
-    upkeep(&receiver);
+    housekeeping(&receiver);
     check(&receiver, "after compaction").await;
 }
 
@@ -152,12 +150,12 @@ async fn an_entry_can_be_transferred_back() {
         fill(&spool).await;
         copy(&spool, &message, Hold::No).await;
         fill(&spool).await;
-        upkeep(&spool);
+        housekeeping(&spool);
         assert!(spool.hold_of(message.id).is_some());
         spool.close().await.unwrap();
         let (spool, recovered) = open(&fs);
         assert!(recovered_ids(recovered).contains(&message.id), "{bytes} bytes");
-        upkeep(&spool);
+        housekeeping(&spool);
         spool.close().await.unwrap();
         assert!(recovered_ids(open(&fs).1).contains(&message.id), "{bytes} bytes");
     }

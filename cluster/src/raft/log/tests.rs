@@ -1,6 +1,7 @@
 //! Tests of durability, bounds and damage.
 
 mod conformance;
+#[cfg(feature = "system-tests")]
 mod full_disk;
 
 use std::sync::Arc;

@@ -3,6 +3,7 @@
 //! **Invariant:** nobody can push out records of another kind, or those of an actor who has fewer
 //! (`shares.rs`).
 
+mod changes;
 mod shares;
 #[cfg(test)]
 mod tests;
@@ -12,16 +13,13 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+pub(super) use self::changes::RowChange;
 use self::shares::Section;
 use super::audit_event::{ACTOR_BYTES_MAX, AuditKind, WHAT_BYTES_MAX};
 use super::collections::{Ring, in_pieces};
 use super::text::clip;
-use super::{Command, LinkCommand, LinkRequest, Outcome, Request, State, domain_of};
+use super::{Command, CommandError, LinkCommand, LinkRequest, Person, Request, State, domain_of};
 
-/// The cluster version from which the log has kinds and shares.
-pub const AUDIT_EVENTS_SINCE: u16 = 5;
-/// Before that version, all actors share this many records.
-const FORMER_RECORDS_MAX: usize = 10_000;
 /// Older records are deleted: audits require a year, privacy laws an end.
 const AGE_MAX_MS: u64 = 365 * 24 * 3_600_000;
 /// An event that claims to have waited longer for a quorum comes from a wrong clock.
@@ -40,6 +38,8 @@ pub struct AuditRecord {
     pub host: Option<String>,
     /// What was done, as a command line if there is one.
     pub what: String,
+    /// The values that were replaced or removed.
+    pub before: Option<String>,
     /// Why it was refused; `None` if it was applied.
     pub refused: Option<String>,
 }
@@ -47,17 +47,14 @@ pub struct AuditRecord {
 /// A record with its place in the log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AuditEntry {
-    /// Newer records have higher IDs. From [`AUDIT_EVENTS_SINCE`] on, all hosts agree on them.
+    /// Newer records have higher IDs. All hosts agree on them.
     pub id: u64,
     pub kind: AuditKind,
     pub record: AuditRecord,
 }
 
-/// Only one of its two lists has records.
 #[derive(Debug, Clone, Default)]
 pub(super) struct AuditLog {
-    /// The log as hosts of older versions keep it.
-    former: Ring<Arc<AuditEntry>, FORMER_RECORDS_MAX>,
     /// The sections bound it.
     entries: Arc<Ring<Arc<AuditEntry>, { usize::MAX }>>,
     /// The size of `entries`; derived.
@@ -78,35 +75,43 @@ impl State {
 }
 
 impl AuditLog {
-    /// Add the records of a request that `host` sent. `version` is that of the cluster.
+    /// Add the records of a request that `host` sent.
     pub(super) fn record(
         &mut self,
         (index, now_ms): (u64, u64),
-        version: Option<u16>,
         host: Option<&str>,
         request: &Request,
-        outcome: &Outcome,
+        outcome: Result<Vec<RowChange>, &CommandError>,
     ) {
-        let record = |at_ms, actor: &str, what: &str| AuditRecord {
-            index,
-            at_ms,
-            actor: clip(actor, ACTOR_BYTES_MAX).to_owned(),
-            host: host.map(str::to_owned),
-            what: clip(what, WHAT_BYTES_MAX).to_owned(),
-            refused: outcome.as_ref().err().map(ToString::to_string),
+        let cut = |text: &str| clip(text, WHAT_BYTES_MAX).to_owned();
+        let record = |at_ms, actor: &str, what, refused| {
+            let (actor, host) = (clip(actor, ACTOR_BYTES_MAX).to_owned(), host.map(str::to_owned));
+            AuditRecord { index, at_ms, actor, host, what, before: None, refused }
         };
-        if let (Command::Audit(events), Ok(_)) = (&request.command, outcome) {
-            for event in events {
-                let at_ms = event.at_ms.clamp(now_ms.saturating_sub(DELAY_MAX_MS), now_ms);
-                self.add(event.kind, record(at_ms, &event.actor, &event.what));
+        let Request { actor, command, .. } = request;
+        match (command, outcome) {
+            (Command::Audit(events), Ok(_)) => {
+                for event in events {
+                    let at_ms = event.at_ms.clamp(now_ms.saturating_sub(DELAY_MAX_MS), now_ms);
+                    let refused = event.refused.as_deref().map(cut);
+                    self.add(event.kind, record(at_ms, &event.actor, cut(&event.what), refused));
+                }
             }
-        } else if let Some(what) = request.command.summary() {
-            let record = record(now_ms, &request.actor, &what);
-            if version < Some(AUDIT_EVENTS_SINCE) && self.last_id() == 0 {
-                let id = self.last_former_id() + 1;
-                self.former.push(Arc::new(AuditEntry { id, kind: AuditKind::Change, record }));
-            } else {
-                self.add(kind_of(&request.command), record);
+            (_, Ok(changes)) => {
+                for RowChange { what, before, .. } in RowChange::merged(changes) {
+                    self.add(
+                        kind_of(command),
+                        AuditRecord { before, ..record(now_ms, actor, what, None) },
+                    );
+                }
+            }
+            (_, Err(why)) => {
+                if let Some(what) = command.summary() {
+                    self.add(
+                        kind_of(command),
+                        record(now_ms, actor, cut(&what), Some(why.to_string())),
+                    );
+                }
             }
         }
     }
@@ -115,20 +120,12 @@ impl AuditLog {
         self.entries.iter().next_back().map_or(0, |entry| entry.id)
     }
 
-    fn last_former_id(&self) -> u64 {
-        self.former.iter().next_back().map_or(0, |entry| entry.id)
-    }
-
     fn add(&mut self, kind: AuditKind, record: AuditRecord) {
-        let former = std::mem::take(&mut self.former);
-        let former = former.iter().map(|entry| (entry.kind, entry.record.clone()));
-        for (kind, record) in former.chain([(kind, record)]) {
-            let entry = Arc::new(AuditEntry { id: self.last_id() + 1, kind, record });
-            let section = Section::of(&entry);
-            if self.push(entry) > shares::SECTION_BYTES_MAX {
-                let excess = shares::excess(self.entries.iter().map(Arc::as_ref), section);
-                self.rewrite(|entry| (!excess.contains(&entry.id)).then(|| Arc::clone(entry)));
-            }
+        let entry = Arc::new(AuditEntry { id: self.last_id() + 1, kind, record });
+        let section = Section::of(&entry);
+        if self.push(entry) > section.bytes_max() {
+            let excess = shares::excess(self.entries.iter().map(Arc::as_ref), section);
+            self.rewrite(|entry| (!excess.contains(&entry.id)).then(|| Arc::clone(entry)));
         }
     }
 
@@ -152,21 +149,24 @@ impl AuditLog {
     pub(super) fn sweep(&mut self, now_ms: u64) {
         let is_old =
             |entry: &Arc<AuditEntry>| entry.record.at_ms.saturating_add(AGE_MAX_MS) <= now_ms;
-        self.former.remove(is_old);
         if self.entries.iter().any(is_old) {
             self.rewrite(|entry| (!is_old(entry)).then(|| Arc::clone(entry)));
         }
     }
 
     /// Take a person's address out of the searches. Who searched in which domain remains.
-    pub(super) fn erase(&mut self, address: &str) {
-        let (address, erased) = (address.to_lowercase(), format!("***@{}", domain_of(address)));
-        let is_it = |word: &str| word.trim_matches(['<', '>', ',']).to_lowercase() == address;
+    pub(super) fn erase(&mut self, person: &Person) {
+        let erased = |word: &str| {
+            let address = Person::addresses_in(word).find(|address| person.has(address))?;
+            Some(format!("***@{}", domain_of(address)))
+        };
         self.rewrite(|entry| {
             let mut entry = Arc::clone(entry);
-            if entry.kind == AuditKind::Search && entry.record.what.split(' ').any(is_it) {
+            if entry.kind == AuditKind::Search
+                && entry.record.what.split(' ').any(|word| erased(word).is_some())
+            {
                 let words = entry.record.what.split(' ');
-                let words = words.map(|word| if is_it(word) { erased.as_str() } else { word });
+                let words = words.map(|word| erased(word).unwrap_or_else(|| word.to_owned()));
                 let what = words.collect::<Vec<_>>().join(" ");
                 Arc::make_mut(&mut entry).record.what = what;
             }
@@ -176,24 +176,14 @@ impl AuditLog {
 
     /// From the newest to the oldest.
     pub(super) fn iter(&self) -> impl Iterator<Item = &AuditEntry> {
-        self.former.iter().chain(self.entries.iter()).rev().map(Arc::as_ref)
+        self.entries.iter().rev().map(Arc::as_ref)
     }
 
-    pub(super) fn former_chunks(&self) -> impl Iterator<Item = Vec<AuditRecord>> {
-        self.former.chunks().map(|chunk| chunk.iter().map(|entry| entry.record.clone()).collect())
+    pub(super) fn pieces(&self) -> impl Iterator<Item = Vec<AuditEntry>> {
+        in_pieces(self.entries.iter().map(|entry| AuditEntry::clone(entry)))
     }
 
-    pub(super) fn absorb_former(&mut self, chunk: Vec<AuditRecord>) {
-        let entry = |(id, record)| Arc::new(AuditEntry { id, kind: AuditKind::Change, record });
-        let ids = self.last_former_id() + 1..;
-        self.former.push_chunk(ids.zip(chunk).map(entry).collect());
-    }
-
-    pub(super) fn pieces(&self, rows: usize) -> impl Iterator<Item = Vec<AuditEntry>> {
-        in_pieces(self.entries.iter().map(|entry| AuditEntry::clone(entry)), rows)
-    }
-
-    pub(super) fn absorb(&mut self, piece: Vec<AuditEntry>) {
+    pub(super) fn restore(&mut self, piece: Vec<AuditEntry>) {
         for entry in piece {
             self.push(Arc::new(entry));
         }

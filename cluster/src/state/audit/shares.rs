@@ -10,10 +10,10 @@ use std::collections::{BTreeMap, BTreeSet, BinaryHeap, VecDeque};
 use super::{AuditEntry, AuditKind};
 use crate::state::error::TEXT_BYTES_MAX as REFUSAL_BYTES_MAX;
 
-/// About 30,000 usual records. At most eight sections are in use.
+/// About 30,000 usual records.
 pub(super) const SECTION_BYTES_MAX: usize = 4 << 20;
-/// What is left of a full section, so that the log is examined once for many records.
-const SECTION_BYTES_KEPT: usize = SECTION_BYTES_MAX / 8 * 7;
+/// The section with the operators' changes has room for an `apply` of 100,000 rows.
+pub(super) const CHANGES_BYTES_MAX: usize = 16 << 20;
 /// What a record counts for besides its texts.
 const ENTRY_BYTES: usize = 64;
 /// How the actor of a customer page begins.
@@ -27,6 +27,14 @@ pub(super) struct Section {
 }
 
 impl Section {
+    pub(super) fn bytes_max(self) -> usize {
+        if self.kind == AuditKind::Change && !self.is_of_customers {
+            CHANGES_BYTES_MAX
+        } else {
+            SECTION_BYTES_MAX
+        }
+    }
+
     pub(super) fn of(entry: &AuditEntry) -> Self {
         Self { kind: entry.kind, is_of_customers: entry.record.actor.starts_with(CUSTOMER) }
     }
@@ -37,7 +45,11 @@ pub(super) fn size(entry: &AuditEntry) -> usize {
     let record = &entry.record;
     // Programs word a refusal differently, and must still delete the same records.
     let refused = record.refused.as_ref().map_or(0, |_| REFUSAL_BYTES_MAX);
-    ENTRY_BYTES + record.actor.len() + record.what.len() + refused
+    ENTRY_BYTES
+        + record.actor.len()
+        + record.what.len()
+        + record.before.as_ref().map_or(0, String::len)
+        + refused
 }
 
 /// The name in an actor, without the way in which it acted: `jane` in `jane at mx1 (API)`, and
@@ -74,7 +86,8 @@ pub(super) fn excess<'a>(
     }
     let mut total: usize = hosts.iter().map(|(bytes, _)| bytes).sum();
     let mut excess = BTreeSet::new();
-    while total > SECTION_BYTES_KEPT
+    // An eighth is freed, so that the log is examined once for many records.
+    while total > section.bytes_max() / 8 * 7
         && let Some((of_host, shares)) = hosts.iter_mut().max_by_key(|(bytes, _)| *bytes)
         && let Some(mut share) = shares.peek_mut()
         && let Some((Reverse(id), bytes)) = share.records.pop_front()

@@ -1,16 +1,16 @@
-//! Floods of the audit log, its upgrade, and erasing.
+//! Floods of the audit log, and erasing.
 
 use super::*;
-use crate::state::{AuditEvent, ClusterCommand, NewHost, OperatorCommand, Part};
+use crate::state::AuditEvent;
 
 const NOW_MS: u64 = 1_800_000_000_000;
 /// Long records, twice as many as a section holds.
-const FLOOD: usize = 2 * shares::SECTION_BYTES_MAX / WHAT_BYTES_MAX;
+const FLOOD: usize = shares::CHANGES_BYTES_MAX / WHAT_BYTES_MAX;
 
 fn add(log: &mut AuditLog, kind: AuditKind, host: &str, actor: &str, what: &str) {
     let events = vec![AuditEvent::new(kind, NOW_MS, actor, what)];
     let request = Request::new(1, "node", NOW_MS, Command::Audit(events));
-    log.record((1, NOW_MS), Some(AUDIT_EVENTS_SINCE), Some(host), &request, &Ok(1));
+    log.record((1, NOW_MS), Some(host), &request, Ok(Vec::new()));
 }
 
 fn flood(log: &mut AuditLog, kind: AuditKind, host: &str, actor: impl Fn(usize) -> String) {
@@ -52,46 +52,19 @@ fn many_actors_push_out_nothing_of_other_kinds_of_operators_or_of_other_hosts() 
 fn a_restored_log_gives_up_the_same_records() {
     let (mut log, mut restored) = (AuditLog::default(), AuditLog::default());
     flood(&mut log, AuditKind::Search, "mx1", |n| format!("user{}", n % 7));
-    log.pieces(100).for_each(|piece| restored.absorb(piece));
+    log.pieces().for_each(|piece| restored.restore(piece));
     for log in [&mut log, &mut restored] {
         (0..FLOOD / 4).for_each(|_| add(log, AuditKind::Search, "mx2", "jane", &"x".repeat(500)));
     }
-    assert!(log.pieces(256).eq(restored.pieces(256)));
+    assert!(log.pieces().eq(restored.pieces()));
 }
 
 #[test]
-fn the_log_keeps_its_old_form_until_all_hosts_are_upgraded() {
-    fn apply(state: &mut State, command: impl Into<Command>) -> Outcome {
-        let index = state.applied_index() + 1;
-        state.apply(index, &Request::new(index.into(), "root at mx1", NOW_MS, command))
-    }
-    let (name, address) = ("mx1".to_owned(), "192.0.2.1:4190".to_owned());
-    let (version, key) = (String::new(), [0; 32]);
-    let host = NewHost { name, address: address.clone(), version, key, protocol_version: 4 };
+fn an_event_from_a_wrong_clock_is_not_old_at_once() {
+    let login = Command::Audit(vec![AuditEvent::new(AuditKind::Login, 0, "jane", "login")]);
     let mut state = State::default();
-    apply(&mut state, ClusterCommand::Bootstrap { host, seed: 1 }).unwrap();
-    for _ in 0..FORMER_RECORDS_MAX + 500 {
-        apply(&mut state, OperatorCommand::Record { what: "queue retry".to_owned() }).unwrap();
-    }
-    let login = || Command::Audit(vec![AuditEvent::new(AuditKind::Login, 0, "jane", "login")]);
-    apply(&mut state, login()).unwrap_err();
-    assert!(!state.parts().any(|part| matches!(part, Part::AuditEntries(_))));
-    let (before, mut restored) = (state.audit().count(), State::default());
-    state.parts().for_each(|part| restored.absorb(part));
-    for state in [&mut state, &mut restored] {
-        let (address, version) = (address.clone(), String::new());
-        apply(state, ClusterCommand::Announce { id: 1, address, version, protocol_version: 5 })
-            .unwrap();
-        apply(state, ClusterCommand::RaiseVersion { to: 5 }).unwrap();
-        apply(state, login()).unwrap();
-    }
-    assert_eq!(state.audit_entries().count(), before + 2);
-    assert_eq!(
-        state.audit_entries().next().unwrap().record.at_ms,
-        NOW_MS - DELAY_MAX_MS,
-        "not 1970"
-    );
-    assert!(state.parts().eq(restored.parts()));
+    state.apply(1, &Request::new(1, "node", NOW_MS, login)).unwrap();
+    assert_eq!(state.audit_entries().next().unwrap().record.at_ms, NOW_MS - DELAY_MAX_MS);
 }
 
 #[test]
@@ -99,6 +72,6 @@ fn an_erased_address_leaves_the_searches_but_they_remain() {
     let mut log = AuditLog::default();
     let search = "trace --from <Ann@a.test> --to joann@a.test";
     add(&mut log, AuditKind::Search, "mx1", "jane", search);
-    log.erase("ann@a.test");
+    log.erase(&State::default().person("ann@a.test"));
     assert_eq!(count(&log, "trace --from ***@a.test --to joann@a.test"), 1);
 }

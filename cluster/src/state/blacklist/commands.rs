@@ -1,10 +1,12 @@
 //! Changes of the blacklist.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 
 use super::{Exemption, RecipientEvent};
-use crate::state::recipients::{erase_known, record_known};
-use crate::state::{HostId, Outcome, State, address_of_key, domain_of, recipient_key};
+use crate::state::recipients::record_known;
+use crate::state::{HostId, Outcome, Person, State, address_of_key, domain_of};
 
 /// A change of the blacklist. Addresses have the domain as lowercase A-label, and the local part in
 /// NFC and case-folded.
@@ -46,7 +48,7 @@ pub enum BlacklistCommand {
         domain: String,
     },
     /// Delete everything recorded about a recipient, on request of that person.
-    Erase { address: String },
+    Erase(Person),
 }
 
 impl BlacklistCommand {
@@ -61,7 +63,7 @@ impl BlacklistCommand {
             Self::Freeze { domain } => format!("blacklist freeze {domain}"),
             Self::Unfreeze { domain } => format!("blacklist unfreeze {domain}"),
             // Without the address: the audit log must not keep it either.
-            Self::Erase { .. } => "forget an address".to_owned(),
+            Self::Erase(_) => "forget an address".to_owned(),
         })
     }
 
@@ -90,16 +92,7 @@ impl BlacklistCommand {
             Self::Disallow { address } => state.blacklist.set_exemption(address, None, now_ms),
             Self::Freeze { domain } => set_frozen(state, domain, true),
             Self::Unfreeze { domain } => set_frozen(state, domain, false),
-            Self::Erase { address } => {
-                let wildcard = state.domains.wildcard_over(domain_of(address));
-                let key = wildcard.map(|row| recipient_key(address.clone(), &row.name));
-                let erased: Outcome = key.iter().chain([address]).try_fold(0, |before, key| {
-                    let had_answer = state.answers.erase(key);
-                    let erased = state.blacklist.erase(key)?;
-                    Ok(before + erased + u64::from(had_answer) + u64::from(erase_known(state, key)))
-                });
-                erased.inspect(|_| state.audit.erase(address))
-            }
+            Self::Erase(person) => Ok(erase(state, person)),
         }
     }
 }
@@ -115,4 +108,19 @@ fn set_frozen(state: &mut State, domain: &str, frozen: bool) -> Outcome {
     let now_ms = state.request_ms;
     let (policies, blacklist) = state.blacklist_mut();
     blacklist.set_frozen(policies, domain, frozen, now_ms)
+}
+
+/// Returns the number of records about the person.
+fn erase(state: &mut State, person: &Person) -> u64 {
+    let rows = person.domains().flat_map(|name| {
+        [Some(name), state.domains.wildcard_over(name).map(|row| row.name.as_str())]
+    });
+    let rows: BTreeSet<&str> = rows.flatten().collect();
+    let is_meant = |key: &str| rows.contains(domain_of(key)) && person.has(&address_of_key(key));
+    let known =
+        rows.iter().map(|row| state.known.erase(row, |local| is_meant(&format!("{local}@{row}"))));
+    let erased =
+        known.sum::<usize>() + state.answers.erase(is_meant) + state.blacklist.erase(is_meant);
+    state.audit.erase(person);
+    erased as u64
 }

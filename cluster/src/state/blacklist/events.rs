@@ -29,11 +29,17 @@ impl Blacklist {
         if !self.rules.is_new(id) {
             return Ok(0);
         }
+        // Reports and bounces arrive late. An end in the future comes from a wrong clock.
+        let is_of_earlier_period = |address: &str, message: &MessageKey| {
+            let ended_ms = policies.domains.former.ended_ms(domain_of(address));
+            message.accepted_us / 1000 < ended_ms && ended_ms <= now_ms
+        };
         let mut counted = 0;
         for event in events {
             counted += u64::from(match event {
                 RecipientEvent::Rejected { address, at_ms, message, .. }
-                    if self.has_counted(id.0, address, *at_ms, *message) =>
+                    if self.has_counted(id.0, address, *at_ms, *message)
+                        || is_of_earlier_period(address, message) =>
                 {
                     false
                 }

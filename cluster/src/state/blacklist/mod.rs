@@ -39,8 +39,7 @@ pub(super) use table::Blacklist;
 
 use super::{CommandError, domain_of};
 use crate::state::HostId;
-
-const ADDRESS_BYTES_MAX: usize = 320;
+use crate::state::text::ADDRESS_BYTES_MAX;
 
 /// The reply of a customer's server about a recipient.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -98,9 +98,9 @@ impl Notes {
         self.later.remove(matches);
     }
 
-    /// Delete the replies about an address. Returns their number.
-    pub(super) fn erase(&mut self, address: &str) -> usize {
-        let matches = |noted: &Noted| noted.address.as_ref() == address;
+    /// Delete the replies about some addresses. Returns their number.
+    pub(super) fn erase(&mut self, is_meant: impl Fn(&str) -> bool) -> usize {
+        let matches = |noted: &Noted| is_meant(&noted.address);
         self.first.remove(matches) + self.later.remove(matches)
     }
 
@@ -111,7 +111,7 @@ impl Notes {
             .map(|(later, chunk)| NotesChunk { later, rows: chunk.to_vec() })
     }
 
-    pub(super) fn absorb(&mut self, chunk: NotesChunk) {
+    pub(super) fn restore(&mut self, chunk: NotesChunk) {
         match chunk.later {
             false => self.first.push_chunk(chunk.rows),
             true => self.later.push_chunk(chunk.rows),
@@ -144,7 +144,7 @@ mod tests {
         assert!(notes.get("u0@x.test", &times([3])).is_empty());
         assert_eq!(notes.get("u49999@x.test", &times([3])).len(), 1);
         let mut copy = Notes::default();
-        notes.chunks().for_each(|chunk| copy.absorb(chunk));
+        notes.chunks().for_each(|chunk| copy.restore(chunk));
         assert!(copy.chunks().eq(notes.chunks()));
     }
 

@@ -1,6 +1,7 @@
 //! The settings that decide which recipients are listed, and for how long.
 
 use super::leaf::{History, Times};
+use crate::duration::millis;
 use crate::state::domains::Domains;
 use crate::state::settings::{Settings, blacklist};
 
@@ -43,12 +44,12 @@ impl Policies<'_> {
     /// The policy for a domain.
     pub(super) fn of(&self, domain: &str) -> Policy {
         let mut policy = self.default.policy;
-        if let Some(own) = self.domains.get(domain).map(|row| &row.recipients) {
-            let threshold = own.threshold.and_then(|count| usize::try_from(count).ok());
-            policy.is_off = own.blacklist_off;
+        if let Some(own) = self.domains.get(domain).map(|row| &row.options) {
+            let threshold = own.blacklist_threshold.and_then(|count| usize::try_from(count).ok());
+            policy.is_off = !own.blacklist;
             policy.threshold = threshold.unwrap_or(policy.threshold);
-            policy.window_ms = own.window_ms.unwrap_or(policy.window_ms);
-            policy.hold_ms = own.hold_ms.unwrap_or(policy.hold_ms);
+            policy.window_ms = own.blacklist_window.map_or(policy.window_ms, millis);
+            policy.hold_ms = own.blacklist_hold.map_or(policy.hold_ms, millis);
         }
         policy
     }

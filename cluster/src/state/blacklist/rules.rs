@@ -106,8 +106,8 @@ impl Rules {
         Ok(1)
     }
 
-    /// Everything, in parts of at most `rows`.
-    pub(super) fn parts(&self, rows: usize) -> impl Iterator<Item = RulesPart> {
+    /// Everything, in parts.
+    pub(super) fn parts(&self) -> impl Iterator<Item = RulesPart> {
         let core = RulesPart::Core {
             reports: Arc::clone(&self.reports),
             seed: self.seed,
@@ -115,12 +115,12 @@ impl Rules {
             guarded: self.guard.guarded,
         };
         std::iter::once(core)
-            .chain(in_pieces(owned(&self.exemptions), rows).map(RulesPart::Exempt))
-            .chain(in_pieces(owned(&self.guard.frozen), rows).map(RulesPart::Frozen))
-            .chain(in_pieces(owned(&self.guard.suspects), rows).map(RulesPart::Suspects))
+            .chain(in_pieces(owned(&self.exemptions)).map(RulesPart::Exempt))
+            .chain(in_pieces(owned(&self.guard.frozen)).map(RulesPart::Frozen))
+            .chain(in_pieces(owned(&self.guard.suspects)).map(RulesPart::Suspects))
     }
 
-    pub(super) fn absorb(&mut self, part: RulesPart) {
+    pub(super) fn restore(&mut self, part: RulesPart) {
         match part {
             RulesPart::Core { reports, seed, sweep_at, guarded } => {
                 (self.reports, self.seed, self.sweep_at) = (reports, seed, sweep_at);
@@ -129,6 +129,17 @@ impl Rules {
             RulesPart::Exempt(rows) => Arc::make_mut(&mut self.exemptions).extend(rows),
             RulesPart::Frozen(rows) => Arc::make_mut(&mut self.guard.frozen).extend(rows),
             RulesPart::Suspects(rows) => Arc::make_mut(&mut self.guard.suspects).extend(rows),
+        }
+    }
+
+    /// Delete what concerns these domains, whose addresses `is_meant` recognizes.
+    pub(super) fn forget(&mut self, domains: &[String], is_meant: impl Fn(&str) -> bool) {
+        if self.exemptions.keys().any(|address| is_meant(address)) {
+            Arc::make_mut(&mut self.exemptions).retain(|address, _| !is_meant(address));
+        }
+        for domain in domains {
+            Arc::make_mut(&mut self.guard.frozen).remove(domain);
+            Arc::make_mut(&mut self.guard.suspects).remove(domain);
         }
     }
 

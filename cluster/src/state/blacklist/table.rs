@@ -204,14 +204,34 @@ impl Blacklist {
         self.rules.guard.set(domain, frozen, (now_ms, policies.thaw_ms()))
     }
 
-    /// Delete everything about an address except its exemption.
-    pub(super) fn erase(&mut self, address: &str) -> Outcome {
-        check_address(address)?;
-        let history = self.history(address);
-        if let Some(history) = &history {
-            self.put(address, history, &History::default());
+    /// Delete everything about some addresses except exemptions. Returns the number of records.
+    pub(super) fn erase(&mut self, is_meant: impl Fn(&str) -> bool) -> usize {
+        self.notes.erase(&is_meant) + self.delete(is_meant)
+    }
+
+    /// Delete everything about these domains. It reads the whole table, unless they have no row.
+    pub(in crate::state) fn forget_domains(&mut self, mut domains: Vec<String>) {
+        if domains.is_empty() {
+            return;
         }
-        Ok(self.notes.erase(address) as u64 + u64::from(history.is_some()))
+        domains.sort_unstable();
+        let is_meant = |address: &str| {
+            domains.binary_search_by(|domain| domain.as_str().cmp(domain_of(address))).is_ok()
+        };
+        if domains.iter().any(|domain| self.domain_counts(domain) != Counts::default()) {
+            self.delete(is_meant);
+        }
+        self.notes.erase(is_meant);
+        self.rules.forget(&domains, is_meant);
+    }
+
+    /// Delete the histories of some addresses. Returns their number.
+    fn delete(&mut self, is_meant: impl Fn(&str) -> bool) -> usize {
+        let before = self.clone();
+        let meant = before.records().filter(|record| is_meant(record.address));
+        meant
+            .inspect(|record| self.put(record.address, &record.history, &History::default()))
+            .count()
     }
 
     /// Delete what no longer matters, in a part of the table. Returns true when the last part is
@@ -241,8 +261,8 @@ impl Blacklist {
     }
 
     /// The small tables, as a snapshot stores them.
-    pub(in crate::state) fn rules(&self, rows: usize) -> impl Iterator<Item = RulesPart> {
-        self.rules.parts(rows)
+    pub(in crate::state) fn rules(&self) -> impl Iterator<Item = RulesPart> {
+        self.rules.parts()
     }
 
     pub(in crate::state) fn leaves(&self) -> impl Iterator<Item = (u32, Blob)> {
@@ -255,15 +275,15 @@ impl Blacklist {
         self.notes.chunks()
     }
 
-    pub(in crate::state) fn absorb_notes(&mut self, chunk: NotesChunk) {
-        self.notes.absorb(chunk);
+    pub(in crate::state) fn restore_notes(&mut self, chunk: NotesChunk) {
+        self.notes.restore(chunk);
     }
 
-    pub(in crate::state) fn absorb_rules(&mut self, part: RulesPart) {
-        self.rules.absorb(part);
+    pub(in crate::state) fn restore_rules(&mut self, part: RulesPart) {
+        self.rules.restore(part);
     }
 
-    pub(in crate::state) fn absorb_leaves(&mut self, leaves: Vec<(u32, Blob)>) {
+    pub(in crate::state) fn restore_leaves(&mut self, leaves: Vec<(u32, Blob)>) {
         for (at, bytes) in leaves {
             for record in leaf::records(&bytes.0) {
                 self.count(record.address, &History::default(), &record.history);

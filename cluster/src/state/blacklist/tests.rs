@@ -3,7 +3,7 @@
 use super::events::TRUSTED_MAX;
 use super::table::Capacity;
 use super::*;
-use crate::state::{Domain, Domains, Outcome, RecipientPolicy, Route, Settings, TlsPolicy};
+use crate::state::{Domain, Domains, Outcome, Settings};
 
 mod crowd;
 mod directory;
@@ -91,23 +91,10 @@ impl Bench {
     }
 
     /// Set the policy of the domain of `NAME`.
-    fn domain(&mut self, recipients: RecipientPolicy) {
-        let (name, customer) = ("acme.test".to_owned(), "acme".to_owned());
-        let (route, tls) = (Route::Mx, TlsPolicy::Opportunistic);
-        let (connections_max, copies) = (None, None);
-        let smtp = crate::state::SmtpOptions::default();
-        let domain = Domain {
-            name,
-            customer,
-            route,
-            tls,
-            connections_max,
-            copies,
-            smtp,
-            recipients,
-            filter: crate::state::FilterPolicy::default(),
-        };
-        self.domains.import(1, &[domain]).unwrap();
+    fn domain(&mut self, options: &[(&str, &str)]) {
+        let mut domain = Domain::new("acme.test", "acme", crate::Route::Mx);
+        options.iter().for_each(|(name, text)| domain.options.set(name, text).unwrap());
+        self.domains.restore(vec![(1, domain)]);
     }
 
     fn list(&mut self, start: u64) -> u64 {
@@ -280,17 +267,17 @@ fn a_changed_domain_policy_applies_to_older_rejections() {
         bench.reject(NAME, n * HOUR);
     }
     assert!(!bench.listed(5 * HOUR));
-    let own = RecipientPolicy { threshold: Some(3), ..RecipientPolicy::default() };
-    bench.domain(own.clone());
+    let own = ("blacklist_threshold", "3");
+    bench.domain(&[own]);
     assert!(bench.listed(5 * HOUR));
-    bench.domain(RecipientPolicy { hold_ms: Some(HOUR), ..own });
+    bench.domain(&[own, ("blacklist_hold", "1h")]);
     assert!(!bench.listed(5 * HOUR));
-    bench.domain(RecipientPolicy { window_ms: Some(2 * HOUR), ..own });
+    bench.domain(&[own, ("blacklist_window", "2h")]);
     assert!(!bench.listed(5 * HOUR), "the third newest is two hours older than the newest");
-    bench.domain(RecipientPolicy { blacklist_off: true, ..own });
+    bench.domain(&[own, ("blacklist", "off")]);
     assert!(!bench.listed(5 * HOUR));
     assert_eq!(bench.reject(NAME, 6 * HOUR), 0);
-    bench.domain(RecipientPolicy::default());
+    bench.domain(&[]);
     assert_eq!(bench.entry(7 * HOUR).rejections_ms.len(), 5);
 }
 

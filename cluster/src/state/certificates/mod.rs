@@ -267,7 +267,7 @@ impl Certificates {
         self.faults.iter().map(|(name, fault)| (name.clone(), fault.clone()))
     }
 
-    pub(super) fn absorb(&mut self, rows: Vec<Certificate>, version: u64) {
+    pub(super) fn restore(&mut self, rows: Vec<Certificate>, version: u64) {
         self.version = version;
         let table = Arc::make_mut(&mut self.rows);
         for certificate in rows {
@@ -275,18 +275,18 @@ impl Certificates {
         }
     }
 
-    pub(super) fn absorb_waiting(&mut self, rows: Vec<NextCertificate>) {
+    pub(super) fn restore_waiting(&mut self, rows: Vec<NextCertificate>) {
         let table = Arc::make_mut(&mut self.waiting);
         for next in rows {
             table.insert(next.certificate.id(), Arc::new(next));
         }
     }
 
-    pub(super) fn absorb_former_keys(&mut self, rows: Vec<FormerKey>) {
+    pub(super) fn restore_former_keys(&mut self, rows: Vec<FormerKey>) {
         Arc::make_mut(&mut self.former_keys).extend(rows);
     }
 
-    pub(super) fn absorb_faults(&mut self, rows: Vec<(String, Fault)>) {
+    pub(super) fn restore_faults(&mut self, rows: Vec<(String, Fault)>) {
         Arc::make_mut(&mut self.faults).extend(rows);
     }
 }

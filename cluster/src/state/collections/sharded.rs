@@ -127,10 +127,6 @@ impl<K: ShardKey + Clone, V: Clone> Sharded<K, V> {
         Arc::ptr_eq(&self.root, &other.root)
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
-        self.len == 0
-    }
-
     pub(crate) fn get<Q>(&self, key: &Q) -> Option<&Row<K, V>>
     where
         K: Borrow<Q>,

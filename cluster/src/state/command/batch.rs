@@ -3,13 +3,9 @@
 use serde::{Deserialize, Serialize};
 
 use crate::state::{
-    Command, CommandError, CustomerCommand, DomainCommand, IncidentCommand, LetterCommand,
-    MtaStsCommand, Outcome, RecipientsCommand, ReturnPathCommand, SenderCommand, SettingCommand,
-    State,
+    Command, CommandError, CustomerCommand, DomainCommand, NotificationCommand, Outcome,
+    RecipientsCommand, RowKey, SenderCommand, SettingCommand, State,
 };
-
-/// Commands that the audit log names for a batch. It would cut a longer text.
-const NAMED_MAX: usize = 8;
 
 /// A command that can be part of a batch. A batch cannot, so decoding never recurses.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -19,11 +15,8 @@ pub enum Edit {
     Domain(DomainCommand),
     Recipients(RecipientsCommand),
     Setting(SettingCommand),
-    Incident(IncidentCommand),
-    ReturnPath(ReturnPathCommand),
     Sender(SenderCommand),
-    MtaSts(MtaStsCommand),
-    Letter(LetterCommand),
+    Notification(NotificationCommand),
 }
 
 macro_rules! edits {
@@ -49,11 +42,8 @@ edits! {
     Domain(DomainCommand),
     Recipients(RecipientsCommand),
     Setting(SettingCommand),
-    Incident(IncidentCommand),
-    ReturnPath(ReturnPathCommand),
     Sender(SenderCommand),
-    MtaSts(MtaStsCommand),
-    Letter(LetterCommand),
+    Notification(NotificationCommand),
 }
 
 fn commands(edits: &[Edit]) -> impl Iterator<Item = Command> {
@@ -61,13 +51,21 @@ fn commands(edits: &[Edit]) -> impl Iterator<Item = Command> {
 }
 
 pub(super) fn summary(edits: &[Edit]) -> String {
-    let all = || commands(edits).filter_map(|command| command.summary());
-    let first: Vec<String> = all().take(NAMED_MAX).collect();
-    format!("apply, {} changes: {}", all().count(), first.join("; "))
+    commands(edits).filter_map(|command| command.summary()).collect::<Vec<_>>().join("; ")
+}
+
+/// An expected version is that of the first row.
+pub(super) fn row(edits: &[Edit]) -> Option<RowKey<'_>> {
+    match edits.first()? {
+        Edit::Customer(command) => command.row(),
+        Edit::Domain(command) => Some(RowKey::Domain(command.name())),
+        Edit::Recipients(command) => command.row(),
+        Edit::Setting(_) | Edit::Sender(_) | Edit::Notification(_) => None,
+    }
 }
 
 pub(super) fn since(edits: &[Edit]) -> u16 {
-    commands(edits).map(|command| command.since()).fold(3, u16::max)
+    commands(edits).map(|command| command.since()).fold(0, u16::max)
 }
 
 /// The outcome is the number of commands.
@@ -81,7 +79,21 @@ impl State {
     /// A refused command changes nothing.
     pub fn try_out(&mut self, command: &Command) -> Result<(), CommandError> {
         self.hosts.check_version(command.since())?;
+        self.ended.clear();
+        self.changes.clear();
         self.change(self.applied_index, command).map(drop)
+    }
+
+    /// Refuse a command that would exceed a budget, before it is proposed. Everything else is
+    /// decided when it is applied, and so is a request `id` that was applied before.
+    pub(crate) fn check_budget(&self, id: u128, command: &Command) -> Result<(), CommandError> {
+        if self.requests.outcome(id).is_some() {
+            return Ok(());
+        }
+        match self.clone().try_out(command) {
+            Err(refusal @ CommandError::OverBudget(_)) => Err(refusal),
+            Ok(()) | Err(_) => Ok(()),
+        }
     }
 }
 

@@ -80,7 +80,7 @@ impl Connections {
         self.rows.iter().map(|(server, shares)| (*server, shares.clone()))
     }
 
-    pub(super) fn absorb(&mut self, rows: Vec<(SocketAddr, Vec<HostShare>)>) {
+    pub(super) fn restore(&mut self, rows: Vec<(SocketAddr, Vec<HostShare>)>) {
         Arc::make_mut(&mut self.rows).extend(rows);
     }
 }

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::{Customer, CustomerStatus};
-use crate::state::{CommandError, Outcome, RowKey, State, names};
+use crate::state::{CommandError, Outcome, RowKey, State, mta_sts, names};
 
 /// A change of a customer.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -41,14 +41,25 @@ pub enum CustomerCommand {
 }
 
 impl CustomerCommand {
+    /// Name and contacts as options of a command line.
+    pub(in crate::state) fn options(
+        name: Option<&String>,
+        contacts: Option<&Vec<String>>,
+    ) -> String {
+        let name = name.map(|name| format!(" --name '{name}'"));
+        let contacts =
+            contacts.into_iter().flatten().map(|contact| format!(" --contact {contact}"));
+        name.into_iter().chain(contacts).collect()
+    }
+
     pub(in crate::state) fn summary(&self) -> String {
         match self {
             Self::Add(customer) => {
                 let (name, contacts) = (Some(&customer.name), Some(&customer.contacts));
-                format!("customer add {}{}", customer.id, options(name, contacts))
+                format!("customer add {}{}", customer.id, Self::options(name, contacts))
             }
             Self::Set { id, name, contacts } => {
-                format!("customer set {id}{}", options(name.as_ref(), contacts.as_ref()))
+                format!("customer set {id}{}", Self::options(name.as_ref(), contacts.as_ref()))
             }
             Self::SetStatus { id, status: CustomerStatus::Active } => {
                 format!("customer resume {id}")
@@ -68,15 +79,15 @@ impl CustomerCommand {
             Self::Add(Customer { id, .. })
             | Self::Set { id, .. }
             | Self::SetStatus { id, .. }
+            | Self::AssignNames { id, .. }
             | Self::Remove { id } => Some(RowKey::Customer(id)),
-            Self::AssignNames { .. } => None,
         }
     }
 
     pub(in crate::state) fn apply(&self, state: &mut State, at: u64) -> Outcome {
         match self {
             Self::Add(customer) => {
-                state.customers.add(at, customer)?;
+                state.customers.add(at, customer, state.request_ms)?;
                 names::assign_new(state, &customer.id);
                 Ok(1)
             }
@@ -87,18 +98,17 @@ impl CustomerCommand {
                 }
                 Ok(changed)
             }
-            Self::SetStatus { id, status } => state.customers.set_status(at, id, *status),
+            Self::SetStatus { id, status } => {
+                let changed = state.customers.set_status(at, id, *status)?;
+                let names: Vec<_> =
+                    state.domains.of_customer(id).map(|row| row.name.clone()).collect();
+                names.iter().for_each(|name| mta_sts::follow_domain(state, name));
+                Ok(changed)
+            }
             Self::Remove { id } => remove(state, id),
             Self::AssignNames { id, names } => names::assign(state, id, names),
         }
     }
-}
-
-/// Name and contacts as options of a command line.
-fn options(name: Option<&String>, contacts: Option<&Vec<String>>) -> String {
-    let name = name.map(|name| format!(" --name '{name}'"));
-    let contacts = contacts.into_iter().flatten().map(|contact| format!(" --contact {contact}"));
-    name.into_iter().chain(contacts).collect()
 }
 
 fn remove(state: &mut State, id: &str) -> Outcome {
@@ -116,8 +126,5 @@ fn remove(state: &mut State, id: &str) -> Outcome {
     state.links.forget(id);
     state.operators.forget_customer(id);
     state.incidents.forget_customer(id);
-    if state.hosts.check_version(5).is_ok() {
-        state.domains.forget_customer(id);
-    }
     Ok(1)
 }

@@ -2,6 +2,8 @@
 
 mod commands;
 
+use std::fmt;
+use std::num::NonZeroU64;
 use std::sync::Arc;
 
 use schemars::JsonSchema;
@@ -24,7 +26,7 @@ pub struct Customer {
     pub id: String,
     /// The name for people.
     pub name: String,
-    /// Mail addresses that receive our letters.
+    /// Mail addresses that receive our notifications.
     pub contacts: Vec<String>,
     /// Whether mail is accepted for its domains.
     pub status: CustomerStatus,
@@ -48,16 +50,60 @@ pub enum CustomerStatus {
     Suspended,
 }
 
+/// Identifies a customer from its addition to its removal. A later customer with the same ID has
+/// another one. Mail and its records carry it, and every query of a customer needs it.
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema,
+)]
+pub struct OwnerId(NonZeroU64);
+
+impl OwnerId {
+    /// The owner with this number; `None` for 0.
+    pub fn new(number: u64) -> Option<Self> {
+        NonZeroU64::new(number).map(Self)
+    }
+
+    pub fn number(self) -> u64 {
+        self.0.get()
+    }
+
+    /// It follows the clock, so a fleet that is restored from a backup does not use one again.
+    fn next(self, now_ms: u64) -> Self {
+        Self(self.0.saturating_add(1)).max(Self::new(now_ms).unwrap_or(self))
+    }
+}
+
+/// No customer has this one.
+impl Default for OwnerId {
+    fn default() -> Self {
+        Self(NonZeroU64::MIN)
+    }
+}
+
+impl fmt::Display for OwnerId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
 /// The table of customers.
 #[derive(Debug, Clone, Default)]
 pub struct Customers {
     rows: Sharded<Arc<str>, Arc<Customer>>,
+    owners: Sharded<Arc<str>, OwnerId>,
+    /// The newest one, whose customer may have been removed.
+    pub(super) last_owner: OwnerId,
 }
 
 impl Customers {
     /// The customer with this ID.
     pub fn get(&self, id: &str) -> Option<&Customer> {
         self.rows.get(id).map(|row| row.value.as_ref())
+    }
+
+    /// What the data of the customer with this ID carries. Without such a customer, no data has it.
+    pub fn owner(&self, id: &str) -> OwnerId {
+        self.owners.get(id).map(|row| row.value).unwrap_or_default()
     }
 
     /// All customers, in order of ID.
@@ -95,11 +141,13 @@ impl Customers {
         })
     }
 
-    fn add(&mut self, at: u64, customer: &Customer) -> Outcome {
+    fn add(&mut self, at: u64, customer: &Customer, now_ms: u64) -> Outcome {
         check(customer)?;
         if self.get(&customer.id).is_some() {
             return Err(CommandError::conflict(format!("customer {} already exists", customer.id)));
         }
+        self.last_owner = self.last_owner.next(now_ms);
+        self.owners.put(customer.id.as_str().into(), 0, self.last_owner);
         let contacts = without_duplicates(&customer.contacts);
         self.put(at, Customer { contacts, ..customer.clone() })
     }
@@ -130,6 +178,7 @@ impl Customers {
     fn remove(&mut self, id: &str) -> Outcome {
         self.require(id)?;
         self.rows.remove(id);
+        self.owners.remove(id);
         Ok(1)
     }
 
@@ -139,18 +188,22 @@ impl Customers {
     }
 
     /// Rows with their versions, in order, as a snapshot stores them.
-    pub(super) fn rows(&self) -> impl Iterator<Item = (u64, Customer)> {
-        self.rows.sorted().into_iter().map(|row| (row.version, Customer::clone(&row.value)))
+    pub(super) fn rows(&self) -> impl Iterator<Item = (u64, OwnerId, Customer)> {
+        self.rows
+            .sorted()
+            .into_iter()
+            .map(|row| (row.version, self.owner(&row.key), Customer::clone(&row.value)))
     }
 
-    pub(super) fn absorb(&mut self, rows: Vec<(u64, Customer)>) {
-        for (at, customer) in rows {
+    pub(super) fn restore(&mut self, rows: Vec<(u64, OwnerId, Customer)>) {
+        for (at, owner, customer) in rows {
+            self.owners.put(customer.id.as_str().into(), 0, owner);
             self.rows.put(customer.id.as_str().into(), at, Arc::new(customer));
         }
     }
 }
 
-/// Contacts that differ only in case are the same mailbox, which should get one letter.
+/// Contacts that differ only in case are the same mailbox, which should get one notification.
 fn without_duplicates(contacts: &[String]) -> Vec<String> {
     let mut unique: Vec<String> = Vec::new();
     for contact in contacts.iter().take(CONTACTS_MAX + 1) {
@@ -206,7 +259,7 @@ mod tests {
         };
         let mut customers = Customers::default();
         let kept = |customers: &Customers| customers.get("acme").unwrap().contacts.clone();
-        customers.add(1, &acme).unwrap();
+        customers.add(1, &acme, 0).unwrap();
         assert_eq!(kept(&customers), ["Ops@Acme.test", "b@acme.test"]);
         customers.set(2, "acme", None, Some(&["c@acme.test".to_owned()])).unwrap();
         customers.set(3, "acme", None, Some(&contacts)).unwrap();

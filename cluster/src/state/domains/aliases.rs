@@ -12,7 +12,7 @@
 //!    aliases of its own by then.
 //! 4. Remove the other domains that go.
 
-use super::{Domain, Domains};
+use super::{Domain, Domains, ReturnPath};
 use crate::state::CommandError;
 use crate::state::text::some_of;
 
@@ -56,9 +56,11 @@ impl Domains {
 
     /// Update the counts for a row that was put into the table.
     pub(super) fn count_in(&mut self, row: &Domain) {
+        self.budgets.add(row);
+        self.below.count(row, 1);
         self.wildcards += usize::from(row.is_wildcard());
+        self.with_verp += usize::from(row.options.return_path == ReturnPath::Verp);
         let Some(target) = row.alias_of() else { return };
-        self.aliases += 1;
         if !self.targets.change(target, |count| *count += 1) {
             self.targets.put(target.into(), 0, 1);
         }
@@ -66,9 +68,11 @@ impl Domains {
 
     /// The same for a row that was removed or replaced.
     pub(super) fn count_out(&mut self, row: &Domain) {
+        self.budgets.remove(row);
+        self.below.count(row, -1);
         self.wildcards -= usize::from(row.is_wildcard());
+        self.with_verp -= usize::from(row.options.return_path == ReturnPath::Verp);
         let Some(target) = row.alias_of() else { return };
-        self.aliases -= 1;
         if let Some(counted) = self.targets.remove(target).filter(|counted| counted.value > 1) {
             self.targets.put(counted.key, 0, counted.value - 1);
         }

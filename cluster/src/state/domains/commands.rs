@@ -2,8 +2,10 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Domain, DomainChange, wildcard_parent};
-use crate::state::{CommandError, Outcome, RowKey, State};
+use super::options::version_needed;
+use super::ownership::end_period;
+use super::{Domain, DomainChange, ReturnPath};
+use crate::state::{CommandError, Outcome, State, mta_sts};
 
 /// A change of domains.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -23,136 +25,110 @@ pub enum DomainCommand {
         /// The domain.
         name: String,
     },
-    /// Add or replace many domains; all or none.
-    Import { domains: Vec<Domain> },
-    /// Upload a part of an import that is too large for one command. Nothing changes until
-    /// `Commit`.
-    Stage {
-        /// The request ID of the `Commit` that will follow. A part may be staged again.
-        import: u128,
-        /// Counted from 0, without gaps.
-        part: u32,
-        domains: Vec<Domain>,
-    },
-    /// Import the staged domains; all or none.
-    Commit {
-        import: u128,
-        /// The number of its parts.
-        parts: u32,
+    /// Give a domain's customer the mail that was queued for earlier owners of the name.
+    HandOver {
+        /// The domain.
+        name: String,
     },
 }
 
 impl DomainCommand {
-    pub(in crate::state) fn summary(&self) -> Option<String> {
-        Some(match self {
-            Self::Add(domain) => format!(
-                "domain add {} --customer {} {}",
-                domain.name,
-                domain.customer,
-                domain.route.as_option()
-            ),
+    pub(in crate::state) fn summary(&self) -> String {
+        match self {
+            Self::Add(row) => format!("domain add {}{}", row.name, DomainChange::of(row)),
             Self::Set { name, change } => format!("domain set {name}{change}"),
             Self::Remove { name } => format!("domain remove {name}"),
-            Self::Import { domains } => format!("domain import of {}", domains.len()),
-            Self::Commit { .. } => "domain import, all of it".to_owned(),
-            Self::Stage { .. } => return None,
-        })
+            Self::HandOver { name } => format!("domain hand-over {name}"),
+        }
     }
 
     /// The cluster version that it needs.
     pub(in crate::state) fn since(&self) -> u16 {
         match self {
-            Self::Add(domain) => domain.since(),
-            Self::Set { name, .. } if wildcard_parent(name).is_some() => 3,
+            Self::Add(row) => version_needed(&row.options.own()),
             Self::Set { change, .. } => change.since(),
-            Self::Import { domains } | Self::Stage { domains, .. } => {
-                domains.iter().map(Domain::since).max().unwrap_or(1)
-            }
-            Self::Remove { .. } | Self::Commit { .. } => 1,
+            Self::Remove { .. } | Self::HandOver { .. } => 0,
         }
     }
 
-    pub(in crate::state) fn row(&self) -> Option<RowKey<'_>> {
+    pub(in crate::state) fn name(&self) -> &str {
         match self {
-            Self::Add(Domain { name, .. }) | Self::Set { name, .. } | Self::Remove { name } => {
-                Some(RowKey::Domain(name))
-            }
-            Self::Import { .. } | Self::Stage { .. } | Self::Commit { .. } => None,
+            Self::Add(Domain { name, .. })
+            | Self::Set { name, .. }
+            | Self::Remove { name }
+            | Self::HandOver { name } => name,
         }
     }
 
     pub(in crate::state) fn apply(&self, state: &mut State, at: u64) -> Outcome {
-        match self {
-            Self::Add(domain) => {
-                state.customers.require(&domain.customer)?;
-                check_not_own(state, std::slice::from_ref(domain))?;
-                state.domains.add(at, domain)
-            }
-            Self::Set { name, change } => {
-                let before = state.domains.require(name)?.customer.clone();
-                if let Some(customer) = &change.customer {
-                    state.customers.require(customer)?;
-                }
-                let is_moved = change.customer.as_ref().is_some_and(|customer| *customer != before);
-                let aliases = if is_moved { state.domains.aliases_of(name) } else { Vec::new() };
-                let aliases: Vec<String> = aliases.into_iter().map(str::to_owned).collect();
-                let changed = state.domains.set(at, name, change)?;
-                if is_moved {
-                    state.domains.leave(name, before.clone(), state.request_ms);
-                    state.known.forget_domain(name);
-                }
-                let along =
-                    DomainChange { customer: change.customer.clone(), ..DomainChange::default() };
-                for alias in aliases {
-                    // This cannot fail: the alias was valid, and its target has this customer now.
-                    state.domains.set(at, &alias, &along)?;
-                    state.domains.leave(&alias, before.clone(), state.request_ms);
-                }
-                Ok(changed)
-            }
+        let changed = match self {
+            Self::Add(row) => add(state, at, row),
+            Self::Set { name, change } => set(state, at, name, change),
             Self::Remove { name } => {
-                let customer = state.domains.require(name)?.customer.clone();
-                state.domains.remove(name)?;
-                state.domains.leave(name, customer, state.request_ms);
-                state.recipient_lists.remove(name);
-                state.answers.forget_domain(name);
-                state.known.forget_domain(name);
-                state.outage_rules.forget_domain(name);
-                state.return_paths.forget(name);
-                state.incidents.forget_domain(name);
-                state.outages.forget_domain(name);
-                Ok(1)
+                let owner = state.domains.require(name)?.owner;
+                state.domains.remove(name).inspect(|_| end_period(state, name, owner))
             }
-            Self::Import { domains } => import(state, at, domains),
-            // The import was committed already: staged rows would never be used.
-            Self::Stage { import, .. } if state.requests.outcome(*import).is_some() => Ok(0),
-            Self::Stage { import, part, domains } => {
-                state.staged_domains.stage(*import, *part, domains)
-            }
-            Self::Commit { import: id, parts } => {
-                let domains = state.staged_domains.finish(*id, *parts)?;
-                import(state, at, &domains)
-            }
-        }
+            Self::HandOver { name } => match state.domains.require(name)?.clone() {
+                Domain { inherits_mail: true, .. } => Ok(0),
+                row => put(state, at, Domain { inherits_mail: true, ..row }),
+            },
+        }?;
+        mta_sts::follow_domain(state, self.name());
+        Ok(changed)
     }
 }
 
-fn import(state: &mut State, at: u64, domains: &[Domain]) -> Outcome {
-    for domain in domains {
-        state.customers.require(&domain.customer)?;
+fn add(state: &mut State, at: u64, row: &Domain) -> Outcome {
+    let name = &row.name;
+    if let Some(Domain { customer, .. }) = state.domains.get(name) {
+        let why = format!("domain {name} already belongs to customer {customer}");
+        return Err(CommandError::conflict(why));
     }
-    check_not_own(state, domains)?;
-    state.domains.import(at, domains)
+    if state.settings.service_domain() == Some(name) {
+        let why = format!("{name} is the service's own domain (setting service.domain)");
+        return Err(CommandError::conflict(why));
+    }
+    put(state, at, row.clone())
 }
 
-/// The service's own domain cannot belong to a customer.
-fn check_not_own(state: &State, domains: &[Domain]) -> Result<(), CommandError> {
-    let own = state.settings.service_domain();
-    match domains.iter().find(|domain| own == Some(domain.name.as_str())) {
-        Some(domain) => Err(CommandError::conflict(format!(
-            "{} is the service's own domain (setting service.domain)",
-            domain.name
-        ))),
-        None => Ok(()),
+/// A domain that moves to another customer takes its aliases along.
+fn set(state: &mut State, at: u64, name: &str, change: &DomainChange) -> Outcome {
+    let old = state.domains.require(name)?;
+    let row = change.applied_to(old)?;
+    if row == *old {
+        return Ok(0);
     }
+    if row.customer == old.customer {
+        return put(state, at, row);
+    }
+    let before = old.owner;
+    let along = |alias: &str| {
+        let change = DomainChange {
+            customer: change.customer.clone(),
+            claim: change.claim,
+            ..DomainChange::default()
+        };
+        DomainCommand::Set { name: alias.to_owned(), change }.into()
+    };
+    let aliases: Vec<_> = state.domains.aliases_of(name).into_iter().map(along).collect();
+    state.all_or_nothing(|state| {
+        end_period(state, name, before);
+        put(state, at, row)?;
+        aliases.iter().try_for_each(|alias| state.change(at, alias).map(drop))?;
+        Ok(1)
+    })
+}
+
+fn put(state: &mut State, at: u64, mut row: Domain) -> Outcome {
+    state.customers.require(&row.customer)?;
+    row.check()?;
+    row.owner = state.customers.owner(&row.customer);
+    if state.domains.get(&row.name).is_none_or(|old| old.owner != row.owner) {
+        state.check_claim(&row.name, &row.customer, row.claim)?;
+    }
+    state.domains.check_aliases(&row)?;
+    if row.options.return_path == ReturnPath::Verp && state.return_paths.keys().is_empty() {
+        return Err(CommandError::conflict("there is no key yet that signs return paths"));
+    }
+    state.domains.put(at, row)
 }

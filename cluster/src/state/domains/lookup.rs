@@ -8,9 +8,9 @@
 
 use std::borrow::Cow;
 
-use super::{Domain, Domains, Route};
+use super::{Domain, Domains};
 use crate::state::settings::service;
-use crate::state::{State, domain_of};
+use crate::state::{OwnerId, Route, State, domain_of};
 
 /// What the name of a wildcard begins with.
 const WILDCARD: &str = "*.";
@@ -18,6 +18,12 @@ const WILDCARD: &str = "*.";
 /// The domain whose subdomains a wildcard matches; `None` if this is not the name of a wildcard.
 pub fn wildcard_parent(name: &str) -> Option<&str> {
     name.strip_prefix(WILDCARD)
+}
+
+/// The parents of all wildcards that would match a name, the longest first.
+pub(super) fn parents(name: &str) -> impl Iterator<Item = &str> {
+    let parents = name.match_indices('.').filter_map(|(dot, _)| name.get(dot + 1..));
+    parents.filter(|parent| parent.contains('.'))
 }
 
 /// The key of a recipient in the blacklist and in the results of callouts. `address` is canonical,
@@ -58,11 +64,6 @@ impl Domain {
 }
 
 impl Domains {
-    /// Whether there are wildcards or aliases. Without any, a domain is the name of its row.
-    pub fn has_indirect(&self) -> bool {
-        self.wildcards > 0 || self.aliases > 0
-    }
-
     /// The row whose route and options apply: the target of an alias, or the row itself.
     pub fn target<'a>(&'a self, row: &'a Domain) -> &'a Domain {
         row.alias_of().and_then(|target| self.get(target)).unwrap_or(row)
@@ -74,9 +75,9 @@ impl Domains {
             return None;
         }
         let mut name = String::with_capacity(domain.len() + WILDCARD.len());
-        domain.match_indices('.').find_map(|(dot, _)| {
+        parents(domain).find_map(|parent| {
             name.clear();
-            name.extend([WILDCARD, domain.get(dot + 1..)?]);
+            name.extend([WILDCARD, parent]);
             self.get(&name)
         })
     }
@@ -94,13 +95,15 @@ impl State {
         self.row_of(domain).map(|row| self.domains.target(row))
     }
 
-    /// The row for mail that was queued for the row `name`. If that was removed, a wildcard of the
-    /// same customer takes its place. Another customer's never does.
-    pub fn row_of_queue(&self, name: &str) -> Option<&Domain> {
-        self.domains.get(name).or_else(|| {
-            let (_, customer) = self.domains.left.get(name)?.last()?;
-            self.row_of(name).filter(|row| row.customer == *customer)
-        })
+    /// The row for mail that was queued for the row `name` of this owner. If that was removed, a
+    /// wildcard of the same owner takes its place.
+    pub fn row_of_queue(&self, name: &str, owner: Option<OwnerId>) -> Option<&Domain> {
+        match self.domains.get(name) {
+            Some(row) => row.takes_mail_of(owner).then_some(row),
+            // This host may not know the row yet.
+            None if self.domains.former.ended_ms(name) == 0 => None,
+            None => self.row_of(name).filter(|row| Some(row.owner) == owner),
+        }
     }
 
     /// Whether this is the service's domain, the domain of its test messages, an MX name or the

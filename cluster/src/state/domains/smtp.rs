@@ -127,51 +127,6 @@ pub struct SmtpOptions {
     pub client_certificate: bool,
 }
 
-/// New values for [`SmtpOptions`]; `None` keeps the old one.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct SmtpChange {
-    /// Extensions that are not used.
-    pub without: Option<Extensions>,
-    /// Whether XCLIENT is sent.
-    pub xclient: Option<bool>,
-    /// Whether the PROXY protocol is used.
-    pub proxy_protocol: Option<bool>,
-    /// Whether the host presents its certificate.
-    pub client_certificate: Option<bool>,
-}
-
-impl SmtpChange {
-    /// Change these options.
-    pub fn apply(self, options: &mut SmtpOptions) {
-        let SmtpOptions { without, xclient, proxy_protocol, client_certificate } = *options;
-        *options = SmtpOptions {
-            without: self.without.unwrap_or(without),
-            xclient: self.xclient.unwrap_or(xclient),
-            proxy_protocol: self.proxy_protocol.unwrap_or(proxy_protocol),
-            client_certificate: self.client_certificate.unwrap_or(client_certificate),
-        };
-    }
-}
-
-impl fmt::Display for SmtpChange {
-    /// As options of a command line.
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if let Some(extensions) = self.without {
-            write!(f, " --without {extensions}")?;
-        }
-        for (name, value) in [
-            ("xclient", self.xclient),
-            ("proxy-protocol", self.proxy_protocol),
-            ("client-certificate", self.client_certificate),
-        ] {
-            if let Some(value) = value {
-                write!(f, " --{name} {}", if value { "on" } else { "off" })?;
-            }
-        }
-        Ok(())
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -2,7 +2,8 @@
 
 use super::*;
 use crate::state::{
-    Command, Customer, CustomerCommand, CustomerStatus, Request, SettingCommand, State, domain_of,
+    Command, Customer, CustomerCommand, CustomerStatus, Request, Route, SettingCommand, State,
+    TlsPolicy, domain_of,
 };
 
 fn alias(name: &str, customer: &str, target: &str) -> Domain {
@@ -13,6 +14,10 @@ fn apply(state: &mut State, command: impl Into<Command>) -> Result<(), String> {
     let index = state.applied_index() + 1;
     let outcome = state.apply(index, &Request::new(index.into(), "test", 1, command));
     outcome.map(drop).map_err(|error| error.to_string())
+}
+
+fn claim(name: &str, customer: &str, claim: Claim) -> DomainCommand {
+    DomainCommand::Add(Domain { claim, ..Domain::new(name, customer, Route::Mx) })
 }
 
 fn remove(state: &mut State, name: &str) -> Result<(), String> {
@@ -28,7 +33,7 @@ fn with(domains: &[(&str, &str)]) -> State {
         apply(&mut state, CustomerCommand::Add(customer)).unwrap();
     }
     for (name, customer) in domains {
-        apply(&mut state, DomainCommand::Add(Domain::new(name, customer, Route::Mx))).unwrap();
+        apply(&mut state, claim(name, customer, Claim::Override)).unwrap();
     }
     state
 }
@@ -36,8 +41,8 @@ fn with(domains: &[(&str, &str)]) -> State {
 #[test]
 fn pinned_names_are_at_most_20_host_names() {
     let pinned = |names: Vec<String>| {
-        check(&Domain {
-            tls: TlsPolicy::Pinned(names),
+        Domain::check(&Domain {
+            options: DomainOptions { tls: TlsPolicy::Pinned(names), ..Default::default() },
             ..Domain::new("acme.test", "acme", Route::Mx)
         })
     };
@@ -68,7 +73,7 @@ fn an_exact_row_or_the_longest_wildcard_matches() {
         assert_eq!(state.row_of(domain).map(|row| row.name.as_str()), expected, "{domain}");
     }
     for name in ["*.test", "*", "*.", "a.*.acme.test", "*.*.acme.test", "*acme.test"] {
-        assert!(check(&Domain::new(name, "acme", Route::Mx)).is_err(), "{name}");
+        assert!(Domain::check(&Domain::new(name, "acme", Route::Mx)).is_err(), "{name}");
     }
 }
 
@@ -78,9 +83,17 @@ fn only_a_wildcard_of_the_same_customer_gets_the_queue_of_a_removed_row() {
     let mut state = with(&[&nested[..], &[("*.acme.test", "acme")]].concat());
     for (name, customer) in nested {
         remove(&mut state, name).unwrap();
-        assert_eq!(state.row_of_queue(name).is_some(), customer == "acme", "{name}");
+        assert_eq!(
+            state.row_of_queue(name, Some(state.customers().owner(customer))).is_some(),
+            customer == "acme",
+            "{name}"
+        );
     }
-    assert_eq!(state.row_of_queue("new.acme.test"), None, "this host may not know its row yet");
+    assert_eq!(
+        state.row_of_queue("new.acme.test", Some(state.customers().owner("acme"))),
+        None,
+        "this host may not know its row yet"
+    );
 }
 
 #[test]
@@ -101,13 +114,11 @@ fn an_alias_always_has_a_target_of_its_customer() {
     let set = |name: &str, change| DomainCommand::Set { name: name.to_owned(), change };
     let moved = || DomainChange { customer: Some("bravo".to_owned()), ..DomainChange::default() };
     let to_b = || DomainChange { route: Some(Route::Alias("b.test".into())), ..Default::default() };
-    let ring = vec![alias("x.test", "acme", "y.test"), alias("y.test", "acme", "x.test")];
     for (command, why) in [
         (DomainCommand::Add(alias("x.test", "acme", "one.test")), "itself an alias of acme.test"),
         (DomainCommand::Add(alias("x.test", "acme", "none.test")), "no such domain"),
         (DomainCommand::Add(alias("x.test", "acme", "*.acme.test")), "alias of a wildcard"),
         (DomainCommand::Add(alias("x.test", "bravo", "acme.test")), "belongs to customer acme"),
-        (DomainCommand::Import { domains: ring }, "no such domain"),
         (set("one.test", moved()), "belongs to customer acme"),
         (set("acme.test", to_b()), "remove *.two.test, one.test first"),
         (set("b.test", to_b()), "the same domain"),
@@ -121,30 +132,86 @@ fn an_alias_always_has_a_target_of_its_customer() {
     assert_eq!(names, ["*.two.test", "acme.test"]);
     assert!(remove(&mut state, "acme.test").unwrap_err().contains("remove *.two.test first"));
     for name in ["*.two.test", "acme.test", "one.test", "b.test", "*.acme.test"] {
-        assert!(state.domains().has_indirect());
         remove(&mut state, name).unwrap();
     }
-    assert!(!state.domains().has_indirect());
 }
 
 #[test]
-fn new_kinds_of_rows_need_cluster_version_3() {
-    let plain = Domain::new("acme.test", "acme", Route::Mx);
-    assert_eq!(Command::from(DomainCommand::Add(plain.clone())).since(), 1);
-    for new in [
-        Domain::new("*.acme.test", "acme", Route::Mx),
-        Domain::new("acme.test", "acme", "mx:other.test".parse().unwrap()),
-        alias("other.test", "acme", "acme.test"),
-        Domain { tls: TlsPolicy::Encrypt, ..plain.clone() },
-    ] {
-        let (route, tls) = (Some(new.route.clone()), Some(new.tls.clone()));
-        let change = DomainChange { route, tls, ..DomainChange::default() };
-        for command in [
-            DomainCommand::Set { name: new.name.clone(), change },
-            DomainCommand::Stage { import: 1, part: 0, domains: vec![plain.clone(), new.clone()] },
-            DomainCommand::Add(new),
-        ] {
-            assert_eq!(Command::from(command).since(), 3);
-        }
+fn rows_and_lists_share_the_budget_of_their_customer_also_after_a_snapshot() {
+    let mut state = with(&[("acme.test", "acme"), ("bravo.test", "bravo")]);
+    let (name, value) = ("customer.budget_mib".to_owned(), Some("1".to_owned()));
+    apply(&mut state, SettingCommand::Set { name, value }).unwrap();
+    let entries: Vec<String> = (0..16_000).map(|n| format!("{n:050}")).collect();
+    let list = |domain| {
+        Command::Batch(crate::state::Edit::of_list("acme", domain, &entries, crate::random_id()))
+    };
+    let mut large = Domain::new("large.test", "acme", Route::Mx);
+    let rule = |n| (format!("{n:060}@{n:060}.{n:060}.test"), crate::state::SenderRule::Block);
+    large.senders = (0..1000).map(rule).collect();
+    apply(&mut state, list("acme.test")).unwrap();
+    apply(&mut state, list("bravo.test")).unwrap();
+
+    let mut restored = State::default();
+    state.parts().for_each(|part| restored.restore(part));
+    for state in [&mut state, &mut restored] {
+        let refusal = apply(state, DomainCommand::Add(large.clone())).unwrap_err();
+        assert!(refusal.ends_with("1 MiB (setting customer.budget_mib)"), "{refusal}");
+        assert!(state.domains().get("large.test").is_none());
+        remove(state, "acme.test").unwrap();
+        apply(state, DomainCommand::Add(large.clone())).unwrap();
+        assert!(apply(state, list("large.test")).is_err());
+    }
+}
+
+#[test]
+fn a_name_that_overlaps_another_customers_needs_a_proof_or_an_override() {
+    let state = with(&[("*.in.acme.test", "acme"), ("a.b.shop.test", "acme")]);
+    let adds = |name, customer, why| apply(&mut state.clone(), claim(name, customer, why)).is_ok();
+    for name in
+        ["x.in.acme.test", "x.y.in.acme.test", "*.x.in.acme.test", "*.acme.test", "*.shop.test"]
+    {
+        let claims = [Claim::Order, Claim::Admin, Claim::Override, Claim::TxtRecord];
+        assert_eq!(
+            claims.map(|why| adds(name, "bravo", why)),
+            [false, false, true, true],
+            "{name}"
+        );
+        assert!(adds(name, "acme", Claim::Order), "{name}");
+    }
+    for name in ["in.acme.test", "x.pin.acme.test", "*.a.b.shop.test", "*.c.shop.test"] {
+        assert!(adds(name, "bravo", Claim::Order), "{name}");
+    }
+}
+
+#[test]
+fn neither_a_move_nor_an_alias_creates_an_overlap() {
+    let mut state =
+        with(&[("*.acme.test", "acme"), ("it.acme.test", "acme"), ("shop.test", "acme")]);
+    let moves = |state: &mut State, name: &str| {
+        let change = DomainChange { customer: Some("bravo".into()), ..DomainChange::default() };
+        apply(state, DomainCommand::Set { name: name.to_owned(), change }).is_ok()
+    };
+    apply(&mut state, DomainCommand::Add(alias("s.acme.test", "acme", "shop.test"))).unwrap();
+    for name in ["*.acme.test", "it.acme.test", "shop.test"] {
+        assert!(!moves(&mut state, name), "{name}");
+        assert_eq!(state.domains().former_owners(name).count(), 0);
+    }
+    remove(&mut state, "it.acme.test").and(remove(&mut state, "s.acme.test")).unwrap();
+    assert!(moves(&mut state, "*.acme.test"));
+}
+
+#[test]
+fn a_name_that_was_given_up_cannot_be_ordered_by_others_for_90_days() {
+    let mut state = with(&[("*.acme.test", "acme"), ("a.shop.test", "acme")]);
+    remove(&mut state, "*.acme.test").and(remove(&mut state, "a.shop.test")).unwrap();
+    let mut later = state.clone();
+    later
+        .apply(99, &Request::new(99, "test", 91 * crate::duration::DAY_MS, Command::Tick))
+        .unwrap();
+    for name in ["*.acme.test", "it.acme.test", "a.shop.test", "*.shop.test"] {
+        apply(&mut state.clone(), claim(name, "bravo", Claim::Order)).unwrap_err();
+        apply(&mut state.clone(), claim(name, "bravo", Claim::Admin)).unwrap();
+        apply(&mut state.clone(), claim(name, "acme", Claim::Order)).unwrap();
+        apply(&mut later.clone(), claim(name, "bravo", Claim::Order)).unwrap();
     }
 }

@@ -7,8 +7,6 @@ use crate::duration::DAY_MS;
 use crate::state::settings::mx;
 use crate::state::{Fleet, Host, HostId, MxName, State};
 
-/// The first cluster version with failover.
-const SINCE: u16 = 4;
 /// The longest time for which an unstable host must be healthy before its names return.
 const PROBATION_MS_MAX: u64 = DAY_MS;
 
@@ -33,9 +31,6 @@ pub struct FailoversView<'a> {
 impl FailoversView<'_> {
     /// The steps that are due at `now_ms`. `up` are the hosts that answer the leader.
     pub(crate) fn due(self, up: &BTreeSet<HostId>, now_ms: u64) -> Vec<FailoverCommand> {
-        if self.state.hosts.check_version(SINCE).is_err() {
-            return Vec::new();
-        }
         let (mut observed, mut moving) = (Vec::new(), None);
         for host in self.state.hosts.iter() {
             let health = self.health(host, up);

@@ -84,7 +84,7 @@ impl Failovers {
         self.rows.iter().map(|(id, row)| (*id, row.clone()))
     }
 
-    pub(super) fn absorb(&mut self, rows: Vec<(HostId, Failover)>) {
+    pub(super) fn restore(&mut self, rows: Vec<(HostId, Failover)>) {
         Arc::make_mut(&mut self.rows).extend(rows);
     }
 }

@@ -195,7 +195,7 @@ fn retire(state: &mut State, name: &str) -> Outcome {
             )));
         }
     }
-    if let Some(what) = state.history().handover(id) {
+    if let Some(what) = state.trace_log().handover(id) {
         return Err(CommandError::conflict(format!(
             "host {name} has not handed over its trace, and waits for {what}; wait, or use \
              --force: then records may be lost"

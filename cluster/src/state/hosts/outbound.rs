@@ -176,8 +176,7 @@ mod tests {
     use super::*;
     use crate::state::{
         CLUSTER_VERSION, ClusterCommand, Command, Customer, CustomerCommand, CustomerStatus,
-        Domain, DomainCommand, HostCommand, NewHost, RecipientPolicy, Request, SettingCommand,
-        SmtpOptions, TlsPolicy,
+        Domain, DomainCommand, HostCommand, NewHost, Request, SettingCommand,
     };
 
     const DAY_MS: u64 = 86_400_000;
@@ -207,17 +206,7 @@ mod tests {
             contacts: Vec::new(),
             status: CustomerStatus::Active,
         };
-        let domain = Domain {
-            name: "acme.test".to_owned(),
-            customer: id,
-            route: "mx".parse().unwrap(),
-            tls: TlsPolicy::Opportunistic,
-            connections_max: None,
-            copies: None,
-            smtp: SmtpOptions::default(),
-            recipients: RecipientPolicy::default(),
-            filter: Default::default(),
-        };
+        let domain = Domain::new("acme.test", &id, "mx".parse().unwrap());
         let name = "mx2".to_owned();
         for command in [
             Command::Cluster(ClusterCommand::Bootstrap { host: new_host(1), seed: 1 }),

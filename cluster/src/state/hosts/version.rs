@@ -106,7 +106,7 @@ fn outdated(hosts: &Hosts, version: u16) -> Option<String> {
 mod tests {
     use super::*;
     use crate::state::HostId;
-    use crate::state::{ClusterCommand, Command, NewHost, Request, SettingCommand, State};
+    use crate::state::{ClusterCommand, Command, NewHost, Request, State};
 
     fn host(name: &str, protocol_version: u16) -> NewHost {
         NewHost {
@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn a_newer_command_is_refused_until_every_host_supports_it() {
+    fn a_version_is_used_only_when_every_host_supports_it() {
         let mut fleet = Fleet::of(1);
         fleet.join("mx2", 0).unwrap_err();
         fleet.join("mx2", 1).unwrap();
@@ -190,23 +190,6 @@ mod tests {
             "never lowered"
         );
         assert_eq!(fleet.0.hosts().cluster_version(), Some(2));
-    }
-
-    #[test]
-    fn a_refused_command_can_be_repeated_after_the_upgrade() {
-        let mut fleet = Fleet::of(0);
-        let set = || {
-            Command::Setting(SettingCommand::Set { name: "queue.lifetime".to_owned(), value: None })
-        };
-        let needed = "this needs cluster version 1: mx1 supports only version 0; upgrade or \
-                      remove it first";
-        assert_eq!(text(fleet.apply(set())), needed);
-        fleet.announce(1, 1).unwrap();
-        fleet.apply(Command::Cluster(ClusterCommand::RaiseVersion { to: 1 })).unwrap();
-        assert!(fleet.apply(set()).is_ok());
-        let mut copy = State::default();
-        fleet.0.parts().for_each(|part| copy.absorb(part));
-        assert_eq!(copy.hosts().cluster_version(), Some(1));
     }
 
     #[test]

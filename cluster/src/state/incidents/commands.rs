@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Finding, Incidents, Reported, ServerReport, WaitedMail, WaitingChange, outages};
+use super::{
+    Finding, Incidents, MaintenanceWindow, Reported, ServerReport, WaitedMail, maintenance, outages,
+};
 use crate::state::text::clip;
 use crate::state::{CommandError, HostId, Outcome, State};
 
@@ -27,7 +29,7 @@ pub enum IncidentCommand {
         /// At most 500.
         reports: Vec<ServerReport>,
     },
-    /// A letter to a customer was queued.
+    /// A notification to a customer was queued.
     Notified {
         /// The customer's ID.
         customer: String,
@@ -36,12 +38,8 @@ pub enum IncidentCommand {
         /// Domains whose incident has ended.
         ended: Vec<String>,
     },
-    /// Change how mail for domains waits.
-    SetWaiting {
-        domains: Vec<String>,
-        /// What changes.
-        change: WaitingChange,
-    },
+    /// Announce maintenance of domains' servers, or end it with `None`.
+    SetMaintenance { domains: Vec<String>, window: Option<MaintenanceWindow> },
     /// A host reports the mail that has waited during outages.
     Waited {
         /// At most 500.
@@ -59,7 +57,9 @@ impl IncidentCommand {
             Self::Notified { customer, .. } => {
                 Some(format!("mail to {customer}: its server is failing"))
             }
-            Self::SetWaiting { domains, change } => Some(change.summary(domains)),
+            Self::SetMaintenance { domains, window } => {
+                Some(maintenance::summary(domains, *window))
+            }
         }
     }
 
@@ -88,24 +88,15 @@ impl IncidentCommand {
             }
             Self::Notified { customer, started, ended } => {
                 state.customers.require(customer)?;
-                state.incidents.letters.record(customer, started, ended, now_ms);
+                // Only existing domains, so that the customer's budget bounds this row too.
+                let mut started = started.clone();
+                started.retain(|domain| state.domains.get(domain).is_some());
+                state.incidents.notifications.record(customer, &started, ended, now_ms);
                 Ok(1)
             }
-            Self::SetWaiting { domains, change } => set_waiting(state, domains, *change),
+            Self::SetMaintenance { domains, window } => maintenance::set(state, domains, *window),
         }
     }
-}
-
-/// Change how mail for domains waits. The outcome is the number of domains that changed.
-pub(in crate::state) fn set_waiting(
-    state: &mut State,
-    domains: &[String],
-    change: WaitingChange,
-) -> Outcome {
-    domains.iter().try_for_each(|domain| state.domains.require(domain).map(drop))?;
-    let changed = state.incidents.waiting.change(domains, change, state.clock_ms)?;
-    outages::follow(state); // maintenance ends an outage
-    Ok(changed)
 }
 
 impl Incidents {

@@ -7,12 +7,12 @@
 //! A report is repeated before it expires, so those of a lost host disappear.
 
 mod commands;
-mod letters;
+pub(super) mod maintenance;
+mod notifications;
 pub(super) mod outages;
 mod queries;
 #[cfg(test)]
 mod tests;
-mod waiting;
 
 use crate::state::HostId;
 
@@ -23,14 +23,12 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub use commands::IncidentCommand;
-pub(super) use commands::set_waiting;
-pub use letters::IncidentLetters;
+pub use maintenance::MaintenanceWindow;
+pub use notifications::IncidentNotifications;
 pub use outages::{OUTAGE_DAYS, Outage, OutagesView, WaitedMail};
 pub use queries::{Cause, Incident, IncidentsView, OwnReport};
-pub use waiting::{MaintenanceWindow, WaitingChange, WaitingRules};
 
-use letters::Letters;
-use waiting::Waiting;
+use notifications::Notifications;
 
 /// A report expires after this time.
 const REPORT_LIFETIME_MS: u64 = 30 * 60_000;
@@ -55,16 +53,6 @@ pub enum ProblemKind {
 }
 
 impl ProblemKind {
-    /// The cluster version from which all hosts can read it.
-    pub fn since(self) -> u16 {
-        match self {
-            Self::Down | Self::RejectsRelay | Self::RejectsRecipients | Self::Slow | Self::Loop => {
-                1
-            }
-            Self::Incompatible => 2,
-        }
-    }
-
     /// The name in metrics and in JSON.
     pub fn as_str(self) -> &'static str {
         match self {
@@ -110,16 +98,6 @@ pub struct ServerReport {
     pub finding: Finding,
 }
 
-impl ServerReport {
-    /// The cluster version that a command with this report needs.
-    pub(crate) fn since(&self) -> u16 {
-        match &self.finding {
-            Finding::Works { .. } => 1,
-            Finding::Fails(problem) => problem.kind.since(),
-        }
-    }
-}
-
 /// The last report of a host about a domain.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Reported {
@@ -154,14 +132,14 @@ pub(crate) struct DomainReports {
     hosts: BTreeMap<HostId, Reported>,
 }
 
-/// The reports of all hosts, letters to customers, and how long mail waits.
+/// The reports of all hosts, notifications to customers, and maintenance.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Incidents {
     domains: Arc<BTreeMap<String, DomainReports>>,
     /// The number of customers' servers that each host delivers to.
     servers: Arc<BTreeMap<HostId, u64>>,
-    letters: Letters,
-    waiting: Waiting,
+    notifications: Notifications,
+    maintenance: Arc<BTreeMap<String, MaintenanceWindow>>,
 }
 
 /// A piece of the table in a snapshot.
@@ -169,8 +147,8 @@ pub(super) struct Incidents {
 pub(crate) enum IncidentsPart {
     Domains(Vec<(String, DomainReports)>),
     Servers(Vec<(HostId, u64)>),
-    Letters(Vec<(String, IncidentLetters)>),
-    Waiting(Vec<(String, WaitingRules)>),
+    Notifications(Vec<(String, IncidentNotifications)>),
+    Maintenance(Vec<(String, MaintenanceWindow)>),
 }
 
 impl Incidents {
@@ -183,8 +161,10 @@ impl Incidents {
                 row.hosts.values().any(|reported| reported.problem().is_some())
             });
         }
-        self.letters.sweep(now_ms);
-        self.waiting.sweep(now_ms);
+        self.notifications.sweep(now_ms);
+        if self.maintenance.values().any(|window| window.ends_ms <= now_ms) {
+            Arc::make_mut(&mut self.maintenance).retain(|_, window| window.ends_ms > now_ms);
+        }
     }
 
     /// A domain was removed.
@@ -192,31 +172,34 @@ impl Incidents {
         if self.domains.contains_key(domain) {
             Arc::make_mut(&mut self.domains).remove(domain);
         }
-        self.waiting.forget(domain);
+        if self.maintenance.contains_key(domain) {
+            Arc::make_mut(&mut self.maintenance).remove(domain);
+        }
     }
 
     /// A customer was removed.
     pub(super) fn forget_customer(&mut self, customer: &str) {
-        self.letters.forget(customer);
+        self.notifications.forget(customer);
     }
 
-    pub(super) fn parts(&self, rows: usize) -> impl Iterator<Item = IncidentsPart> {
+    pub(super) fn parts(&self) -> impl Iterator<Item = IncidentsPart> {
         use super::collections::in_pieces;
         let domains = self.domains.iter().map(|(domain, row)| (domain.clone(), row.clone()));
         let servers = self.servers.iter().map(|(host, count)| (*host, *count));
-        in_pieces(domains, rows)
+        let windows = self.maintenance.iter().map(|(domain, window)| (domain.clone(), *window));
+        in_pieces(domains)
             .map(IncidentsPart::Domains)
-            .chain(in_pieces(servers, rows).map(IncidentsPart::Servers))
-            .chain(in_pieces(self.letters.rows(), rows).map(IncidentsPart::Letters))
-            .chain(in_pieces(self.waiting.rows(), rows).map(IncidentsPart::Waiting))
+            .chain(in_pieces(servers).map(IncidentsPart::Servers))
+            .chain(in_pieces(self.notifications.rows()).map(IncidentsPart::Notifications))
+            .chain(in_pieces(windows).map(IncidentsPart::Maintenance))
     }
 
-    pub(super) fn absorb(&mut self, part: IncidentsPart) {
+    pub(super) fn restore(&mut self, part: IncidentsPart) {
         match part {
             IncidentsPart::Domains(rows) => Arc::make_mut(&mut self.domains).extend(rows),
             IncidentsPart::Servers(rows) => Arc::make_mut(&mut self.servers).extend(rows),
-            IncidentsPart::Letters(rows) => self.letters.absorb(rows),
-            IncidentsPart::Waiting(rows) => self.waiting.absorb(rows),
+            IncidentsPart::Notifications(rows) => self.notifications.restore(rows),
+            IncidentsPart::Maintenance(rows) => Arc::make_mut(&mut self.maintenance).extend(rows),
         }
     }
 }

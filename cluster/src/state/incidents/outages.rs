@@ -24,8 +24,6 @@ const HOSTS_MAX: usize = 32;
 const RECOVERY_MS: u64 = 10 * 60_000;
 /// For this long after an outage, a report of its problem is taken for one that came late.
 const LATE_MS: u64 = 60_000;
-/// The cluster version from which outages are recorded.
-const SINCE: u16 = 5;
 
 /// An incident of a domain's server, which may have ended.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -98,10 +96,9 @@ impl Outage {
     }
 }
 
-/// The outages of a domain while it belonged to one customer, the oldest first. Never empty.
+/// The outages of a domain, the oldest first. Never empty.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct DomainOutages {
-    customer: String,
     outages: Vec<Outage>,
 }
 
@@ -120,7 +117,7 @@ impl Outages {
         self.0.iter().map(|(domain, row)| (domain.to_string(), DomainOutages::clone(row)))
     }
 
-    pub(in crate::state) fn absorb(&mut self, rows: Vec<(String, DomainOutages)>) {
+    pub(in crate::state) fn restore(&mut self, rows: Vec<(String, DomainOutages)>) {
         let rows = rows.into_iter().map(|(domain, row)| (domain.into(), Arc::new(row)));
         Arc::make_mut(&mut self.0).extend(rows);
     }
@@ -154,9 +151,6 @@ impl Outages {
 
 /// Begin, continue and end outages as the incidents are now, and delete old ones.
 pub(in crate::state) fn follow(state: &mut State) {
-    if !state.outages().are_recorded() {
-        return;
-    }
     let (now_ms, mut outages) = (state.clock_ms, state.outages.clone());
     let is_old = |outage: &Outage| {
         outage.ended_ms.is_some_and(|at_ms| at_ms.saturating_add(OUTAGE_DAYS * 86_400_000) < now_ms)
@@ -165,9 +159,7 @@ pub(in crate::state) fn follow(state: &mut State) {
     let failing: BTreeSet<&str> = incidents.iter().map(|incident| incident.domain).collect();
     for (domain, row) in state.outages.0.iter() {
         let has_ended = row.ongoing().is_some() && !failing.contains(&**domain);
-        if state.outages().row(domain).is_none() {
-            outages.forget_domain(domain); // it has another customer now
-        } else if has_ended || row.outages.first().is_some_and(is_old) {
+        if has_ended || row.outages.first().is_some_and(is_old) {
             let mut row = DomainOutages::clone(row);
             if let Some(mut last) = row.outages.pop_if(|_| has_ended) {
                 (last.ended_ms, last.failed) = (Some(now_ms), BTreeSet::new());
@@ -189,7 +181,7 @@ pub(in crate::state) fn follow(state: &mut State) {
             .unwrap_or_else(|| Outage::new(start(state, incident, all.last()), incident.kind));
         all.drain(..all.len().saturating_sub(OUTAGES_MAX - 1));
         all.push(outage.continued(incident, now_ms));
-        let row = DomainOutages { customer: incident.customer.to_owned(), outages: all };
+        let row = DomainOutages { outages: all };
         outages.put(incident.domain, row);
     }
     state.outages = outages;
@@ -197,9 +189,10 @@ pub(in crate::state) fn follow(state: &mut State) {
 
 /// When a new outage began. A problem that outlasts maintenance or a customer begins anew.
 fn start(state: &State, incident: &Incident<'_>, previous: Option<&Outage>) -> u64 {
-    let owned = state.domains.get(incident.domain).map(|row| state.domains.owned_ms(row));
-    let owned_ms = owned.and_then(|periods| Some(periods.last()?.start));
-    let earliest_ms = previous.and_then(|outage| outage.ended_ms).max(owned_ms).unwrap_or(0);
+    let earliest_ms = previous
+        .and_then(|outage| outage.ended_ms)
+        .unwrap_or(0)
+        .max(state.domains.former.ended_ms(incident.domain));
     if incident.since_ms < earliest_ms { state.clock_ms } else { incident.since_ms }
 }
 
@@ -210,11 +203,6 @@ pub struct OutagesView<'a> {
 }
 
 impl<'a> OutagesView<'a> {
-    /// False until all hosts are upgraded.
-    pub fn are_recorded(self) -> bool {
-        self.state.hosts.cluster_version().is_some_and(|version| version >= SINCE)
-    }
-
     /// Those that the present customer of a domain has had, the newest first.
     pub fn of_domain(self, domain: &str) -> impl Iterator<Item = &'a Outage> + use<'a> {
         let all = self.row(domain).into_iter().flat_map(|row| row.outages.iter().rev());
@@ -233,7 +221,6 @@ impl<'a> OutagesView<'a> {
     }
 
     fn row(self, domain: &str) -> Option<&'a DomainOutages> {
-        let row = self.state.outages.0.get(domain)?;
-        (self.state.domains.get(domain)?.customer == row.customer).then_some(row)
+        self.state.outages.0.get(domain).map(AsRef::as_ref)
     }
 }

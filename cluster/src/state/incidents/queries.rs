@@ -12,12 +12,10 @@ use std::time::Duration;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{
-    DomainReports, Finding, IncidentLetters, ProblemKind, Reported, ServerProblem, WaitingRules,
-};
+use super::{DomainReports, Finding, IncidentNotifications, ProblemKind, Reported, ServerProblem};
 use crate::clocks::AgreedTime;
 use crate::state::settings::queue;
-use crate::state::{HostId, HostState, Route, State};
+use crate::state::{Domain, HostId, HostState, Route, State};
 
 /// Servers that only this host has problems with, from which on the host is the cause.
 const OWN_PROBLEMS_MIN: usize = 3;
@@ -121,27 +119,21 @@ impl<'a> IncidentsView<'a> {
         servers.collect::<BTreeSet<String>>().len()
     }
 
-    /// The letters that a customer received.
-    pub fn letters(self, customer: &str) -> IncidentLetters {
-        self.state.incidents.letters.get(customer).cloned().unwrap_or_default()
+    /// The notifications that a customer received.
+    pub fn notifications(self, customer: &str) -> IncidentNotifications {
+        self.state.incidents.notifications.get(customer).cloned().unwrap_or_default()
     }
 
     /// Customers that were notified of an incident, with its domains.
     pub fn notified(self) -> impl Iterator<Item = (&'a str, &'a BTreeSet<String>)> {
-        let rows = self.state.incidents.letters.iter();
+        let rows = self.state.incidents.notifications.iter();
         rows.map(|(customer, row)| (customer, &row.domains)).filter(|(_, row)| !row.is_empty())
     }
 
-    /// How mail for a domain waits.
-    pub fn waiting(self, domain: &str) -> WaitingRules {
-        self.state.incidents.waiting.get(domain)
-    }
-
     /// How long delivery of a message is attempted, to a domain or to another destination.
-    pub fn lifetime(self, domain: Option<&str>) -> Duration {
-        let own_ms = domain.and_then(|domain| self.waiting(domain).lifetime_ms);
-        let own = Duration::from_millis(own_ms.unwrap_or_default());
-        self.state.settings.get(queue::LIFETIME).max(own)
+    pub fn lifetime(self, domain: Option<&Domain>) -> Duration {
+        let own = domain.and_then(|row| row.options.queue_lifetime);
+        self.state.settings.get(queue::LIFETIME).max(own.unwrap_or_default())
     }
 
     fn incident(
@@ -152,7 +144,7 @@ impl<'a> IncidentsView<'a> {
         now: AgreedTime,
     ) -> Option<Incident<'a>> {
         let customer = &self.state.domains.get(domain)?.customer;
-        if self.waiting(domain).maintenance_until(now).is_some() {
+        if self.maintenance_until(domain, now).is_some() {
             return None;
         }
         let reports = || self.current(row, now);

@@ -6,7 +6,7 @@ use super::*;
 use crate::clocks::AgreedTime;
 use crate::state::{
     ClusterCommand, Command, Customer, CustomerCommand, CustomerStatus, Domain, DomainChange,
-    DomainCommand, HostId, NewHost, RecipientPolicy, Request, State, TlsPolicy,
+    DomainCommand, HostId, NewHost, Request, State,
 };
 
 const MINUTE: u64 = 60_000;
@@ -42,17 +42,11 @@ impl Fleet {
             let (contacts, status) = (Vec::new(), CustomerStatus::Active);
             let customer = Customer { id: id.clone(), name: id.clone(), contacts, status };
             fleet.apply(CustomerCommand::Add(customer));
-            fleet.apply(DomainCommand::Add(Domain {
-                name,
-                customer: id,
-                route: format!("mail{n}.test:25").parse().unwrap(),
-                tls: TlsPolicy::Opportunistic,
-                connections_max: None,
-                copies: None,
-                smtp: crate::state::SmtpOptions::default(),
-                recipients: RecipientPolicy::default(),
-                filter: Default::default(),
-            }));
+            fleet.apply(DomainCommand::Add(Domain::new(
+                &name,
+                &id,
+                format!("mail{n}.test:25").parse().unwrap(),
+            )));
         }
         fleet
     }
@@ -145,12 +139,14 @@ fn a_customer_is_notified_once_an_hour_and_four_times_a_day() {
     let mut sent = 0;
     for minute in 0..24 * 60 {
         fleet.now_ms = (minute + 1) * MINUTE;
-        if fleet.state.incidents().letters("c0").may_notify(fleet.now_ms) {
+        if fleet.state.incidents().notifications("c0").may_notify(fleet.now_ms) {
             assert!(sent > 0 || minute == 0);
             sent += 1;
             let (customer, started) = ("c0".to_owned(), vec!["c0.test".to_owned()]);
             fleet.apply(IncidentCommand::Notified { customer, started, ended: Vec::new() });
-            assert!(!fleet.state.incidents().letters("c0").may_notify(fleet.now_ms + 59 * MINUTE));
+            assert!(
+                !fleet.state.incidents().notifications("c0").may_notify(fleet.now_ms + 59 * MINUTE)
+            );
         }
     }
     assert_eq!(sent, 4);
@@ -166,34 +162,39 @@ fn maintenance_hides_the_incident_until_it_ends() {
     fleet.report(1, 0..1, &fails(ProblemKind::Down));
     let window = MaintenanceWindow { starts_ms: 2 * MINUTE, ends_ms: 3 * MINUTE };
     let domains = vec!["c0.test".to_owned()];
-    let change = WaitingChange::Maintenance(Some(window));
-    fleet.apply(IncidentCommand::SetWaiting { domains, change });
+    let window = Some(window);
+    fleet.apply(IncidentCommand::SetMaintenance { domains, window });
     let open = [1, 2, 3].map(|minute| {
         fleet.now_ms = minute * MINUTE;
         fleet.open().len()
     });
     assert_eq!(open, [1, 0, 1]);
     fleet.apply(Command::Tick);
-    assert_eq!(fleet.state.incidents().waiting("c0.test"), WaitingRules::default());
+    assert_eq!(fleet.state.incidents().maintenance("c0.test"), None);
 }
 
 #[test]
 fn a_queue_lifetime_can_only_be_extended() {
     let mut fleet = Fleet::new(1, 1);
-    let days = |fleet: &Fleet| fleet.state.incidents().lifetime(Some("c0.test")).as_secs() / 86_400;
+    let days = |fleet: &Fleet| {
+        fleet.state.incidents().lifetime(fleet.state.domains().get("c0.test")).as_secs() / 86_400
+    };
     for (own, expected) in [(2, 5), (14, 14)] {
-        let change = WaitingChange::Lifetime(Some(own * 24 * 60 * MINUTE));
-        fleet.apply(IncidentCommand::SetWaiting { domains: vec!["c0.test".to_owned()], change });
+        let change = DomainChange::option("queue_lifetime", &format!("{own}d"));
+        fleet.apply(DomainCommand::Set { name: "c0.test".to_owned(), change });
         assert_eq!(days(&fleet), expected);
     }
     fleet.report(1, 0..1, &fails(ProblemKind::Down));
     let mut copy = State::default();
-    fleet.state.parts().for_each(|part| copy.absorb(part));
+    fleet.state.parts().for_each(|part| copy.restore(part));
     assert_eq!(
         copy.incidents().open(AgreedTime::from_ms(fleet.now_ms)),
         fleet.state.incidents().open(AgreedTime::from_ms(fleet.now_ms))
     );
-    assert_eq!(copy.incidents().lifetime(Some("c0.test")), Duration::from_hours(14 * 24));
+    assert_eq!(
+        copy.incidents().lifetime(copy.domains().get("c0.test")),
+        Duration::from_hours(14 * 24)
+    );
 }
 
 impl Fleet {
@@ -223,7 +224,7 @@ fn an_outage_outlasts_its_incident_for_90_days_and_counts_transferred_mail_once(
     fleet.waited(2, 4);
     let parts: Vec<_> = fleet.state.parts().collect();
     fleet.state = State::default();
-    parts.into_iter().for_each(|part| fleet.state.absorb(part));
+    parts.into_iter().for_each(|part| fleet.state.restore(part));
     fleet.now_ms += OUTAGE_DAYS * 24 * 60 * MINUTE;
     fleet.apply(Command::Tick);
     assert_eq!(fleet.outages(), [(1, Some(7), 9)]);
@@ -276,8 +277,8 @@ fn maintenance_interrupts_an_outage() {
     fleet.report(1, 0..1, &fails(ProblemKind::Down));
     fleet.now_ms = 2 * MINUTE;
     let window = MaintenanceWindow { starts_ms: 2 * MINUTE, ends_ms: 9 * MINUTE };
-    let change = WaitingChange::Maintenance(Some(window));
-    fleet.apply(IncidentCommand::SetWaiting { domains: vec!["c0.test".to_owned()], change });
+    let window = Some(window);
+    fleet.apply(IncidentCommand::SetMaintenance { domains: vec!["c0.test".to_owned()], window });
     fleet.now_ms = 9 * MINUTE;
     fleet.apply(Command::Tick);
     assert_eq!(fleet.outages(), [(9, None, 0), (1, Some(2), 0)]);

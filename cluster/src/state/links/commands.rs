@@ -5,9 +5,10 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::Link;
+use crate::state::incidents::maintenance;
 use crate::state::{
-    CommandError, CustomerStatus, DomainChange, DomainCommand, FilterChange, Outcome, SenderRule,
-    State, WaitingChange, address_of_key, blacklist, domain_of, incidents,
+    CommandError, CustomerStatus, DomainChange, DomainCommand, MaintenanceWindow, Outcome, State,
+    address_of_key, blacklist, domain_of,
 };
 
 /// A change of login links, or one that the holder of a link makes.
@@ -30,23 +31,19 @@ pub enum LinkCommand {
         /// The recipient, as in [`crate::state::BlacklistCommand::Remove`].
         address: String,
     },
-    /// The holder of a link changes how mail for domains of its customer waits.
-    SetWaiting {
+    /// The holder of a link announces or ends maintenance for domains of its customer.
+    SetMaintenance {
         /// SHA-256 of the link's secret.
         hash: [u8; 32],
         domains: Vec<String>,
-        /// What changes.
-        change: WaitingChange,
+        window: Option<MaintenanceWindow>,
     },
-    /// The holder of a link accepts or rejects mail from a sender.
-    SetSender {
+    /// The holder of a link changes domains of its customer. The pages decide what it may change.
+    SetDomains {
         /// SHA-256 of the link's secret.
         hash: [u8; 32],
         domains: Vec<String>,
-        /// An address, a domain or a network.
-        sender: String,
-        /// `None` removes the rule.
-        rule: Option<SenderRule>,
+        change: DomainChange,
     },
     /// The holder of a link deletes it.
     End {
@@ -77,14 +74,6 @@ impl LinkRequest {
             Self::Domain | Self::Contact(_) => true,
         }
     }
-
-    /// The cluster version that knows this kind of request.
-    pub(in crate::state) fn since(&self) -> u16 {
-        match self {
-            Self::Operator | Self::Domain | Self::Contact(_) => 1,
-            Self::Named(_) => 5,
-        }
-    }
 }
 
 impl LinkCommand {
@@ -99,11 +88,10 @@ impl LinkCommand {
             Self::Unlist { address, .. } => {
                 format!("blacklist remove {}, by a link", address_of_key(address))
             }
-            Self::SetWaiting { domains, change, .. } => {
-                format!("{}, by a link", change.summary(domains))
+            Self::SetMaintenance { domains, window, .. } => {
+                format!("{}, by a link", maintenance::summary(domains, *window))
             }
-            Self::SetSender { domains, sender, rule, .. } => {
-                let change = sender_change(sender, *rule);
+            Self::SetDomains { domains, change, .. } => {
                 format!("domain set {}{change}, by a link", domains.join(","))
             }
             Self::End { .. } => "customer link deleted".to_owned(),
@@ -128,17 +116,16 @@ impl LinkCommand {
                 require_own(state, hash, domain_of(address))?;
                 blacklist::remove(state, address)
             }
-            Self::SetWaiting { hash, domains, change } => {
+            Self::SetMaintenance { hash, domains, window } => {
                 domains.iter().try_for_each(|domain| require_own(state, hash, domain))?;
-                incidents::set_waiting(state, domains, *change)
+                maintenance::set(state, domains, *window)
             }
-            Self::SetSender { hash, domains, sender, rule } => {
+            Self::SetDomains { hash, domains, change } => {
                 domains.iter().try_for_each(|domain| require_own(state, hash, domain))?;
-                let change = sender_change(sender, *rule);
                 let (at, mut changed) = (state.applied_index, 0);
                 for domain in domains {
                     let set = DomainCommand::Set { name: domain.clone(), change: change.clone() };
-                    changed += set.apply(state, at)?;
+                    changed += state.change(at, &set.into())?;
                 }
                 Ok(changed)
             }
@@ -149,12 +136,6 @@ impl LinkCommand {
             }
         }
     }
-}
-
-fn sender_change(sender: &str, rule: Option<SenderRule>) -> DomainChange {
-    let filter =
-        FilterChange { senders: vec![(sender.to_owned(), rule)], ..FilterChange::default() };
-    DomainChange { filter, ..DomainChange::default() }
 }
 
 /// The domain must belong to the customer of the link, who may make changes.

@@ -1,8 +1,8 @@
 //! Login links, which open a customer page for a limited time.
 //!
 //! The table stores SHA-256 of the secret in a link, so that nobody who reads the state can use
-//! one. Anyone can request that a link is mailed to a customer. Letters are limited by customer and
-//! by contact, but not in total: strangers could exhaust a total limit.
+//! one. Anyone can request that a link is mailed to a customer. Notifications are limited by
+//! customer and by contact, but not in total: strangers could exhaust a total limit.
 //!
 //! **Invariant:** a link gives access only to its customer. All links of a customer are deleted
 //! when its contacts change, or when it is removed; those of an operator when that is removed.
@@ -27,10 +27,10 @@ use super::{CommandError, Outcome};
 /// Links of one customer that were requested in the same way. A new one replaces the one that
 /// expires first, so that requests of strangers cannot replace links of an operator or a contact.
 const OF_CUSTOMER_MAX: usize = 10;
-/// Letters with a link to all contacts of a customer, or to one contact, within an hour.
+/// Notifications with a link to all contacts of a customer, or to one contact, within an hour.
 const MAILED_IN_HOUR_MAX: usize = 3;
-/// Letters to all contacts of a customer within a day. Its domains, by which strangers can request
-/// them, are public.
+/// Notifications to all contacts of a customer within a day. Its domains, by which strangers can
+/// request them, are public.
 const MAILED_IN_DAY_MAX: usize = 6;
 const HOUR_MS: u64 = 3_600_000;
 const DAY_MS: u64 = 24 * HOUR_MS;
@@ -44,7 +44,7 @@ pub(crate) struct Link {
     request: LinkRequest,
 }
 
-/// A letter with a link.
+/// A notification with a link.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Mailed {
     at_ms: u64,
@@ -59,11 +59,11 @@ pub(crate) enum LinksPart {
     Mailed(Vec<Mailed>),
 }
 
-/// The links and letters of all customers.
+/// The links and notifications of all customers.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Links {
     rows: Arc<BTreeMap<Hash, Link>>,
-    /// Letters of the last day, the oldest first.
+    /// Notifications of the last day, the oldest first.
     mailed: Arc<Vec<Mailed>>,
 }
 
@@ -82,7 +82,7 @@ impl Links {
         (now_ms < ends_ms).then_some((link, ends_ms))
     }
 
-    /// Whether a letter can be sent now.
+    /// Whether a notification can be sent now.
     fn may_mail(&self, customer: &str, request: &LinkRequest, life_ms: u64, now_ms: u64) -> bool {
         let mailed_within = |period_ms| {
             let alike = |one: &&Mailed| one.customer == customer && one.request == *request;
@@ -143,12 +143,12 @@ impl Links {
         }
     }
 
-    /// Delete all links. The letters still count.
+    /// Delete all links. The notifications still count.
     pub(super) fn revoke_all(&mut self) {
         self.rows = Arc::default();
     }
 
-    /// Delete a customer's links. The letters still count.
+    /// Delete a customer's links. The notifications still count.
     pub(super) fn forget(&mut self, customer: &str) {
         if self.rows.values().any(|link| link.customer == customer) {
             Arc::make_mut(&mut self.rows).retain(|_, link| link.customer != customer);
@@ -163,15 +163,13 @@ impl Links {
         (before - self.rows.len()) as u64
     }
 
-    pub(super) fn parts(&self, rows: usize) -> impl Iterator<Item = LinksPart> {
+    pub(super) fn parts(&self) -> impl Iterator<Item = LinksPart> {
         let links = self.rows.iter().map(|(hash, link)| (*hash, link.clone()));
         let mailed = self.mailed.iter().cloned();
-        in_pieces(links, rows)
-            .map(LinksPart::Links)
-            .chain(in_pieces(mailed, rows).map(LinksPart::Mailed))
+        in_pieces(links).map(LinksPart::Links).chain(in_pieces(mailed).map(LinksPart::Mailed))
     }
 
-    pub(super) fn absorb(&mut self, part: LinksPart) {
+    pub(super) fn restore(&mut self, part: LinksPart) {
         match part {
             LinksPart::Links(rows) => Arc::make_mut(&mut self.rows).extend(rows),
             LinksPart::Mailed(rows) => Arc::make_mut(&mut self.mailed).extend(rows),

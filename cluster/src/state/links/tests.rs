@@ -1,4 +1,4 @@
-//! What links give access to, how long, and how many letters strangers can cause.
+//! What links give access to, how long, and how many notifications strangers can cause.
 
 use std::collections::BTreeSet;
 
@@ -7,7 +7,7 @@ use proptest::prelude::*;
 use super::*;
 use crate::state::{
     BlacklistCommand, Command, Customer, CustomerCommand, CustomerStatus, Domain, DomainCommand,
-    MessageKey, RecipientEvent, RecipientPolicy, Request, SettingCommand, State, TlsPolicy,
+    MessageKey, RecipientEvent, Request, SettingCommand, State,
 };
 
 /// Two customers with a domain each, which has a rejected recipient.
@@ -31,17 +31,7 @@ impl Bench {
                     })),
                 )
                 .unwrap();
-            let domain = Domain {
-                name: format!("{id}.test"),
-                customer: id.to_owned(),
-                route: "mx".parse().unwrap(),
-                tls: TlsPolicy::Opportunistic,
-                connections_max: None,
-                copies: None,
-                smtp: crate::state::SmtpOptions::default(),
-                recipients: RecipientPolicy::default(),
-                filter: Default::default(),
-            };
+            let domain = Domain::new(&format!("{id}.test"), id, "mx".parse().unwrap());
             bench.ask(0, Command::Domain(DomainCommand::Add(domain))).unwrap();
         }
         let rejected = |id: &str| RecipientEvent::Rejected {
@@ -167,7 +157,7 @@ fn contact(name: &str) -> LinkRequest {
 }
 
 #[test]
-fn a_domain_gets_no_second_letter_while_the_first_link_works() {
+fn a_domain_gets_no_second_notification_while_the_first_link_works() {
     let mut bench = Bench::new();
     assert_eq!(bench.request(0, 1, "acme", LinkRequest::Domain), Ok(1));
     assert!(!bench.state.links().may_mail("acme", &LinkRequest::Domain, HOUR_MS - 1));
@@ -175,19 +165,19 @@ fn a_domain_gets_no_second_letter_while_the_first_link_works() {
     assert_eq!(bench.issue(HOUR_MS - 1, 3, "acme"), Ok(1), "operators may");
     assert_eq!(bench.request(HOUR_MS - 1, 4, "bolt", LinkRequest::Domain), Ok(1), "others may");
     assert_eq!(bench.request(HOUR_MS, 5, "acme", LinkRequest::Domain), Ok(1));
-    // New contacts delete the links and need new ones, but letters are still limited.
+    // New contacts delete the links and need new ones, but notifications are still limited.
     for number in 6..9 {
         let contacts = Some(vec![format!("new{number}@acme.test")]);
         let set =
             Command::Customer(CustomerCommand::Set { id: "acme".to_owned(), name: None, contacts });
         bench.ask(HOUR_MS, set).unwrap();
         let issued = bench.request(HOUR_MS, number, "acme", LinkRequest::Domain);
-        assert_eq!(issued.is_ok(), number < 8, "three letters an hour: {number}");
+        assert_eq!(issued.is_ok(), number < 8, "three notifications an hour: {number}");
     }
     let hourly = (2..24_u8).filter(|n| {
         bench.request(u64::from(*n) * HOUR_MS, 100 + n, "acme", LinkRequest::Domain).is_ok()
     });
-    assert_eq!(hourly.count(), 2, "six letters a day");
+    assert_eq!(hourly.count(), 2, "six notifications a day");
 }
 
 #[test]
@@ -207,7 +197,7 @@ fn a_contact_gets_a_link_despite_requests_of_strangers() {
 }
 
 #[test]
-fn letters_to_many_customers_do_not_block_others() {
+fn notifications_to_many_customers_do_not_block_others() {
     let mut links = Links::default();
     for n in 0..1000_u32 {
         let mut hash = [0; 32];
@@ -258,7 +248,7 @@ proptest! {
             prop_assert!(lately.count() <= MAILED_IN_HOUR_MAX);
         }
         let mut copy = Links::default();
-        links.parts(7).for_each(|part| copy.absorb(part));
+        links.parts().for_each(|part| copy.restore(part));
         prop_assert_eq!((&copy.rows, &copy.mailed), (&links.rows, &links.mailed));
         links.sweep(DAY_MS, now_ms + 1000);
         prop_assert!(links.rows.is_empty());

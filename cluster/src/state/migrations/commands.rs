@@ -33,13 +33,13 @@ pub enum MigrationCommand {
         /// The text of the notice.
         text: String,
     },
-    /// Record that the letters of a round are queued.
+    /// Record that the notifications of a round are queued.
     Notified {
         /// The ID of the migration.
         migration: u64,
         /// The round, counted from 1.
         round: u32,
-        /// Customers whose letters are queued.
+        /// Customers whose notifications are queued.
         customers: Vec<String>,
         /// Customers that have no contact to write to.
         without_contact: Vec<String>,
@@ -51,7 +51,7 @@ pub enum MigrationCommand {
         /// The results by customer.
         rows: Vec<SurveyRow>,
     },
-    /// Send another letter to customers that still use the old names.
+    /// Send another notification to customers that still use the old names.
     Remind,
     /// Remove the old names.
     Finish {
@@ -103,7 +103,7 @@ impl MigrationCommand {
             }
             Self::Announce { title, text } => announce(state, title, text),
             Self::Notified { migration, round, customers, without_contact } => {
-                Ok(record_letters(state, (*migration, *round), customers, without_contact))
+                Ok(record_notifications(state, (*migration, *round), customers, without_contact))
             }
             Self::Surveyed { migration, rows } => Ok(record_surveys(state, *migration, rows)),
             Self::Remind => remind(state),
@@ -149,9 +149,9 @@ fn announce(state: &mut State, title: &str, text: &str) -> Outcome {
     Ok(1)
 }
 
-/// Record the letters of a round. A customer that was notified stays so in a later round, even if
-/// it has no contact any more.
-fn record_letters(
+/// Record the notifications of a round. A customer that was notified stays so in a later round,
+/// even if it has no contact any more.
+fn record_notifications(
     state: &mut State,
     (migration, round): (u64, u32),
     customers: &[String],
@@ -179,11 +179,12 @@ fn record_letters(
 fn remind(state: &mut State) -> Outcome {
     let mut migration = require_announced(state)?.clone();
     let blockers = state.migrations().blockers();
-    let gets_letters = |id: &str| !state.follows_dns() || state.migrations().concerns(id);
+    let gets_notifications = |id: &str| state.migrations().concerns(id);
     let blockers = blockers.into_iter().map(|(customer, _)| customer);
-    let blockers: BTreeSet<String> = blockers.filter(|id| gets_letters(id)).collect();
+    let blockers: BTreeSet<String> = blockers.filter(|id| gets_notifications(id)).collect();
     let waiting = state.migrations.steps().filter(|(customer, step)| {
-        let needs_first = step.round == 0 && migration.concerns(step) && gets_letters(customer);
+        let needs_first =
+            step.round == 0 && migration.concerns(step) && gets_notifications(customer);
         let needs_last = step.round < migration.rounds && blockers.contains(*customer);
         (needs_first || needs_last) && state.customers.is_active(customer)
     });
@@ -262,7 +263,7 @@ fn cancel(state: &mut State) -> Outcome {
         if let Some(id) = migration.notice {
             state.notices.mark(id, "Canceled");
         }
-        migration.rounds += 1; // the letters about the cancellation
+        migration.rounds += 1; // the notifications about the cancellation
     }
     for name in &migration.introduce {
         // Customers may have the new name in their MX records already.

@@ -21,7 +21,7 @@ use super::collections::Sharded;
 
 /// Migrations that are kept, the newest.
 const MIGRATIONS_MAX: usize = 1000;
-/// How long after a cancellation letters about it are sent.
+/// How long after a cancellation notifications about it are sent.
 const CANCELLATION_MS_MAX: u64 = 86_400_000;
 
 /// A planned change of MX names.
@@ -35,7 +35,7 @@ pub struct Migration {
     pub introduce: Vec<String>,
     /// When the old names are removed: milliseconds since 1970, UTC.
     pub ends_ms: u64,
-    /// The reason, in the operator's words, for the letters to customers.
+    /// The reason, in the operator's words, for the notifications to customers.
     pub text: String,
     /// Its progress.
     pub stage: MigrationStage,
@@ -43,7 +43,7 @@ pub struct Migration {
     pub planned_ms: u64,
     /// Its notice on the status page.
     pub notice: Option<u64>,
-    /// How many rounds of letters there were: the announcement, reminders, the cancellation.
+    /// How many rounds of notifications there were: the announcement, reminders, the cancellation.
     pub rounds: u32,
     /// When its date had come but customers still used the old names.
     pub overdue_ms: Option<u64>,
@@ -80,7 +80,7 @@ pub struct MigrationStep {
     pub after: Vec<String>,
     /// Whether its contacts were notified by mail.
     pub notified: Notified,
-    /// The last round of letters that included it, counted from 1; 0 is none.
+    /// The last round of notifications that included it, counted from 1; 0 is none.
     pub round: u32,
     /// What its MX records contained when they were last checked.
     pub survey: Survey,
@@ -98,7 +98,7 @@ pub enum Notified {
     No,
     /// It cannot be: it has no contact with a valid address.
     NoContact,
-    /// Its last letter is queued.
+    /// Its last notification is queued.
     Yes {
         /// Since when: milliseconds since 1970, UTC.
         at_ms: u64,
@@ -141,7 +141,7 @@ pub struct SurveyRow {
 }
 
 impl MigrationStep {
-    /// Whether a letter about the migration was sent to the customer.
+    /// Whether a notification about the migration was sent to the customer.
     pub fn is_notified(&self) -> bool {
         matches!(self.notified, Notified::Yes { .. })
     }
@@ -158,7 +158,7 @@ impl Migration {
         matches!(self.stage, MigrationStage::Cancelled { .. })
     }
 
-    /// Whether letters about its cancellation are sent at `now_ms`.
+    /// Whether notifications about its cancellation are sent at `now_ms`.
     pub fn announces_cancellation(&self, now_ms: u64) -> bool {
         match self.stage {
             MigrationStage::Cancelled { at_ms } => {
@@ -170,7 +170,7 @@ impl Migration {
         }
     }
 
-    /// Whether the customer of this step may get letters, whatever its MX records contain.
+    /// Whether the customer of this step may get notifications, whatever its MX records contain.
     /// [`MigrationsView::concerns`] considers them.
     pub(in crate::state) fn concerns(&self, step: &MigrationStep) -> bool {
         let changes = step.before != step.after;
@@ -249,7 +249,7 @@ impl Migrations {
         self.rows.values().cloned()
     }
 
-    pub(super) fn absorb(&mut self, rows: Vec<Migration>) {
+    pub(super) fn restore(&mut self, rows: Vec<Migration>) {
         for migration in rows {
             self.put(migration);
         }
@@ -259,7 +259,7 @@ impl Migrations {
         self.steps().map(|(customer, step)| (customer.to_owned(), step.clone()))
     }
 
-    pub(super) fn absorb_steps(&mut self, rows: Vec<(String, MigrationStep)>) {
+    pub(super) fn restore_steps(&mut self, rows: Vec<(String, MigrationStep)>) {
         for (customer, step) in rows {
             self.put_step(&customer, step);
         }

@@ -27,7 +27,7 @@ pub(super) fn plan(
             open.id
         )));
     }
-    check_cancellation_letters(state)?;
+    check_cancellation_notifications(state)?;
     check_request(state, retire, introduce, ends_ms, text)?;
     let id = state.migrations.newest().map_or(1, |newest| newest.id + 1);
     for name in retire {
@@ -91,9 +91,9 @@ fn check_request(
     Ok(())
 }
 
-/// A new migration deletes the steps of the last one, so letters about its cancellation have to be
-/// sent first.
-fn check_cancellation_letters(state: &State) -> Result<(), CommandError> {
+/// A new migration deletes the steps of the last one, so notifications about its cancellation have
+/// to be sent first.
+fn check_cancellation_notifications(state: &State) -> Result<(), CommandError> {
     let newest = state.migrations.newest();
     let Some(last) = newest.filter(|last| last.announces_cancellation(state.clock_ms)) else {
         return Ok(());

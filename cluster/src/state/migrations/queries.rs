@@ -94,7 +94,7 @@ impl<'a> MigrationsView<'a> {
         })
     }
 
-    /// Whether a customer should get letters about the newest migration.
+    /// Whether a customer should get notifications about the newest migration.
     pub fn concerns(self, customer: &str) -> bool {
         match self.newest().zip(self.step(customer)) {
             Some((migration, step)) if migration.is_cancelled() => step.is_notified(),
@@ -109,7 +109,8 @@ impl<'a> MigrationsView<'a> {
     }
 
     /// Suspended customers that would lose mail without the old names once they are resumed, with
-    /// the reason. They do not block the migration: they get no letters, and may never resume.
+    /// the reason. They do not block the migration: they get no notifications, and may never
+    /// resume.
     pub fn suspended_dependents(self) -> Vec<(String, String)> {
         self.dependents(CustomerStatus::Suspended)
     }

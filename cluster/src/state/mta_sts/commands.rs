@@ -6,14 +6,12 @@ use serde::{Deserialize, Serialize};
 
 use super::{Change, Hosted, MtaStsMode};
 use crate::state::settings::mta_sts;
-use crate::state::{CommandError, Outcome, State};
+use crate::state::{Outcome, State};
 
 /// A change of hosted MTA-STS policies.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum MtaStsCommand {
-    /// Set the mode of a domain's policy.
-    Set { domain: String, mode: MtaStsMode },
     /// Record which hosts the MX records of domains have.
     Observed {
         /// Domains and their hosts, at most [`MtaStsCommand::HOSTS_MAX`] each.
@@ -33,16 +31,8 @@ impl MtaStsCommand {
     /// MX hosts of a domain that are recorded. Senders try far fewer.
     pub const HOSTS_MAX: usize = 32;
 
-    pub(in crate::state) fn summary(&self) -> Option<String> {
-        match self {
-            Self::Set { domain, mode } => Some(format!("domain set {domain} --mta-sts {mode}")),
-            Self::Observed { .. } | Self::Published { .. } | Self::Expire => None,
-        }
-    }
-
     pub(in crate::state) fn apply(&self, state: &mut State) -> Outcome {
         match self {
-            Self::Set { domain, mode } => set(state, domain, *mode),
             Self::Observed { domains } => {
                 Ok(domains.iter().map(|(domain, hosts)| observe(state, domain, hosts)).sum())
             }
@@ -50,22 +40,6 @@ impl MtaStsCommand {
             Self::Expire => Ok(expire(state)),
         }
     }
-}
-
-fn set(state: &mut State, domain: &str, mode: MtaStsMode) -> Outcome {
-    let is_wildcard = state.domains.require(domain)?.is_wildcard();
-    if mode == state.mta_sts().mode(domain) {
-        return Ok(0);
-    }
-    if is_wildcard {
-        return Err(CommandError::invalid(format!(
-            "{domain} cannot have an MTA-STS policy, because a policy is for exactly one domain; \
-             add the subdomains that need one with `mxfleet domain add`"
-        )));
-    }
-    follow_fleet(state);
-    set_mode(state, domain, mode);
-    Ok(1)
 }
 
 fn set_mode(state: &mut State, domain: &str, mode: MtaStsMode) {
@@ -132,15 +106,15 @@ fn expire(state: &mut State) -> u64 {
     ended.len() as u64
 }
 
-/// Update the policies of domains that were removed, or whose customer has changed.
-pub(in crate::state) fn follow_domains(state: &mut State, domains: &[String]) {
-    let hosted = domains.iter().filter_map(|domain| {
-        let mode = state.mta_sts.get(domain)?.mode;
-        Some((domain.to_owned(), state.domains.get(domain).map_or(MtaStsMode::Off, |_| mode)))
-    });
-    for (domain, mode) in hosted.collect::<Vec<_>>() {
-        set_mode(state, &domain, mode);
+/// Update the policy of a domain after a change of its row, or of its customer's status.
+pub(in crate::state) fn follow_domain(state: &mut State, domain: &str) {
+    let mode = state.domains.options(domain).mta_sts;
+    if mode != state.mta_sts().mode(domain) {
+        follow_fleet(state);
+    } else if mode == MtaStsMode::Off {
+        return;
     }
+    set_mode(state, domain, mode);
 }
 
 /// Take over the MX names and the settings.

@@ -10,56 +10,16 @@ mod commands;
 mod queries;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
-use std::str::FromStr;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
 pub use commands::MtaStsCommand;
-pub(super) use commands::{follow_domains, follow_fleet};
+pub(super) use commands::{follow_domain, follow_fleet};
 pub use queries::{MtaStsPolicy, MtaStsView, MtaStsWait};
 
-use super::CommandError;
+use super::MtaStsMode;
 use super::collections::{Sharded, in_pieces};
-
-/// Rows in a part of a snapshot. A row has at most about 17 KiB.
-const ROWS: usize = 32;
-
-/// What senders do if an MX host is not in the policy or has no valid certificate.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub enum MtaStsMode {
-    /// They deliver. In a policy, this is `none`.
-    #[default]
-    Off,
-    /// They deliver, and report it (RFC 8460).
-    Testing,
-    /// They do not deliver to that host.
-    Enforce,
-}
-
-impl FromStr for MtaStsMode {
-    type Err = CommandError;
-
-    fn from_str(text: &str) -> Result<Self, CommandError> {
-        match text {
-            "off" => Ok(Self::Off),
-            "testing" => Ok(Self::Testing),
-            "enforce" => Ok(Self::Enforce),
-            _ => Err(CommandError::invalid("the MTA-STS mode is `off`, `testing` or `enforce`")),
-        }
-    }
-}
-
-impl fmt::Display for MtaStsMode {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Off => "off",
-            Self::Testing => "testing",
-            Self::Enforce => "enforce",
-        })
-    }
-}
 
 /// A change of policies, and when all senders have it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -84,7 +44,7 @@ type OtherHosts = BTreeMap<String, Option<u64>>;
 /// The policy of a domain. It outlives the domain, because senders must learn that it has ended.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Hosted {
-    /// What an operator has set.
+    /// Follows the option of the domain's row.
     mode: MtaStsMode,
     /// What senders get: `Off` also while the customer is suspended.
     served: MtaStsMode,
@@ -174,10 +134,10 @@ impl MtaSts {
     pub(super) fn parts(&self) -> impl Iterator<Item = MtaStsPart> {
         let common = self.is_used().then(|| MtaStsPart::Common(Common::clone(&self.common)));
         let rows = self.iter().map(|(domain, row)| (domain.to_owned(), row.clone()));
-        common.into_iter().chain(in_pieces(rows, ROWS).map(MtaStsPart::Rows))
+        common.into_iter().chain(in_pieces(rows).map(MtaStsPart::Rows))
     }
 
-    pub(super) fn absorb(&mut self, part: MtaStsPart) {
+    pub(super) fn restore(&mut self, part: MtaStsPart) {
         match part {
             MtaStsPart::Common(common) => self.common = Arc::new(common),
             MtaStsPart::Rows(rows) => rows.into_iter().for_each(|(name, row)| self.put(&name, row)),

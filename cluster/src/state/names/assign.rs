@@ -38,9 +38,7 @@ pub(in crate::state) fn assign(state: &mut State, customer: &str, names: &[Strin
         hosts.push((host, name));
     }
     state.assignments.put(customer, names.to_vec());
-    if state.follows_dns() {
-        state.usages.overrule(customer);
-    }
+    state.usages.overrule(customer);
     Ok(1)
 }
 

@@ -76,7 +76,7 @@ impl Assignments {
             .map(|(customer, names)| Assigned { customer: customer.into(), names: names.into() })
     }
 
-    pub(in crate::state) fn absorb(&mut self, rows: Vec<Assigned>) {
+    pub(in crate::state) fn restore(&mut self, rows: Vec<Assigned>) {
         for row in rows {
             self.put(&row.customer, row.names);
         }
@@ -99,7 +99,7 @@ mod tests {
         table.put("acme", Vec::new());
         assert_eq!(["a", "b", "c"].map(|name| table.count(name)), [0, 1, 1]);
         let mut copy = Assignments::default();
-        copy.absorb(table.rows().collect());
+        copy.restore(table.rows().collect());
         assert_eq!((copy.of("acme"), copy.of("bolt")), (table.of("acme"), table.of("bolt")));
         assert_eq!(copy.counts, table.counts);
     }

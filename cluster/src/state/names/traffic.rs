@@ -110,7 +110,7 @@ impl Traffic {
         rows.map(|row| (row.key.to_string(), CustomerTraffic::clone(&row.value)))
     }
 
-    pub(in crate::state) fn absorb(&mut self, rows: Vec<(String, CustomerTraffic)>) {
+    pub(in crate::state) fn restore(&mut self, rows: Vec<(String, CustomerTraffic)>) {
         for (customer, traffic) in rows {
             self.rows.put(customer.into(), 0, Arc::new(traffic));
         }

@@ -67,7 +67,7 @@ impl Usages {
         self.0.sorted().into_iter().map(|row| (row.key.to_string(), Usage::clone(&row.value)))
     }
 
-    pub(in crate::state) fn absorb(&mut self, rows: Vec<(String, Usage)>) {
+    pub(in crate::state) fn restore(&mut self, rows: Vec<(String, Usage)>) {
         for (customer, usage) in rows {
             self.put(&customer, usage);
         }
@@ -116,14 +116,6 @@ fn effect(state: &State, row: &UsedNames) -> Option<(Usage, Vec<String>)> {
     let after = if stays { assigned.to_vec() } else { names.clone() };
     let usage = Usage { names, is_incomplete: row.is_incomplete, is_overruled };
     (usage != *before || after != assigned).then_some((usage, after))
-}
-
-impl State {
-    /// Whether the fleet records the names that customers use, and writes only to those who must
-    /// act. Hosts before cluster version 4 do neither.
-    pub fn follows_dns(&self) -> bool {
-        self.hosts.cluster_version().is_some_and(|version| version >= 4)
-    }
 }
 
 impl<'a> NamesView<'a> {

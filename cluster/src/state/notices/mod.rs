@@ -175,7 +175,7 @@ impl Notices {
         self.last_id
     }
 
-    pub(super) fn absorb(&mut self, rows: Vec<Notice>, last_id: u64) {
+    pub(super) fn restore(&mut self, rows: Vec<Notice>, last_id: u64) {
         self.last_id = last_id;
         let table = Arc::make_mut(&mut self.rows);
         table.extend(rows.into_iter().map(|notice| (notice.id, Arc::new(notice))));

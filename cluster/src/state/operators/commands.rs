@@ -24,11 +24,6 @@ pub enum OperatorCommand {
     },
     /// Remove an operator, with its token, its sessions and the links that it made.
     Remove { name: String },
-    /// Add a change that is not replicated, such as one of queued mail, to the audit log.
-    Record {
-        /// The change, as a command line.
-        what: String,
-    },
     /// Give an operator another token. The fields are those of `Add`.
     ReplaceToken { name: String, token: [u8; 32], expires_ms: Option<u64> },
     /// A host has seen the token with this SHA-256.
@@ -48,7 +43,6 @@ impl OperatorCommand {
         Some(match self {
             Self::Add { name, role, .. } => format!("operator add {name} --role {role}"),
             Self::Remove { name } => format!("operator remove {name}"),
-            Self::Record { what } => what.clone(),
             Self::ReplaceToken { name, .. } => format!("operator token {name}"),
             Self::IssueLink { name, .. } => format!("operator link {name}"),
             Self::EndSessions { name } => format!("operator logout {name}"),
@@ -72,8 +66,9 @@ impl OperatorCommand {
                 state.links.forget_operator(&name);
                 Ok(1)
             }
-            Self::Record { .. } => Ok(0),
             Self::ReplaceToken { name, token, expires_ms } => {
+                // Whoever had the old token may have made links with it.
+                state.links.forget_operator(&name);
                 let operators = &mut state.operators;
                 let operator = Operator { token, expires_ms, ..operators.require(&name)?.clone() };
                 Arc::make_mut(&mut operators.uses).remove(&name);

@@ -65,7 +65,7 @@ impl Logins {
         self.rows.iter()
     }
 
-    pub(super) fn absorb(&mut self, rows: Vec<(Hash, Login)>) {
+    pub(super) fn restore(&mut self, rows: Vec<(Hash, Login)>) {
         Arc::make_mut(&mut self.rows).extend(rows);
     }
 }

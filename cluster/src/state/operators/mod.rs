@@ -44,16 +44,6 @@ pub enum OperatorRole {
     ReadOnly,
 }
 
-impl OperatorRole {
-    /// The cluster version that knows this role.
-    pub(super) fn since(&self) -> u16 {
-        match self {
-            Self::Admin | Self::Support | Self::Customer(_) => 1,
-            Self::Provisioning | Self::ReadOnly => 5,
-        }
-    }
-}
-
 impl fmt::Display for OperatorRole {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -97,11 +87,6 @@ pub(crate) enum AccessPart {
 }
 
 impl State {
-    /// Whether all hosts know sessions, and links that name an operator.
-    pub fn has_sessions(&self) -> bool {
-        self.hosts.check_version(5).is_ok()
-    }
-
     /// The time of the last applied request: milliseconds since 1970, UTC. A fleet with a quorum
     /// applies one at least every minute.
     pub fn last_request_ms(&self) -> u64 {
@@ -202,21 +187,21 @@ impl Operators {
         self.logins.remove_all(|login| login.ends_ms <= now_ms);
     }
 
-    pub(super) fn access_parts(&self, rows: usize) -> impl Iterator<Item = AccessPart> {
+    pub(super) fn access_parts(&self) -> impl Iterator<Item = AccessPart> {
         let logins = self.logins.rows().map(|(hash, login)| (*hash, login.clone()));
         let uses = self.uses.iter().map(|(name, at_ms)| (name.clone(), *at_ms));
-        let logins = in_pieces(logins, rows).map(AccessPart::Logins);
-        logins.chain(in_pieces(uses, rows).map(AccessPart::Uses))
+        let logins = in_pieces(logins).map(AccessPart::Logins);
+        logins.chain(in_pieces(uses).map(AccessPart::Uses))
     }
 
-    pub(super) fn absorb_access(&mut self, part: AccessPart) {
+    pub(super) fn restore_access(&mut self, part: AccessPart) {
         match part {
-            AccessPart::Logins(rows) => self.logins.absorb(rows),
+            AccessPart::Logins(rows) => self.logins.restore(rows),
             AccessPart::Uses(rows) => Arc::make_mut(&mut self.uses).extend(rows),
         }
     }
 
-    pub(super) fn absorb(&mut self, rows: Vec<Operator>) {
+    pub(super) fn restore(&mut self, rows: Vec<Operator>) {
         let rows = rows.into_iter().map(|operator| (operator.name.clone(), operator));
         Arc::make_mut(&mut self.rows).extend(rows);
     }

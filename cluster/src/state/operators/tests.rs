@@ -103,7 +103,7 @@ fn a_new_operator_of_the_same_name_inherits_nothing() {
     log_in(&mut state, 3, 4).unwrap();
     apply(&mut state, OperatorCommand::TokenUsed { token: [1; 32] }).unwrap();
     let mut restored = State::default();
-    state.parts().for_each(|part| restored.absorb(part));
+    state.parts().for_each(|part| restored.restore(part));
     assert_eq!(restored.operators().token_used_ms("jane"), Some(100));
     assert_eq!(works(&restored, 4, 100), [false, false, true]);
 
@@ -119,11 +119,4 @@ fn an_operator_has_a_limited_number_of_links() {
     (10..60).for_each(|link| assert_eq!(issue(&mut state, link), Ok(1)));
     assert_eq!((10..60).filter(|link| works(&state, *link, 100)[1]).count(), 20);
     assert!(works(&state, 59, 100)[1]);
-}
-
-#[test]
-fn new_roles_wait_for_all_hosts() {
-    let since = |role| Command::from(add("jane", role, 1, None)).since();
-    let roles = [OperatorRole::Support, OperatorRole::Provisioning, OperatorRole::ReadOnly];
-    assert_eq!(roles.map(since), [1, 5, 5]);
 }

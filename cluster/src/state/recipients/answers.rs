@@ -3,6 +3,7 @@
 //! The oldest answers are dropped first. An answer expires, and is invalid once its domain changes.
 //! Positive answers have a limit of their own, so that a dictionary attack does not drop them.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -123,12 +124,20 @@ impl CalloutResults {
         self.unknown.remove(|address| rows.get(address.as_ref()).is_none());
     }
 
-    /// Delete the answer and the address itself. Returns whether there was anything.
-    pub(crate) fn erase(&mut self, address: &str) -> bool {
-        let had_answer = self.remove(address);
-        let matches = |other: &Arc<str>| other.as_ref() == address;
-        let removed = self.known.remove(matches) + self.unknown.remove(matches);
-        had_answer || removed > 0
+    /// Delete the answers about some addresses, and the addresses. Returns their number.
+    pub(crate) fn erase(&mut self, is_meant: impl Fn(&str) -> bool) -> usize {
+        let matches = |address: &Arc<str>| is_meant(address);
+        let meant: BTreeSet<_> = self
+            .known
+            .iter()
+            .chain(self.unknown.iter())
+            .filter(|one| matches(one))
+            .cloned()
+            .collect();
+        self.known.remove(matches);
+        self.unknown.remove(matches);
+        meant.iter().for_each(|address| _ = self.remove(address));
+        meant.len()
     }
 
     /// Returns whether there was an answer.
@@ -149,7 +158,7 @@ impl CalloutResults {
         known.chain(self.unknown.chunks().map(move |each| chunk(false, each)))
     }
 
-    pub(crate) fn absorb(&mut self, chunk: AnswersChunk) {
+    pub(crate) fn restore(&mut self, chunk: AnswersChunk) {
         let addresses = chunk.rows.iter().map(|(address, _)| address.clone()).collect();
         match chunk.is_known {
             true => self.known.push_chunk(addresses),
@@ -167,7 +176,7 @@ impl CalloutResults {
         self.domains.sorted().into_iter().map(|row| (row.key.clone(), row.value.clone()))
     }
 
-    pub(crate) fn absorb_domains(&mut self, rows: Vec<(Arc<str>, RecipientAnswer)>) {
+    pub(crate) fn restore_domains(&mut self, rows: Vec<(Arc<str>, RecipientAnswer)>) {
         for (domain, answer) in rows {
             self.put_domain(&domain, answer);
         }
@@ -194,7 +203,7 @@ mod tests {
         assert_eq!(answers.get("u0@x.test"), None, "the oldest is dropped");
         assert!(answers.remove("u9000@x.test") && !answers.remove("u9000@x.test"));
         let mut copy = CalloutResults::default();
-        answers.chunks().for_each(|chunk| copy.absorb(chunk));
+        answers.chunks().for_each(|chunk| copy.restore(chunk));
         assert!(copy.chunks().eq(answers.chunks()));
         for n in 0..1000 {
             let again = format!("u{}@x.test", n * 7);

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::OutageRecipients;
+use super::RecipientLists;
 use crate::state::{Outcome, RowKey, State};
 
 /// A change of the recipients that a domain accepts.
@@ -11,6 +11,8 @@ use crate::state::{Outcome, RowKey, State};
 pub enum RecipientsCommand {
     /// Upload a part of a list. Nothing changes until `Commit`.
     Stage {
+        /// The ID of the customer whose share of the uploads it takes.
+        customer: String,
         /// The request ID of the `Commit` that will follow.
         upload: u128,
         /// Counted from 0, without gaps.
@@ -36,12 +38,7 @@ pub enum RecipientsCommand {
         /// Entries of the list.
         remove: Vec<String>,
     },
-    /// Choose the recipients that are accepted while the domain's server is down.
-    SetOutage { domain: String, accept: OutageRecipients },
 }
-
-/// Bytes of a summary with entries. The audit log would cut a longer one.
-const SUMMARY_BYTES_MAX: usize = 480;
 
 impl RecipientsCommand {
     pub(in crate::state) fn summary(&self) -> Option<String> {
@@ -50,9 +47,6 @@ impl RecipientsCommand {
             Self::Commit { domain, .. } => Some(format!("domain set {domain} --recipients")),
             Self::Remove { domain } => Some(format!("domain set {domain} --no-recipients")),
             Self::Change { domain, add, remove } => Some(change_summary(domain, add, remove)),
-            Self::SetOutage { domain, accept } => {
-                Some(format!("domain set {domain} --outage-recipients {accept}"))
-            }
         }
     }
 
@@ -60,10 +54,9 @@ impl RecipientsCommand {
     pub(in crate::state) fn row(&self) -> Option<RowKey<'_>> {
         match self {
             Self::Stage { .. } => None,
-            Self::Commit { domain, .. }
-            | Self::Remove { domain }
-            | Self::Change { domain, .. }
-            | Self::SetOutage { domain, .. } => Some(RowKey::Domain(domain)),
+            Self::Commit { domain, .. } | Self::Remove { domain } | Self::Change { domain, .. } => {
+                Some(RowKey::Domain(domain))
+            }
         }
     }
 
@@ -71,32 +64,24 @@ impl RecipientsCommand {
         match self {
             // The upload was committed already: staged entries would never be used.
             Self::Stage { upload, .. } if state.requests.outcome(*upload).is_some() => Ok(0),
-            Self::Stage { upload, part, entries } => {
-                state.recipient_lists.stage(*upload, *part, entries)
+            Self::Stage { customer, upload, part, entries } => {
+                state.recipient_lists.stage(customer, *upload, *part, entries)
             }
             Self::Commit { domain, upload, parts } => {
-                state.domains.require(domain)?;
-                let count = state.recipient_lists.commit(at, domain, *upload, *parts)?;
+                let count =
+                    change_list(state, domain, |lists| lists.commit(at, domain, *upload, *parts))?;
                 state.domains.touch(at, domain)?;
                 Ok(count)
             }
             Self::Remove { domain } => {
-                state.domains.require(domain)?;
-                if !state.recipient_lists.remove(domain) {
-                    return Ok(0);
-                }
-                state.domains.touch(at, domain)
-            }
-            Self::SetOutage { domain, accept } => {
-                state.domains.require(domain)?;
-                if !state.outage_rules.set(domain, *accept) {
+                if change_list(state, domain, |lists| Ok(lists.remove(domain).into()))? == 0 {
                     return Ok(0);
                 }
                 state.domains.touch(at, domain)
             }
             Self::Change { domain, add, remove } => {
-                state.domains.require(domain)?;
-                let count = state.recipient_lists.change(at, domain, add, remove)?;
+                let count =
+                    change_list(state, domain, |lists| lists.change(at, domain, add, remove))?;
                 if count > 0 {
                     state.domains.touch(at, domain)?;
                 }
@@ -106,18 +91,23 @@ impl RecipientsCommand {
     }
 }
 
-/// The command line, with as many entries as fit.
+/// Change the list of a domain, within the budget of its customer.
+fn change_list(
+    state: &mut State,
+    domain: &str,
+    change: impl FnOnce(&mut RecipientLists) -> Outcome,
+) -> Outcome {
+    state.domains.require(domain)?;
+    let mut lists = state.recipient_lists.clone();
+    let outcome = change(&mut lists);
+    state.domains.resize_list(domain, lists.bytes_of(domain))?;
+    state.recipient_lists = lists; // an invalid upload is deleted, too
+    outcome
+}
+
 fn change_summary(domain: &str, add: &[String], remove: &[String]) -> String {
-    let mut text = format!("domain recipients {domain}");
-    let mut left = add.len() + remove.len();
     let added = add.iter().map(|entry| format!(" --add {entry}"));
-    for option in added.chain(remove.iter().map(|entry| format!(" --remove {entry}"))) {
-        if text.len() + option.len() > SUMMARY_BYTES_MAX {
-            text += &format!(" and {left} more");
-            break;
-        }
-        text += &option;
-        left -= 1;
-    }
-    text
+    let options: String =
+        added.chain(remove.iter().map(|entry| format!(" --remove {entry}"))).collect();
+    format!("domain recipients {domain}{options}")
 }

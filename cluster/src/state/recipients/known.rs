@@ -83,8 +83,8 @@ impl Known {
     /// A copy with the rows that pass.
     fn filter(&self, passes: impl Fn(&str, u64) -> bool) -> Self {
         let rows = self.iter().filter(|(recipient, at_ms)| passes(recipient, *at_ms));
-        let rows = rows.map(|(recipient, at_ms)| (recipient.into(), at_ms));
-        let chunks = in_pieces(rows, CHUNK_ROWS_MAX).map(Arc::new).collect();
+        let rows: Vec<_> = rows.map(|(recipient, at_ms)| (recipient.into(), at_ms)).collect();
+        let chunks = rows.chunks(CHUNK_ROWS_MAX).map(|chunk| Arc::new(chunk.to_vec())).collect();
         let kept = Self { chunks, bytes: 0 };
         let bytes = kept.iter().map(|(recipient, _)| bytes_of(recipient)).sum();
         Self { bytes, ..kept }
@@ -182,13 +182,13 @@ impl KnownRecipients {
         }
     }
 
-    /// Returns whether the recipient was known.
-    pub(super) fn erase(&mut self, domain: &str, recipient: &str) -> bool {
-        let was_known = self.get(domain, recipient).is_some();
-        if was_known {
-            self.replace(domain, |known| known.filter(|other, _| other != recipient));
+    /// Delete some recipients of a domain. Returns their number.
+    pub(crate) fn erase(&mut self, domain: &str, is_meant: impl Fn(&str) -> bool) -> usize {
+        let count = self.of_domain(domain).filter(|(recipient, _)| is_meant(recipient)).count();
+        if count > 0 {
+            self.replace(domain, |known| known.filter(|recipient, _| !is_meant(recipient)));
         }
-        was_known
+        count
     }
 
     pub(crate) fn forget_domain(&mut self, domain: &str) {
@@ -208,11 +208,11 @@ impl KnownRecipients {
     pub(crate) fn pieces(&self) -> impl Iterator<Item = KnownPiece> {
         self.domains.sorted().into_iter().flat_map(|row| {
             let rows = row.value.iter().map(|(recipient, at_ms)| (recipient.to_owned(), at_ms));
-            in_pieces(rows, CHUNK_ROWS_MAX).map(|rows| (row.key.to_string(), rows))
+            in_pieces(rows).map(|rows| (row.key.to_string(), rows))
         })
     }
 
-    pub(crate) fn absorb(&mut self, pieces: Vec<KnownPiece>) {
+    pub(crate) fn restore(&mut self, pieces: Vec<KnownPiece>) {
         for (domain, rows) in pieces {
             rows.iter().for_each(|(recipient, at_ms)| self.put(&domain, recipient, *at_ms));
         }
@@ -236,11 +236,11 @@ mod tests {
         table.put("a.test", "u0007919", 5000);
         table.sweep(1000);
         let mut copy = KnownRecipients::default();
-        copy.absorb(table.pieces().collect());
+        copy.restore(table.pieces().collect());
         assert!(copy.pieces().eq(table.pieces()));
         assert_eq!((copy.bytes, table.bytes), (2001 * 40, 2001 * 40));
         assert!(table.of_domain("a.test").all(|(name, at)| copy.get("a.test", name) == Some(at)));
-        assert!(table.erase("a.test", "u0007919") && !table.erase("a.test", "u0007919"));
+        assert_eq!([(); 2].map(|()| table.erase("a.test", |local| local == "u0007919")), [1, 0]);
         table.forget_domain("a.test");
         assert_eq!((table.bytes, table.pieces().count()), (0, 0));
     }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::state::collections::{Sharded, Staged, Staging};
+use crate::state::collections::{Sharded, Staged, Staging, in_pieces};
 use crate::state::{CommandError, Outcome};
 
 /// Entries of one list, which take about 4 MiB.
@@ -20,8 +20,6 @@ const BYTES_MAX: usize = 16 << 20;
 /// Bytes of all lists.
 const ALL_BYTES_MAX: usize = 512 << 20;
 const ENTRY_BYTES_MAX: usize = 255;
-/// Bytes of a piece in a snapshot.
-const PIECE_BYTES: usize = 64 << 10;
 
 /// The recipients of one domain.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -37,7 +35,7 @@ pub struct RecipientList {
 /// A piece of a list in a snapshot.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct ListPiece {
-    domain: String,
+    pub(crate) domain: String,
     version: u64,
     exact: Vec<String>,
     patterns: Vec<String>,
@@ -70,7 +68,7 @@ impl RecipientList {
         self.patterns.len()
     }
 
-    fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.exact_len() + self.patterns_len()
     }
 
@@ -170,9 +168,24 @@ impl RecipientLists {
         self.lists.get(domain).map(|row| row.value.as_ref())
     }
 
-    pub(crate) fn stage(&mut self, upload: u128, part: u32, entries: &[String]) -> Outcome {
+    /// The size of a domain's list; 0 if it has none.
+    pub(crate) fn bytes_of(&self, domain: &str) -> u64 {
+        self.get(domain).map_or(0, RecipientList::bytes) as u64
+    }
+
+    pub(crate) fn stage(
+        &mut self,
+        customer: &str,
+        upload: u128,
+        part: u32,
+        entries: &[String],
+    ) -> Outcome {
         check(entries)?;
-        self.uploads.stage(upload, part, entries)
+        self.uploads.stage(customer, upload, part, entries)
+    }
+
+    pub(crate) fn abandon(&mut self, upload: u128) {
+        self.uploads.abandon(upload);
     }
 
     /// Replace the domain's list. The outcome is the number of entries.
@@ -232,8 +245,8 @@ impl RecipientLists {
         let before = self.get(domain).map_or(0, RecipientList::bytes);
         let bytes = self.bytes - before + list.bytes();
         if bytes > ALL_BYTES_MAX {
-            return Err(CommandError::conflict(
-                "the recipient lists of all domains would take more than 512 MiB",
+            return Err(CommandError::OverBudget(
+                "the recipient lists of all domains would take more than 512 MiB".to_owned(),
             ));
         }
         self.bytes = bytes;
@@ -252,29 +265,19 @@ impl RecipientLists {
     pub(crate) fn pieces(&self) -> impl Iterator<Item = ListPiece> {
         self.lists.sorted().into_iter().flat_map(|row| {
             let list = &row.value;
-            let mut at = 0;
-            std::iter::from_fn(move || {
-                let is_first = at == 0;
-                let mut piece = ListPiece {
-                    domain: row.key.to_string(),
-                    version: list.version,
-                    exact: Vec::new(),
-                    patterns: if is_first { list.patterns.clone() } else { Vec::new() },
-                };
-                let mut bytes = 0;
-                while at < list.exact_len() && bytes < PIECE_BYTES {
-                    bytes += list.get(at).len();
-                    piece.exact.push(list.get(at).to_owned());
-                    at += 1;
-                }
-                let more = is_first || !piece.exact.is_empty();
-                at = at.max(1);
-                more.then_some(piece)
-            })
+            let piece = |exact, patterns| ListPiece {
+                domain: row.key.to_string(),
+                version: list.version,
+                exact,
+                patterns,
+            };
+            let mut exact = in_pieces((0..list.exact_len()).map(|at| list.get(at).to_owned()));
+            let first = piece(exact.next().unwrap_or_default(), list.patterns.clone());
+            std::iter::once(first).chain(exact.map(move |exact| piece(exact, Vec::new())))
         })
     }
 
-    pub(crate) fn absorb(&mut self, piece: ListPiece) {
+    pub(crate) fn restore(&mut self, piece: ListPiece) {
         let row = self.lists.remove(piece.domain.as_str()).map(|row| Arc::clone(&row.value));
         let mut list = row.map_or_else(RecipientList::default, Arc::unwrap_or_clone);
         self.bytes -= list.bytes();
@@ -294,8 +297,8 @@ impl RecipientLists {
         self.uploads.staged()
     }
 
-    pub(crate) fn absorb_staged(&mut self, staged: Staged<String>) {
-        self.uploads.absorb(staged);
+    pub(crate) fn restore_staged(&mut self, staged: Staged<String>) {
+        self.uploads.restore(staged);
     }
 }
 
@@ -308,7 +311,7 @@ mod tests {
     }
 
     fn upload(lists: &mut RecipientLists, at: u64, texts: &[&str]) -> Outcome {
-        lists.stage(u128::from(at), 0, &entries(texts))?;
+        lists.stage("acme", u128::from(at), 0, &entries(texts))?;
         lists.commit(at, "acme.test", u128::from(at), 1)
     }
 
@@ -373,14 +376,14 @@ mod tests {
         let mut lists = RecipientLists::default();
         let names: Vec<String> = (0..100_000).map(|n| format!("user{n:06}")).collect();
         for (part, names) in (0..).zip(names.chunks(3000)) {
-            lists.stage(1, part, names).unwrap();
+            lists.stage("acme", 1, part, names).unwrap();
         }
-        lists.stage(2, 0, &entries(&["unfinished"])).unwrap();
+        lists.stage("acme", 2, 0, &entries(&["unfinished"])).unwrap();
         let parts = u32::try_from(names.len().div_ceil(3000)).unwrap();
         assert_eq!(lists.commit(5, "acme.test", 1, parts), Ok(100_000));
         let mut copy = RecipientLists::default();
-        lists.pieces().for_each(|piece| copy.absorb(piece));
-        lists.staged().for_each(|staged| copy.absorb_staged(staged));
+        lists.pieces().for_each(|piece| copy.restore(piece));
+        lists.staged().for_each(|staged| copy.restore_staged(staged));
         assert_eq!(copy.get("acme.test"), lists.get("acme.test"));
         assert_eq!(copy.bytes, lists.bytes);
         assert!(copy.pieces().eq(lists.pieces()) && copy.staged().eq(lists.staged()));
@@ -393,11 +396,11 @@ mod tests {
     fn an_invalid_upload_leaves_the_old_list() {
         let mut lists = RecipientLists::default();
         upload(&mut lists, 1, &["jane"]).unwrap();
-        assert!(lists.stage(2, 0, &entries(&["a\nb"])).is_err());
-        assert!(lists.stage(2, 0, &entries(&[""])).is_err());
-        assert!(lists.stage(2, 0, &[String::from_utf8(vec![b'x'; 256]).unwrap()]).is_err());
+        assert!(lists.stage("acme", 2, 0, &entries(&["a\nb"])).is_err());
+        assert!(lists.stage("acme", 2, 0, &entries(&[""])).is_err());
+        assert!(lists.stage("acme", 2, 0, &[String::from_utf8(vec![b'x'; 256]).unwrap()]).is_err());
         let many: Vec<String> = (0..=PATTERNS_MAX).map(|n| format!("p{n}*")).collect();
-        lists.stage(3, 0, &many).unwrap();
+        lists.stage("acme", 3, 0, &many).unwrap();
         assert!(lists.commit(3, "acme.test", 3, 1).is_err());
         assert!(lists.commit(4, "acme.test", 99, 1).is_err());
         assert!(lists.get("acme.test").unwrap().has("jane"));

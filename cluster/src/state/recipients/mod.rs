@@ -16,8 +16,7 @@ pub use lists::RecipientList;
 pub(super) use lists::{ListPiece, RecipientLists};
 pub use observations::RecipientObservation;
 pub(super) use observations::record;
-pub use outage::OutageRecipients;
-pub(super) use outage::{OutageRules, erase_known, record_known, sweep_known};
+pub(super) use outage::{record_known, sweep_known};
 
 use super::settings::callout;
 use super::{State, Verify, domain_of};
@@ -49,7 +48,7 @@ impl<'a> RecipientsView<'a> {
     /// Whether a callout is needed for a recipient.
     pub fn verification(self, address: &str, now_ms: u64) -> Verification {
         let domain = domain_of(address);
-        let verify = self.state.domains.get(domain).map(|row| row.recipients.verify);
+        let verify = self.state.domains.get(domain).map(|row| row.options.verify);
         if verify != Some(Verify::Callout) || self.is_catch_all(domain, now_ms) == Some(true) {
             return Verification::Passes;
         }

@@ -7,6 +7,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::{RecipientAnswer, record_known};
+use crate::state::text::ADDRESS_BYTES_MAX;
 use crate::state::{CommandError, Outcome, State, domain_of};
 
 const OBSERVATIONS_MAX: usize = 5_000;
@@ -65,7 +66,7 @@ pub(in crate::state) fn record(
         return Err(CommandError::invalid("a command has at most 5000 observations"));
     }
     let now_ms = state.request_ms;
-    for observation in observations {
+    for observation in observations.iter().filter(|one| one.subject().len() <= ADDRESS_BYTES_MAX) {
         match observation {
             RecipientObservation::Accepted { address, at_ms } => {
                 let (policies, blacklist) = state.blacklist_mut();
@@ -98,7 +99,7 @@ pub(in crate::state) fn record(
 /// return paths are excluded: their servers accept any recipient at RCPT, and report failures
 /// later.
 fn confirm(state: &mut State, address: &str, at_ms: u64) {
-    if !state.return_paths.uses_verp(domain_of(address)) {
+    if !state.domains.uses_verp(domain_of(address)) {
         let now_ms = state.request_ms;
         let (policies, blacklist) = state.blacklist_mut();
         blacklist.correct(policies, address, at_ms, now_ms);

@@ -1,104 +1,22 @@
 //! Which recipients are accepted while a domain's server is down, and who is known for that.
 
 use std::borrow::Cow;
-use std::fmt;
-use std::str::FromStr;
-use std::sync::Arc;
-
-use serde::{Deserialize, Serialize};
 
 use super::RecipientsView;
 use crate::duration::DAY_MS;
-use crate::state::collections::Sharded;
+use crate::state::State;
 use crate::state::settings::{outage, recipient};
-use crate::state::{CommandError, State};
+use crate::state::text::ADDRESS_BYTES_MAX;
 
-/// Older hosts have no known recipients, so nobody records any before this cluster version.
-const KNOWN_SINCE: u16 = 3;
 /// Mail for a known recipient is recorded again after this part of `outage.known_lifetime`, a day
 /// by default. Records last that much longer.
 const RENEWALS: u64 = 90;
-const ADDRESS_BYTES_MAX: usize = 320;
-
-/// Which recipients of a domain are accepted while its server is down.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub enum OutageRecipients {
-    /// The same as at other times, and those that a callout would have rejected.
-    #[default]
-    All,
-    /// Known recipients, and `outage.unknown_per_hour` others.
-    Known,
-}
-
-impl FromStr for OutageRecipients {
-    type Err = CommandError;
-
-    fn from_str(text: &str) -> Result<Self, CommandError> {
-        match text {
-            "all" => Ok(Self::All),
-            "known" => Ok(Self::Known),
-            _ => Err(CommandError::invalid("the recipients during an outage are `all` or `known`")),
-        }
-    }
-}
-
-impl fmt::Display for OutageRecipients {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::All => "all",
-            Self::Known => "known",
-        })
-    }
-}
-
-/// The domains that differ from the default.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct OutageRules(Sharded<Arc<str>, OutageRecipients>);
-
-impl OutageRules {
-    fn get(&self, domain: &str) -> OutageRecipients {
-        // Most fleets have none, and this is asked for each recipient.
-        let row = if self.0.is_empty() { None } else { self.0.get(domain) };
-        row.map(|row| row.value).unwrap_or_default()
-    }
-
-    /// Returns whether it is a change.
-    pub(crate) fn set(&mut self, domain: &str, rule: OutageRecipients) -> bool {
-        let before = match rule {
-            OutageRecipients::All => self.0.remove(domain),
-            OutageRecipients::Known => self.0.put(domain.into(), 0, rule),
-        };
-        before.map(|row| row.value).unwrap_or_default() != rule
-    }
-
-    pub(crate) fn forget_domain(&mut self, domain: &str) {
-        self.0.remove(domain);
-    }
-
-    pub(crate) fn rows(&self) -> impl Iterator<Item = (String, OutageRecipients)> {
-        self.0.sorted().into_iter().map(|row| (row.key.to_string(), row.value))
-    }
-
-    pub(crate) fn absorb(&mut self, rows: Vec<(String, OutageRecipients)>) {
-        for (domain, rule) in rows {
-            self.set(&domain, rule);
-        }
-    }
-}
 
 impl<'a> RecipientsView<'a> {
-    /// Which recipients of a domain are accepted while its server is down.
-    pub fn during_outage(self, domain: &str) -> OutageRecipients {
-        self.state.outage_rules.get(domain)
-    }
-
     /// Whether the server of an address accepted mail for it within `outage.known_lifetime`.
     pub fn is_known(self, address: &str, now_ms: u64) -> bool {
         let since_ms = known_since(self.state, now_ms);
-        let lifetime_ms = self.state.settings.ms(outage::KNOWN_LIFETIME);
-        // The blacklist knows the last days before an upgrade.
         last_received(self.state, address).is_some_and(|at_ms| at_ms >= since_ms)
-            || self.state.blacklist.accepted_within(address, lifetime_ms, now_ms)
     }
 
     /// The local parts of a domain's known recipients, in order.
@@ -149,8 +67,7 @@ fn known_since(state: &State, now_ms: u64) -> u64 {
 
 /// Whether the record of an address is missing or old, or from a clock that was ahead.
 fn is_due(state: &State, address: &str, now_ms: u64) -> bool {
-    state.hosts.cluster_version() >= Some(KNOWN_SINCE)
-        && last_received(state, address).is_none_or(|at| at.abs_diff(now_ms) >= renewal_ms(state))
+    last_received(state, address).is_none_or(|at| at.abs_diff(now_ms) >= renewal_ms(state))
 }
 
 /// The server of an address accepted it, in a delivery or a callout.
@@ -161,11 +78,6 @@ pub(in crate::state) fn record_known(state: &mut State, address: &str, at_ms: u6
     {
         state.known.record(&state.domains, domain, &recipient, at_ms.min(now_ms));
     }
-}
-
-/// Returns whether the address was known.
-pub(in crate::state) fn erase_known(state: &mut State, address: &str) -> bool {
-    key(state, address).is_some_and(|(domain, recipient)| state.known.erase(domain, &recipient))
 }
 
 /// Delete the recipients that are no longer known.

@@ -8,12 +8,6 @@ use crate::state::{Outcome, State};
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ReturnPathCommand {
-    /// Whether mail for a domain leaves with a VERP return path.
-    Set {
-        domain: String,
-        /// Whether it does.
-        verp: bool,
-    },
     /// Add the key that signs return paths from now on.
     AddKey {
         /// One more than the newest.
@@ -24,22 +18,8 @@ pub enum ReturnPathCommand {
 }
 
 impl ReturnPathCommand {
-    pub(in crate::state) fn summary(&self) -> Option<String> {
-        match self {
-            Self::Set { domain, verp } => {
-                let kind = if *verp { "verp" } else { "plain" };
-                Some(format!("domain set {domain} --return-path {kind}"))
-            }
-            Self::AddKey { .. } => None,
-        }
-    }
-
     pub(in crate::state) fn apply(&self, state: &mut State) -> Outcome {
         match self {
-            Self::Set { domain, verp } => {
-                state.domains.require(domain)?;
-                state.return_paths.set(domain, *verp)
-            }
             Self::AddKey { number, sealed } => {
                 state.return_paths.add_key(*number, sealed, state.clock_ms)
             }

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::{BYTES_MAX, pattern};
-use crate::state::{CommandError, Outcome, SenderRule, State, some_of};
+use crate::state::{CommandError, Outcome, SenderRule, State};
 
 /// A change of the rules for the whole fleet.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -31,11 +31,7 @@ impl SenderCommand {
         let lines = verbs.into_iter().filter_map(|(verb, wanted)| {
             let patterns = rules.iter().filter(|(_, rule)| *rule == wanted);
             let patterns: Vec<&str> = patterns.map(|(pattern, _)| pattern.as_str()).collect();
-            match patterns[..] {
-                [] => None,
-                [one] => Some(format!("sender {verb} {one}")),
-                _ => Some(format!("sender {verb} of {}: {}", patterns.len(), some_of(&patterns))),
-            }
+            (!patterns.is_empty()).then(|| format!("sender {verb} {}", patterns.join(" ")))
         });
         lines.collect::<Vec<_>>().join("; ")
     }

@@ -109,7 +109,7 @@ impl Senders {
         self.iter().map(|(pattern, rule)| (pattern.to_owned(), rule))
     }
 
-    pub(super) fn absorb(&mut self, rows: Vec<(String, SenderRule)>) {
+    pub(super) fn restore(&mut self, rows: Vec<(String, SenderRule)>) {
         for (pattern, rule) in rows {
             self.set(&pattern, Some(rule));
         }

@@ -60,12 +60,6 @@ pub(in crate::state) fn is_pattern(pattern: &str) -> bool {
     pattern.len() <= PATTERN_BYTES_MAX && is_lower && (is_name || network(pattern).is_some())
 }
 
-/// The first cluster version whose hosts accept this pattern in the rules of a domain.
-pub(in crate::state) fn since(pattern: &str) -> u16 {
-    let (start, _) = split(pattern);
-    if is_pattern(pattern) && !start.is_empty() && !start.ends_with('@') { 3 } else { 1 }
-}
-
 /// Whether a pattern concerns the name of a client.
 pub(in crate::state) fn is_client_name(pattern: &str) -> bool {
     pattern.starts_with(CLIENT) && !pattern.contains('@')

@@ -2,9 +2,7 @@
 
 use super::*;
 use crate::state::SenderRule::{Allow, Block};
-use crate::state::{
-    Command, DomainChange, DomainCommand, FilterChange, FilterPolicy, Outcome, Part, Request, State,
-};
+use crate::state::{Outcome, Part, Request, State};
 
 fn change(state: &mut State, rules: &[(&str, Option<SenderRule>)]) -> Outcome {
     let rules = rules.iter().map(|(pattern, rule)| ((*pattern).to_owned(), *rule)).collect();
@@ -51,7 +49,7 @@ fn the_most_specific_rule_applies_in_both_kinds_of_table() {
     let mut state = State::default();
     change(&mut state, &rules.map(|(pattern, rule)| (pattern, Some(rule)))).unwrap();
     let senders = rules.map(|(pattern, rule)| (pattern.to_owned(), rule)).into();
-    let own = FilterPolicy { senders, ..FilterPolicy::default() };
+    let own: crate::SenderRules = senders;
     for table in [&own as &dyn RuleTable, state.senders()] {
         assert!(table.has_client_names() && table.blocks_senders());
         for (local_part, domain, rule) in [
@@ -88,7 +86,7 @@ fn a_change_counts_what_differs_and_applies_completely_or_not_at_all() {
     assert_eq!((change(&mut state, &rules), change(&mut state, &rules)), (Ok(2), Ok(0)));
     change(&mut state, &[("a.test", None), ("10.0.0.1/8", Some(Block))]).unwrap_err();
     let mut restored = State::default();
-    state.parts().for_each(|part| restored.absorb(part));
+    state.parts().for_each(|part| restored.restore(part));
     assert!(restored.senders().iter().eq([("10.0.0.0/8", Allow), ("a.test", Block)]));
     assert_eq!(restored.senders().client_rule([10, 1, 1, 1].into(), None), Some(Allow));
     assert_eq!(change(&mut state, &[("a.test", None), ("10.0.0.0/8", None)]), Ok(2));
@@ -103,16 +101,4 @@ fn a_full_table_takes_a_rule_only_in_place_of_another() {
     state.senders.bytes = BYTES_MAX;
     change(&mut state, &[("b.test", Some(Block))]).unwrap_err();
     assert_eq!(change(&mut state, &[("b.test", Some(Block)), ("a.test", None)]), Ok(2));
-}
-
-#[test]
-fn new_patterns_in_the_rules_of_a_domain_need_version_3() {
-    let since = |pattern: &str| {
-        let senders = vec![(pattern.to_owned(), Some(Block))];
-        let filter = FilterChange { senders, ..FilterChange::default() };
-        let change = DomainChange { filter, ..DomainChange::default() };
-        Command::Domain(DomainCommand::Set { name: "acme.test".to_owned(), change }).since()
-    };
-    assert_eq!(["a@b.test", "b.test", "::1", "*.a@b.test", "*.*"].map(since), [1; 5]);
-    assert_eq!(["*.b.test", "client:b.test", "client:*.b.test"].map(since), [3; 3]);
 }

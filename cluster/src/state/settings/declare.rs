@@ -21,7 +21,7 @@ macro_rules! settings {
                 kind: $kind,
                 about: $about,
                 caution: $caution,
-                since: [$($since,)? 1][0],
+                since: [$($since,)? 0][0],
                 before: &[$($($before),+)?],
             });)*
         })*

@@ -1,7 +1,58 @@
 //! Which filters are configured.
 
-use super::{AuthenticatedMail, FilterMode, Settings, UnknownDomain, filter, sender};
+use strum::{Display, EnumString, IntoStaticStr, VariantArray};
+
+use super::{AuthenticatedMail, FilterMode, Setting, Settings, UnknownDomain, filter, sender};
 use crate::state::State;
+
+/// What can refuse mail because of its client, its sender or its text, in the order in which each
+/// is asked. Logs and metrics have these names.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Display, EnumString, IntoStaticStr, VariantArray)]
+#[strum(serialize_all = "snake_case")]
+pub enum FilterKind {
+    /// A rule of the recipient's domain.
+    BlockedSender,
+    FleetBlockedSender,
+    FleetBlockedClient,
+    /// The sender's domain is not in DNS.
+    SenderDomain,
+    DnsList,
+    /// The recipient needs a transaction of its own, because its domain is filtered differently.
+    FilterRules,
+    Milter,
+    Rspamd,
+}
+
+impl FilterKind {
+    pub const ALL: &[Self] = Self::VARIANTS;
+
+    /// The setting that names its servers, if it has any.
+    pub fn servers(self) -> Option<&'static Setting> {
+        match self {
+            Self::DnsList => Some(filter::DNS_LISTS.setting),
+            Self::Milter => Some(filter::MILTERS.setting),
+            Self::Rspamd => Some(filter::RSPAMD.setting),
+            Self::BlockedSender
+            | Self::FleetBlockedSender
+            | Self::FleetBlockedClient
+            | Self::SenderDomain
+            | Self::FilterRules => None,
+        }
+    }
+
+    /// Whether its servers get the whole message.
+    fn reads_text(self) -> bool {
+        match self {
+            Self::Milter | Self::Rspamd => true,
+            Self::DnsList
+            | Self::BlockedSender
+            | Self::FleetBlockedSender
+            | Self::FleetBlockedClient
+            | Self::SenderDomain
+            | Self::FilterRules => false,
+        }
+    }
+}
 
 /// The filters that are configured, found out once instead of for each message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -23,8 +74,9 @@ impl Default for ConfiguredFilters {
 
 impl ConfiguredFilters {
     pub(in crate::state) fn of(settings: &Settings) -> Self {
+        let readers = FilterKind::ALL.iter().filter(|kind| kind.reads_text());
         Self {
-            text: settings.get(filter::RSPAMD).is_some() || settings.get(filter::MILTERS).is_some(),
+            text: readers.filter_map(|kind| kind.servers()).any(|of| !settings.text(of).is_empty()),
             dns_lists: !settings.get(filter::DNS_LISTS).is_empty(),
             authentication: settings.get(filter::AUTHENTICATION) == AuthenticatedMail::All,
             unknown_domain: settings.get(sender::UNKNOWN_DOMAIN),
@@ -37,7 +89,7 @@ impl State {
     pub fn is_filtered(&self, domain: &str) -> bool {
         let ConfiguredFilters { text, dns_lists, .. } = self.filters();
         let fleet_mode = || self.settings().get(filter::MODE);
-        let mode = || Some(self.target_of(domain)?.filter.mode.unwrap_or_else(fleet_mode));
+        let mode = || Some(self.target_of(domain)?.options.filter.unwrap_or_else(fleet_mode));
         (text || dns_lists) && mode().is_some_and(|mode| mode != FilterMode::Off)
     }
 }

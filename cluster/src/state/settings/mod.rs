@@ -8,6 +8,7 @@ mod filters;
 mod operators;
 mod unknown_domain;
 mod value;
+mod words;
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -24,12 +25,10 @@ pub use catalog::{
 };
 pub use commands::SettingCommand;
 pub use dns_lists::{DnsList, Zone};
-pub use filters::ConfiguredFilters;
+pub use filters::{ConfiguredFilters, FilterKind};
 pub use unknown_domain::UnknownDomain;
-pub use value::{
-    AuthenticatedMail, CopyRule, FilterFailure, FilterMode, NonCustomers, Rate, SettingKind, Tlsa,
-    Value,
-};
+pub use value::{Rate, SettingKind, Value};
+pub use words::{AuthenticatedMail, CopyRule, FilterFailure, FilterMode, NonCustomers, Tlsa};
 
 use super::{CommandError, Outcome};
 use crate::duration::parse_duration_ms;
@@ -140,11 +139,7 @@ impl Settings {
 
     /// Set a value, or restore the default with `None`.
     pub(super) fn set(&mut self, at: u64, name: &str, value: Option<&str>) -> Outcome {
-        let setting = find(name).ok_or_else(|| {
-            CommandError::not_found(format!(
-                "there is no setting {name}; see `mxfleet settings list`"
-            ))
-        })?;
+        let setting = find(name).ok_or_else(|| unknown(name))?;
         let mut next = self.clone();
         let changed = Arc::make_mut(&mut next.changed);
         let count = match value {
@@ -159,6 +154,14 @@ impl Settings {
         *self = next;
         Ok(count)
     }
+}
+
+fn unknown(name: &str) -> CommandError {
+    let hint = match name {
+        "service.letters" => "its name is now service.notifications",
+        _ => "see `mxfleet settings list`",
+    };
+    CommandError::not_found(format!("there is no setting {name}; {hint}"))
 }
 
 /// Reject settings in which `changed` contradicts another setting.

@@ -71,8 +71,8 @@ fn addresses(text: &str) -> impl Iterator<Item = &str> {
 mod tests {
     use super::*;
     use crate::state::{
-        Command, Customer, CustomerCommand, CustomerStatus, Domain, DomainCommand, RecipientPolicy,
-        Request, SettingCommand, TlsPolicy,
+        Command, Customer, CustomerCommand, CustomerStatus, Domain, DomainCommand, Request,
+        SettingCommand,
     };
 
     struct Bench {
@@ -99,17 +99,7 @@ mod tests {
     }
 
     fn row(domain: &str) -> Domain {
-        Domain {
-            name: domain.into(),
-            customer: "acme".into(),
-            route: "192.0.2.1:25".parse().unwrap(),
-            tls: TlsPolicy::Opportunistic,
-            connections_max: None,
-            copies: None,
-            smtp: crate::state::SmtpOptions::default(),
-            recipients: RecipientPolicy::default(),
-            filter: Default::default(),
-        }
+        Domain::new(domain, "acme", "192.0.2.1:25".parse().unwrap())
     }
 
     #[test]
@@ -140,9 +130,6 @@ mod tests {
         assert_eq!(bench.state.settings().service_domain(), Some("relay.test"));
         bench.set("service.operators", "ops@relay.test").unwrap_err();
         bench.add("relay.test").unwrap_err();
-        let domains = vec![row("new.test"), row("relay.test")];
-        bench.apply(Command::Domain(DomainCommand::Import { domains })).unwrap_err();
-        assert!(bench.state.domains().get("new.test").is_none(), "all or none");
         bench.set("service.domain", "").unwrap();
         bench.add("relay.test").unwrap();
         assert_eq!(bench.state.settings().service_domain(), None);

@@ -2,10 +2,7 @@
 
 use std::fmt;
 use std::net::SocketAddr;
-use std::str::FromStr;
 use std::time::Duration;
-
-use serde::{Deserialize, Serialize};
 
 use super::dns_lists::{DnsList, parse_dns_lists};
 use crate::duration::{parse_duration_ms, render_duration};
@@ -265,78 +262,6 @@ impl Value for Rate {
     }
 }
 
-/// Who receives a bounce for mail from a domain that is not a customer's.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum NonCustomers {
-    /// Nobody.
-    Suppress,
-    /// Senders confirmed by SPF or DKIM.
-    Verified,
-    /// Everybody.
-    Send,
-}
-
-impl NonCustomers {
-    pub(super) const WORDS: &'static [&'static str] = &["suppress", "verified", "send"];
-}
-
-impl Value for NonCustomers {
-    type Out<'a> = Self;
-    fn read(text: &str) -> Option<Self> {
-        match text {
-            "suppress" => Some(Self::Suppress),
-            "verified" => Some(Self::Verified),
-            "send" => Some(Self::Send),
-            _ => None,
-        }
-    }
-}
-
-/// Whether messages are copied to a second host before they are acknowledged. The strictest rule is
-/// the last one.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum CopyRule {
-    /// They are not.
-    Off,
-    /// They are, if another host can store them.
-    Prefer,
-    /// Messages without a copy are not accepted.
-    Require,
-}
-
-impl CopyRule {
-    pub(super) const WORDS: &'static [&'static str] = &["off", "prefer", "require"];
-
-    /// The value of the setting.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Off => "off",
-            Self::Prefer => "prefer",
-            Self::Require => "require",
-        }
-    }
-}
-
-impl FromStr for CopyRule {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, String> {
-        Self::read(text).ok_or_else(|| "copies are `off`, `prefer` or `require`".to_owned())
-    }
-}
-
-impl Value for CopyRule {
-    type Out<'a> = Self;
-    fn read(text: &str) -> Option<Self> {
-        match text {
-            "off" => Some(Self::Off),
-            "prefer" => Some(Self::Prefer),
-            "require" => Some(Self::Require),
-            _ => None,
-        }
-    }
-}
-
 fn is_socket(text: &str) -> bool {
     let is_path = |path: &str| path.starts_with('/') && path.bytes().all(|b| b.is_ascii_graphic());
     let is_named = |(name, port): (&str, &str)| {
@@ -353,116 +278,6 @@ impl Value for Vec<DnsList> {
     type Out<'a> = Self;
     fn read(text: &str) -> Option<Self> {
         parse_dns_lists(text)
-    }
-}
-
-/// Which mail is checked with SPF, DKIM and DMARC before it is accepted.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum AuthenticatedMail {
-    /// Mail for which the relay itself needs the result.
-    Needed,
-    /// All mail.
-    All,
-}
-
-impl AuthenticatedMail {
-    pub(super) const WORDS: &'static [&'static str] = &["needed", "all"];
-}
-
-impl Value for AuthenticatedMail {
-    type Out<'a> = Self;
-    fn read(text: &str) -> Option<Self> {
-        match text {
-            "needed" => Some(Self::Needed),
-            "all" => Some(Self::All),
-            _ => None,
-        }
-    }
-}
-
-/// What happens to mail that a filter regards as spam.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum FilterMode {
-    /// Mail is not filtered.
-    Off,
-    /// It is accepted with header fields that mark it.
-    Tag,
-    /// It is rejected.
-    Reject,
-}
-
-impl FilterMode {
-    pub(super) const WORDS: &'static [&'static str] = &["off", "tag", "reject"];
-
-    /// The value of the setting.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Off => "off",
-            Self::Tag => "tag",
-            Self::Reject => "reject",
-        }
-    }
-}
-
-impl Value for FilterMode {
-    type Out<'a> = Self;
-    fn read(text: &str) -> Option<Self> {
-        [Self::Off, Self::Tag, Self::Reject].into_iter().find(|mode| mode.as_str() == text)
-    }
-}
-
-/// What happens to mail while a filter does not work.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum FilterFailure {
-    /// It is accepted with a header field that states this.
-    Accept,
-    /// It is deferred.
-    Defer,
-}
-
-impl FilterFailure {
-    pub(super) const WORDS: &'static [&'static str] = &["accept", "defer"];
-
-    /// The value of the setting.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Accept => "accept",
-            Self::Defer => "defer",
-        }
-    }
-}
-
-impl Value for FilterFailure {
-    type Out<'a> = Self;
-    fn read(text: &str) -> Option<Self> {
-        [Self::Accept, Self::Defer].into_iter().find(|rule| rule.as_str() == text)
-    }
-}
-
-/// What happens to the TLSA records of MX names.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Tlsa {
-    /// They are not touched.
-    Ignore,
-    /// They are created from the fleet's certificates.
-    Publish,
-    /// They are deleted.
-    Remove,
-}
-
-impl Tlsa {
-    pub(super) const WORDS: &'static [&'static str] = &["ignore", "publish", "remove"];
-}
-
-impl Value for Tlsa {
-    type Out<'a> = Self;
-    fn read(text: &str) -> Option<Self> {
-        match text {
-            "ignore" => Some(Self::Ignore),
-            "publish" => Some(Self::Publish),
-            "remove" => Some(Self::Remove),
-            _ => None,
-        }
     }
 }
 

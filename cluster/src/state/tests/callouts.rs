@@ -12,8 +12,7 @@ fn verifying() -> (State, impl Fn(&State, u64) -> Verification) {
 }
 
 fn verify(state: &mut State, id: u64, verify: Verify) {
-    let recipients = RecipientChange { verify: Some(verify), ..Default::default() };
-    let change = DomainChange { recipients, ..DomainChange::default() };
+    let change = DomainChange::option("verify", &verify.to_string());
     let name = "acme.test".to_owned();
     state
         .apply(id, &request(id.into(), Command::Domain(DomainCommand::Set { name, change })))
@@ -108,8 +107,10 @@ fn a_listing_ends_when_its_server_accepts_the_recipient_again() {
     let mut state = listed;
     let key = Command::ReturnPath(ReturnPathCommand::AddKey { number: 1, sealed: vec![7; 60] });
     state.apply(11, &request(11, key)).unwrap();
-    let tagged =
-        Command::ReturnPath(ReturnPathCommand::Set { domain: "acme.test".to_owned(), verp: true });
+    let tagged = Command::Domain(DomainCommand::Set {
+        name: "acme.test".to_owned(),
+        change: DomainChange::option("return_path", "verp"),
+    });
     state.apply(12, &request(12, tagged)).unwrap();
     observe(&mut state, 13, AT + HOUR, answered(Some(true), AT + HOUR));
     assert!(state.blacklist().is_listed(&address(), AT + HOUR));

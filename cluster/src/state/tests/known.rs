@@ -11,13 +11,8 @@ fn apply(state: &mut State, at_ms: u64, command: impl Into<Command>) {
 }
 
 /// A fleet of this cluster version in which Jane received mail at the time 0.
-fn after_mail(protocol_version: u16) -> State {
+fn after_mail() -> State {
     let mut state = State::default();
-    let (name, address) = ("mx1".to_owned(), "192.0.2.1:4190".to_owned());
-    let host =
-        NewHost { name, address, version: "1.0.0".to_owned(), key: [0; 32], protocol_version };
-    apply(&mut state, 0, ClusterCommand::Bootstrap { host, seed: 1 });
-    apply(&mut state, 0, ClusterCommand::RaiseVersion { to: protocol_version });
     apply(&mut state, 0, customer("acme"));
     apply(&mut state, 0, domain("acme.test", "mx"));
     let accepted = RecipientObservation::Accepted { address: "jane+x@acme.test".into(), at_ms: 0 };
@@ -31,7 +26,7 @@ fn has_rows(state: &State) -> bool {
 
 #[test]
 fn a_recipient_is_known_for_90_days_and_then_deleted() {
-    let mut state = after_mail(3);
+    let mut state = after_mail();
     assert!(rebuilt(&state).recipients().known("acme.test", 0).eq(["jane"]));
     assert!(state.recipients().is_known("jane+y@acme.test", 90 * DAY));
     assert!(!state.recipients().is_known(JANE, 92 * DAY));
@@ -44,15 +39,8 @@ fn a_recipient_is_known_for_90_days_and_then_deleted() {
 }
 
 #[test]
-fn nothing_is_recorded_while_a_host_is_too_old_for_it() {
-    let state = after_mail(2);
-    assert!(!has_rows(&state));
-    assert!(state.recipients().is_known("jane+x@acme.test", DAY), "by the blacklist");
-}
-
-#[test]
 fn the_next_customer_of_a_domain_does_not_learn_its_recipients() {
-    let mut state = after_mail(3);
+    let mut state = after_mail();
     apply(&mut state, 0, customer("bolt"));
     let change = DomainChange { customer: Some("bolt".to_owned()), ..DomainChange::default() };
     apply(&mut state, 0, DomainCommand::Set { name: "acme.test".to_owned(), change });

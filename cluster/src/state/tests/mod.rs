@@ -23,17 +23,7 @@ fn customer(id: &str) -> Command {
 }
 
 fn domain(name: &str, route: &str) -> Command {
-    Command::Domain(DomainCommand::Add(Domain {
-        name: name.to_owned(),
-        customer: "acme".to_owned(),
-        route: route.parse().unwrap(),
-        tls: TlsPolicy::Opportunistic,
-        connections_max: None,
-        copies: None,
-        smtp: SmtpOptions::default(),
-        recipients: RecipientPolicy::default(),
-        filter: Default::default(),
-    }))
+    Command::Domain(DomainCommand::Add(Domain::new(name, "acme", route.parse().unwrap())))
 }
 
 fn populated() -> State {
@@ -85,7 +75,12 @@ fn populated() -> State {
         Command::Observations { observations: (0..500).map(answered).chain([all]).collect() };
     assert_eq!(state.apply(902, &request(904, observed)), Ok(501));
     let entries = (0..500).map(|n| format!("r{n}")).collect();
-    let stage = Command::Recipients(RecipientsCommand::Stage { upload: 903, part: 0, entries });
+    let stage = Command::Recipients(RecipientsCommand::Stage {
+        customer: "acme".to_owned(),
+        upload: 903,
+        part: 0,
+        entries,
+    });
     assert_eq!(state.apply(902, &request(902, stage)), Ok(500));
     let commit = Command::Recipients(RecipientsCommand::Commit {
         domain: "d7.test".to_owned(),
@@ -95,8 +90,10 @@ fn populated() -> State {
     assert_eq!(state.apply(903, &request(903, commit)), Ok(500));
     let key = Command::ReturnPath(ReturnPathCommand::AddKey { number: 1, sealed: vec![7; 60] });
     assert_eq!(state.apply(904, &request(905, key)), Ok(1));
-    let tagged =
-        Command::ReturnPath(ReturnPathCommand::Set { domain: "d7.test".to_owned(), verp: true });
+    let tagged = Command::Domain(DomainCommand::Set {
+        name: "d7.test".to_owned(),
+        change: DomainChange::option("return_path", "verp"),
+    });
     assert_eq!(state.apply(905, &request(906, tagged)), Ok(1));
     state
 }
@@ -104,7 +101,7 @@ fn populated() -> State {
 fn rebuilt(state: &State) -> State {
     let mut copy = State::default();
     for part in state.parts() {
-        copy.absorb(part);
+        copy.restore(part);
     }
     copy
 }
@@ -234,8 +231,8 @@ fn the_audit_log_has_actors_and_commands() {
 fn the_audit_log_has_the_new_values() {
     let change = DomainChange {
         customer: Some("other".to_owned()),
-        connections_max: Some(Some(2)),
-        ..Default::default()
+
+        ..DomainChange::option("connections_max", "2")
     };
     let set = Command::Domain(DomainCommand::Set { name: "d7.test".to_owned(), change });
     let host = HostCommand::Set {
@@ -343,7 +340,7 @@ fn an_upload_continues_after_the_clock_was_set_forward() {
     const UPLOAD: u128 = 1 << 64;
     let stage = |id, upload, part, at_ms| {
         let entries = vec![format!("r{part}")];
-        let stage = RecipientsCommand::Stage { upload, part, entries };
+        let stage = RecipientsCommand::Stage { customer: "acme".to_owned(), upload, part, entries };
         Request::new(id, "ops", at_ms, Command::Recipients(stage))
     };
     let (now_ms, later_ms) = (state.clock_ms, state.clock_ms + 20 * 3_600_000);
@@ -351,58 +348,6 @@ fn an_upload_continues_after_the_clock_was_set_forward() {
     state.apply(1001, &Request::new(1001, "ops", later_ms, Command::Tick)).unwrap();
     state.apply(1002, &stage(1002, UPLOAD + 1, 0, later_ms)).unwrap();
     assert_eq!(state.apply(1003, &stage(1003, UPLOAD, 1, later_ms)), Ok(1));
-}
-
-#[test]
-fn a_large_import_is_applied_completely_or_not_at_all() {
-    const FIRST: u128 = 1 << 64;
-    const SECOND: u128 = 2 << 64;
-    let mut state = populated();
-    let rows = |from: u32, customer: &str| -> Vec<Domain> {
-        let row = |n| Domain {
-            name: format!("new{n}.test"),
-            customer: customer.to_owned(),
-            route: Route::Mx,
-            tls: TlsPolicy::Opportunistic,
-            connections_max: None,
-            copies: None,
-            smtp: SmtpOptions::default(),
-            recipients: RecipientPolicy::default(),
-            filter: Default::default(),
-        };
-        (from..from + 300).map(row).collect()
-    };
-    let mut id = 5000;
-    let mut ask = |state: &mut State, command| {
-        id += 1;
-        state.apply(id, &request(u128::from(id), command))
-    };
-    let stage =
-        |import, part, domains| Command::Domain(DomainCommand::Stage { import, part, domains });
-    assert_eq!(ask(&mut state, stage(FIRST, 0, rows(0, "acme"))), Ok(300));
-    assert_eq!(ask(&mut state, stage(FIRST, 1, rows(300, "acme"))), Ok(300));
-    assert_eq!(state.domains().iter().count(), 600, "nothing changed yet");
-    let mut copy = rebuilt(&state);
-    for state in [&mut state, &mut copy] {
-        assert_eq!(
-            ask(state, Command::Domain(DomainCommand::Commit { import: FIRST, parts: 2 })),
-            Ok(600)
-        );
-        assert_eq!(state.domains().iter().count(), 1200);
-    }
-    assert!(
-        ask(&mut state, Command::Domain(DomainCommand::Commit { import: FIRST, parts: 2 }))
-            .is_err(),
-        "gone"
-    );
-    ask(&mut state, stage(SECOND, 0, rows(1000, "acme"))).unwrap();
-    assert!(ask(&mut state, stage(SECOND, 2, rows(1300, "acme"))).is_err(), "a part is missing");
-    ask(&mut state, stage(SECOND, 1, rows(1300, "nobody"))).unwrap();
-    assert!(
-        ask(&mut state, Command::Domain(DomainCommand::Commit { import: SECOND, parts: 2 }))
-            .is_err()
-    );
-    assert_eq!(state.domains().iter().count(), 1200, "not one of them");
 }
 
 #[test]
@@ -452,34 +397,40 @@ fn every_part_of_a_full_state_is_far_below_the_size_limit() {
 }
 
 #[test]
-fn an_import_can_be_repeated_after_it_was_committed() {
+fn an_upload_can_be_repeated_after_it_was_committed() {
     let mut state = populated();
-    let domains = match domain("new.test", "mx") {
-        Command::Domain(DomainCommand::Add(domain)) => vec![domain],
-        other => panic!("{other:?}"),
+    let (upload, entries, domain) = (7000, vec!["jane".to_owned()], "d7.test".to_owned());
+    let stage = Command::from(RecipientsCommand::Stage {
+        customer: "acme".to_owned(),
+        upload,
+        part: 0,
+        entries,
+    });
+    let commit = request(upload, RecipientsCommand::Commit { domain, upload, parts: 1 }.into());
+    let staged = |state: &State| {
+        state.parts().filter(|part| matches!(part, Part::StagedRecipients(_))).count()
     };
-    let stage = Command::Domain(DomainCommand::Stage { import: 7000, part: 0, domains });
-    let commit = request(7000, Command::Domain(DomainCommand::Commit { import: 7000, parts: 1 }));
+    let before = staged(&state);
     state.apply(1001, &request(6001, stage.clone())).unwrap();
     assert_eq!(state.apply(1002, &commit), Ok(1));
     assert_eq!(state.apply(1003, &request(6002, stage)), Ok(0));
     assert_eq!(state.apply(1004, &commit), Ok(1));
-    let waiting = state.parts().filter(|part| matches!(part, Part::StagedDomains(_))).count();
-    assert_eq!(waiting, 0, "nothing is left over");
+    assert_eq!(staged(&state), before, "nothing is left over");
 }
 
 #[test]
 fn removing_a_domain_removes_its_return_path() {
     let mut state = populated();
     let set = |domain: &str| {
-        Command::ReturnPath(ReturnPathCommand::Set { domain: domain.to_owned(), verp: true })
+        Command::Domain(DomainCommand::Set {
+            name: domain.to_owned(),
+            change: DomainChange::option("return_path", "verp"),
+        })
     };
     assert!(state.apply(950, &request(950, set("nobody.test"))).is_err());
-    assert!(
-        state.return_paths().uses_verp("d7.test") && !state.return_paths().uses_verp("d8.test")
-    );
+    assert!(state.domains().uses_verp("d7.test") && !state.domains().uses_verp("d8.test"));
     let remove = Command::Domain(DomainCommand::Remove { name: "d7.test".to_owned() });
     state.apply(951, &request(951, remove)).unwrap();
     state.apply(952, &request(952, domain("d7.test", "mx"))).unwrap();
-    assert!(!state.return_paths().is_used() && state.return_paths().keys().len() == 1);
+    assert!(!state.domains().any_uses_verp() && state.return_paths().keys().len() == 1);
 }

@@ -13,9 +13,9 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout_at};
 
 use super::header::fields;
-use crate::base::resolver::Dns;
-use crate::base::smtp::authentication::{Finding, Signature, covers};
-use crate::base::system::clock::wall_ms;
+use crate::resolver::Dns;
+use crate::smtp::authentication::{Finding, Signature, covers};
+use crate::system::clock::wall_ms;
 use body::BodyHash;
 use signature::{Claim, Index, Key, NAME};
 

@@ -7,10 +7,10 @@ use mail_auth::common::parse::TxtRecordParser as _;
 use mail_auth::common::verify::DomainKey;
 use mail_auth::dkim::Canonicalization;
 
-use crate::base::authentication::author::to_ascii;
-use crate::base::authentication::header::{Field, fields};
-use crate::base::authentication::tags::Tags;
-use crate::base::smtp::authentication::{Finding, Signature};
+use crate::authentication::author::to_ascii;
+use crate::authentication::header::{Field, fields};
+use crate::authentication::tags::Tags;
+use crate::smtp::authentication::{Finding, Signature};
 
 /// The name of the field.
 pub(super) const NAME: &str = "DKIM-Signature";

@@ -9,8 +9,8 @@ mod tests;
 
 use std::collections::HashMap;
 
-use crate::base::resolver::{Dns, LookupError};
-use crate::base::smtp::authentication::{Dmarc, DmarcPolicy, Finding, Signature};
+use crate::resolver::{Dns, LookupError};
+use crate::smtp::authentication::{Dmarc, DmarcPolicy, Finding, Signature};
 use record::Record;
 
 /// Labels of the longest parent domain that is looked up (section 4.10).

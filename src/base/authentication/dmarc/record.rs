@@ -1,11 +1,11 @@
 //! Parses DMARC records (RFC 9989 sections 4.7 and 4.8). Pure.
 
-use crate::base::authentication::tags::Tags;
-use crate::base::smtp::authentication::DmarcPolicy;
+use crate::authentication::tags::Tags;
+use crate::smtp::authentication::DmarcPolicy;
 
 /// A valid record. Its policies are one level lower if the domain is testing them (`t=y`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::base::authentication) struct Record {
+pub(in crate::authentication) struct Record {
     /// The policy for the domain itself.
     pub(super) own: DmarcPolicy,
     /// For subdomains that exist.
@@ -19,7 +19,7 @@ pub(in crate::base::authentication) struct Record {
 }
 
 /// The record among these texts. Several records are the same as none.
-pub(in crate::base::authentication) fn parse(texts: &[String]) -> Option<Record> {
+pub(in crate::authentication) fn parse(texts: &[String]) -> Option<Record> {
     let mut records = texts.iter().filter(|text| is_dmarc(text));
     let (Some(text), None) = (records.next(), records.next()) else { return None };
     let tags = Tags::parse(text.as_bytes())?;

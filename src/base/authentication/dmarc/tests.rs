@@ -4,8 +4,8 @@ use hickory_proto::rr::RData;
 use hickory_proto::rr::rdata::TXT;
 
 use super::*;
-use crate::base::config::Limits;
-use crate::base::resolver::testing::{Zone, serve};
+use crate::config::Limits;
+use crate::resolver::testing::{Zone, serve};
 
 /// The result and the policy. A record without tags is a DNS error; only `www.x.test` exists.
 async fn outcome(records: &[(&str, &str)], author: &str, signer: &str, result: Finding) -> String {

@@ -4,6 +4,7 @@ mod macros;
 mod record;
 #[cfg(test)]
 mod tests;
+#[cfg(feature = "system-tests")]
 #[cfg(test)]
 mod tests_openspf;
 
@@ -13,8 +14,8 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use ipnet::IpNet;
 
-use crate::base::resolver::Dns;
-use crate::base::smtp::authentication::Finding;
+use crate::resolver::Dns;
+use crate::smtp::authentication::Finding;
 use macros::{Spec, Values};
 use record::{Mechanism, Prefixes, Record};
 

@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use super::LOOKUP_TERMS_MAX;
 use super::macros::Spec;
-use crate::base::smtp::authentication::Finding;
+use crate::smtp::authentication::Finding;
 
 /// A valid record.
 #[derive(Debug, Default)]

@@ -7,8 +7,8 @@ use hickory_proto::rr::RData;
 use hickory_proto::rr::rdata::{A, MX, PTR, TXT};
 
 use super::*;
-use crate::base::config::Limits;
-use crate::base::resolver::testing::{Zone, serve};
+use crate::config::Limits;
+use crate::resolver::testing::{Zone, serve};
 
 fn txt(text: &str) -> RData {
     let pieces = text.as_bytes().chunks(7).map(|piece| String::from_utf8_lossy(piece).into());
@@ -139,7 +139,7 @@ async fn an_invalid_record_is_a_permanent_error_even_after_a_match() {
 #[tokio::test]
 async fn hosts_are_compared_with_the_client() {
     let at = |last| RData::A(A::new(192, 0, 2, last));
-    let name = |text: &str| crate::base::resolver::name::parse(text).unwrap();
+    let name = |text: &str| crate::resolver::name::parse(text).unwrap();
     let zones: &[(&str, &[RData])] = &[
         ("mail.test", &[at(1), at(9)]),
         ("near.test", &[at(2)]),

@@ -11,9 +11,9 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::{Subject, check};
-use crate::base::config::Limits;
-use crate::base::resolver::testing::{Protocol, Zone, serve_by};
-use crate::base::resolver::{Dns, name};
+use crate::config::Limits;
+use crate::resolver::testing::{Protocol, Zone, serve_by};
+use crate::resolver::{Dns, name};
 
 const SUITE: &str = "python3-spf/usr/share/doc/python3-spf/rfc7208-tests.yml.gz";
 const TO_JSON: &str = "import gzip, json, sys, yaml\n\

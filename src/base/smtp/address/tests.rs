@@ -130,8 +130,8 @@ proptest::proptest! {
             let stored = serde_json::to_string(&sender).unwrap();
             assert_eq!(&serde_json::from_str::<Address>(&stored).unwrap(), &sender);
             let line = format!("MAIL FROM:<{sender}> SIZE=7");
-            match crate::base::smtp::command::parse(line.as_bytes(), false) {
-                Ok(crate::base::smtp::Command::Mail(mail)) => {
+            match crate::smtp::command::parse(line.as_bytes(), false) {
+                Ok(crate::smtp::Command::Mail(mail)) => {
                     assert_eq!((mail.from, mail.parameters.size), (Some(sender), Some(7)));
                 }
                 other => panic!("{line}: {other:?}"),

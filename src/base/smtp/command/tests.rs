@@ -3,7 +3,7 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::base::smtp::BodyType;
+use crate::smtp::BodyType;
 
 fn parsed(line: &str) -> Command {
     parse(line.as_bytes(), false).unwrap()

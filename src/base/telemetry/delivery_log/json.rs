@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde::Serialize;
 
 use super::{Acceptance, Attempt, Delays, Rejection, Status, Time, cut};
-use crate::base::smtp::{FailureKind, RejectionKind};
+use crate::smtp::{FailureKind, RejectionKind};
 
 #[derive(Serialize)]
 struct Line<'a, T> {
@@ -50,6 +50,14 @@ pub(super) fn accepted(acceptance: &Acceptance<'_>, time: Time) -> String {
 }
 
 pub(super) fn attempt(attempt: &Attempt<'_>, time: Time) -> String {
+    let Some(cause) = attempt.duplicate else { return result(attempt, time) };
+    let content =
+        serde_json::json!({"to": attempt.to(), "cause": cause, "reply": cut(attempt.reply)});
+    let failed = attempt.failure.map(|_| result(attempt, time)).unwrap_or_default();
+    failed + &line(time, Some(attempt.id), "possible_duplicate", content)
+}
+
+fn result(attempt: &Attempt<'_>, time: Time) -> String {
     #[derive(Serialize)]
     struct Content<'a> {
         to: &'a str,

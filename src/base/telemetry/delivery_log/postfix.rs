@@ -5,7 +5,7 @@ use std::fmt::{self, Write as _};
 use std::net::IpAddr;
 
 use super::{Acceptance, Attempt, Clean, Rejection, Seconds, Time, cut};
-use crate::base::smtp::RejectionKind;
+use crate::smtp::RejectionKind;
 
 /// Writes lines of this host. Writing to a String cannot fail.
 #[derive(Debug)]

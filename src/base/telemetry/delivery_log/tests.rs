@@ -6,7 +6,7 @@ use std::sync::LazyLock;
 use parking_lot::Mutex;
 
 use super::*;
-use crate::base::smtp::{Cause, Origin, Stage};
+use crate::smtp::{Cause, Origin, Stage};
 
 #[derive(Clone, Default)]
 struct Shared(Arc<Mutex<Vec<u8>>>);
@@ -36,6 +36,7 @@ static ENVELOPE: LazyLock<Arc<Envelope>> = LazyLock::new(|| {
 });
 
 static ATTEMPT: LazyLock<Attempt<'static>> = LazyLock::new(|| Attempt {
+    duplicate: None,
     failure: None,
     id: "0bVxK2pqzr001",
     envelope: &ENVELOPE,
@@ -56,7 +57,7 @@ fn acceptance() -> Acceptance<'static> {
 }
 
 const REJECTION: Rejection<'static> = Rejection {
-    row: None,
+    owner: None,
     id: None,
     client: CLIENT,
     helo: Some("client.example"),
@@ -168,4 +169,14 @@ fn lines_are_written_in_order() {
     let text = String::from_utf8(target.0.lock().clone()).unwrap();
     assert_eq!(text.lines().count(), 2);
     assert!(text.ends_with(" 0bVxK2pqzr001: removed\n"));
+}
+
+#[test]
+fn a_possible_duplicate_is_an_event_with_a_cause() {
+    let mark = Attempt { duplicate: Some(DuplicateCause::DiskRollback), failure: None, ..*ATTEMPT };
+    let line: serde_json::Value = serde_json::from_str(&json::attempt(&mark, Time(0))).unwrap();
+    assert_eq!(
+        [&line["event"], &line["cause"], &line["to"]],
+        ["possible_duplicate", "disk_rollback", mark.to()]
+    );
 }

@@ -12,6 +12,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use hickory_proto::op::{Message, ResponseCode};
 use hickory_proto::rr::{Name, Record};
+use mxfleet_base::resolver::system_name_servers;
 use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
@@ -19,7 +20,6 @@ use tokio::time::{sleep, timeout};
 
 use self::zones::FleetZone;
 use super::fleet_file::{NameServer, kept_address};
-use crate::base::resolver::system_name_servers;
 
 /// The preferred port.
 const FIRST_PORT: u16 = 8053;

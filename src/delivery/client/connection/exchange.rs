@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use bytes::{Buf as _, Bytes};
+use mxfleet_base::smtp::{Cause, Enhanced, Garbage, Reply, Response, Stage};
 
 use super::Connection;
-use crate::base::smtp::{Cause, Enhanced, Garbage, Reply, Response, Stage};
-use crate::delivery::client::dialog::{Action, Before, Ending, MISMATCH, Transaction};
-use crate::delivery::client::wire::WireError;
-use crate::delivery::client::{Text, TextError};
+use crate::client::dialog::{Action, Before, Ending, MISMATCH, Transaction};
+use crate::client::wire::WireError;
+use crate::client::{Text, TextError};
 
 /// A text is written in blocks of this size, each with its own timeout.
 const BLOCK_BYTES: usize = 64 * 1024;

@@ -3,20 +3,21 @@
 //! **Invariant:** a connection belongs to one client. The header of the PROXY protocol comes first
 //! on it, and after XCLIENT a server no longer trusts it.
 
+use mxfleet_base::smtp::{Cause, Enhanced, Failure, Origin, Stage};
+
 use super::Connection;
-use crate::base::smtp::{Cause, Enhanced, Failure, Origin, Stage};
-use crate::delivery::client::Client;
-use crate::delivery::client::connect::IGNORE;
-use crate::delivery::client::introduce::{ClientName, Introduction, require_xclient};
+use crate::client::Client;
+use crate::client::connect::IGNORE;
+use crate::client::introduce::{ClientName, Introduction, require_xclient};
 
 impl Connection {
     /// Whether the server sees the original client of the last message instead of this host.
-    pub fn is_introduced(&self) -> bool {
+    pub(crate) fn is_introduced(&self) -> bool {
         self.introduced.is_some()
     }
 
     /// Whether XCLIENT has tied the connection to another client than this one.
-    pub fn is_for_other_client(&self, origin: &Origin) -> bool {
+    pub(crate) fn is_for_other_client(&self, origin: &Origin) -> bool {
         self.hop.smtp.xclient
             && self.is_introduced()
             && self.introduced != Introduction::of(origin, self.hop.smtp)

@@ -1,17 +1,17 @@
 //! Tries again in other ways if a server does not work as it announces.
 
+use mxfleet_base::smtp::{Cause, Enhanced, Failure, Reply, Response, Stage};
+use mxfleet_base::system::clock;
 use mxfleet_cluster::Extension::{Dsn, Pipelining, StartTls};
 use mxfleet_cluster::TlsPolicy;
 
 use super::Connection;
-use crate::base::smtp::{Cause, Enhanced, Failure, Reply, Response, Stage};
-use crate::base::system::clock;
-use crate::delivery::client::Text;
-use crate::delivery::client::commands::{self, Request};
-use crate::delivery::client::connect::IGNORE;
-use crate::delivery::client::dialog::{Before, Ending};
-use crate::delivery::client::workarounds::{Tried, is_about_parameters, needs_tls, suggest};
-use crate::delivery::memory::Workarounds;
+use crate::client::Text;
+use crate::client::commands::{self, Request};
+use crate::client::connect::IGNORE;
+use crate::client::dialog::{Before, Ending};
+use crate::client::workarounds::{Tried, is_about_parameters, needs_tls, suggest};
+use crate::health::Workarounds;
 
 /// The most attempts to send one message in other ways.
 const TRIES_MAX: u32 = 4;
@@ -205,7 +205,7 @@ impl Connection {
         let opened = Box::pin(client.open_any(&hop, next, ip, IGNORE)).await.inspect_err(|_| {
             // The server may only have been restarted, which is no reason to do without TLS.
             if loses_tls {
-                client.memory.forget_workarounds(&hop.key());
+                client.health.forget_workarounds(&hop.key());
             }
         })?;
         *self = Self { introduced, ..Self::new(client, hop, opened) };
@@ -262,9 +262,9 @@ impl Connection {
         if self.is_trial && !self.is_introduced() && responses.iter().any(helped) {
             self.is_trial = false;
             if self.workarounds == Workarounds::default() {
-                return self.client.memory.forget_workarounds(&self.hop.key());
+                return self.client.health.forget_workarounds(&self.hop.key());
             }
-            self.client.memory.learn(&self.hop.key(), self.workarounds, clock::now());
+            self.client.health.learn(&self.hop.key(), self.workarounds, clock::now());
             let relay = self.relay();
             tracing::info!(relay, "this server needs workarounds: {}", self.workarounds);
         }

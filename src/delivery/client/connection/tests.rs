@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
+use mxfleet_base::config::Limits;
+use mxfleet_base::smtp::{BodyType, Response};
 use mxfleet_cluster::SmtpOptions;
 use mxfleet_cluster::TlsPolicy::{Opportunistic, Require};
 
-use crate::base::config::Limits;
-use crate::base::smtp::{BodyType, Response};
-use crate::delivery::client::testing::{Server, client_with, envelope, outgoing, short};
-use crate::delivery::client::{Client, Hop, Roots};
+use crate::client::testing::{Server, client_with, envelope, outgoing, short};
+use crate::client::{Client, Hop, Roots};
 
 const HELLO: &str = "> 220 mx\n< EHLO\n> 250-mx\n> 250-SIZE\n> 250-8BITMIME\n> 250 PIPELINING\n";
 const TAKE: &str = "< MAIL\n> 250 m\n< RCPT\n> 250 r\n< DATA\n> 354 go\n<.\n> 250 taken\n";

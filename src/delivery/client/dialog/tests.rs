@@ -1,9 +1,10 @@
 //! Transactions replayed without a socket.
 
+use mxfleet_base::smtp::Address;
+use mxfleet_base::smtp::Envelope;
+
 use super::*;
-use crate::base::smtp::Address;
-use crate::base::smtp::Envelope;
-use crate::delivery::client::testing::{envelope, short};
+use crate::client::testing::{envelope, short};
 
 const PIPELINING: Capabilities = Capabilities {
     auth_plain: false,
@@ -40,7 +41,7 @@ fn run(
 
 fn play(mut transaction: Transaction<'_>, replies: &[&str]) -> (String, Vec<String>, Ending) {
     let mut replies = replies.iter().map(|line| {
-        crate::base::smtp::parse::parse_reply(format!("{line}\r\n").as_bytes()).unwrap().unwrap()
+        mxfleet_base::smtp::parse::parse_reply(format!("{line}\r\n").as_bytes()).unwrap().unwrap()
     });
     let mut trace = String::new();
     let mut out = Vec::new();

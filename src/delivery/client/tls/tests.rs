@@ -4,6 +4,9 @@ use std::io::Write as _;
 use std::sync::Arc;
 use std::time::Duration;
 
+use mxfleet_base::config::Limits;
+use mxfleet_base::smtp::{Cause, Response};
+use mxfleet_base::smtp::{Envelope, Notify};
 use mxfleet_cluster::TlsPolicy::{self, Opportunistic, Pinned, Require};
 use openssl::asn1::Asn1Time;
 use openssl::hash::MessageDigest;
@@ -15,13 +18,10 @@ use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 use tempfile::NamedTempFile;
 use tokio_rustls::TlsAcceptor;
 
-use crate::base::config::Limits;
-use crate::base::smtp::{Cause, Response};
-use crate::base::smtp::{Envelope, Notify};
-use crate::delivery::client::testing::{
+use crate::client::testing::{
     Acceptor, Server, acceptor, client_with, envelope, outgoing, self_signed, short,
 };
-use crate::delivery::client::{ClientError, Outgoing, Roots};
+use crate::client::{ClientError, Outgoing, Roots};
 
 /// A certificate authority, and a file with its certificate.
 struct Authority {
@@ -313,7 +313,7 @@ async fn a_handshake_has_a_timeout() {
 fn a_file_with_root_certificates_must_be_valid() {
     let make = |roots: &Roots| {
         let limits = Arc::new(Limits::default());
-        crate::delivery::client::Client::new("client.example.test".to_owned(), limits, roots)
+        crate::client::Client::new("client.example.test".to_owned(), limits, roots)
     };
     let missing = make(&Roots::File("/nonexistent/ca.pem".into()));
     assert!(matches!(missing, Err(ClientError::Roots { .. })));

@@ -1,9 +1,9 @@
 //! Answers of servers that do not work as they announce.
 
+use mxfleet_base::smtp::parse::parse_reply;
 use mxfleet_cluster::Extension::{Dsn, Ehlo, EightBitMime, Size, StartTls};
 
 use super::*;
-use crate::base::smtp::parse::parse_reply;
 
 fn suggested(failure: &Failure, change: impl Fn(&mut Tried<'_>)) -> Option<String> {
     let mut tried = Tried {

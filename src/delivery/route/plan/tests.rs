@@ -1,10 +1,10 @@
 //! Lookup results and the resulting plans.
 
+use mxfleet_base::resolver::LookupError;
 use mxfleet_cluster::State;
 
 use super::*;
-use crate::base::resolver::LookupError;
-use crate::delivery::route::HostIdentity;
+use crate::route::HostIdentity;
 
 const BOUNDS: PlanBounds = PlanBounds { targets_max: 10, addresses_per_host_max: 4 };
 

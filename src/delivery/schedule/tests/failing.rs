@@ -214,3 +214,21 @@ fn only_a_probe_delivers_jobs_that_wait_for_the_server() {
     assert!(matches!(world.schedule.next(world.now), Some(Start::Open(..))));
     assert!(world.schedule.next(world.now).is_none());
 }
+
+#[test]
+fn refused_connections_are_no_reason_for_expiry_while_another_one_is_busy() {
+    let mut world = World::new(2);
+    world.fresh("a.test", 10);
+    let mut opened = world.open();
+    let (busy, its_ticket) = opened.remove(0);
+    let (mut permit, mut ticket) = opened.remove(0);
+    for _ in 0..5 {
+        world.unreachable(permit, ticket);
+        assert_eq!(world.schedule.last_failure(&"a.test".into()), None);
+        world.advance(Duration::from_mins(6));
+        (permit, ticket) = world.open_one();
+    }
+    world.unreachable(permit, ticket);
+    world.unreachable(busy, its_ticket);
+    assert_eq!(world.schedule.last_failure(&"a.test".into()), Some(world.now));
+}

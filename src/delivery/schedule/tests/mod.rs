@@ -5,8 +5,9 @@ use std::net::SocketAddr;
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
+use mxfleet_base::smtp::{Enhanced, Failure};
+
 use super::*;
-use crate::base::smtp::{Enhanced, Failure};
 
 mod active;
 mod connections;
@@ -226,7 +227,7 @@ fn a_job_uses_at_most_seventy_bytes() {
     let mut schedule = Schedule::new(&BOUNDS, now, 1);
     for n in 0..JOBS {
         let arrival = Arrival {
-            id: crate::spool::EntryId::new(n.into(), 1).unwrap(),
+            id: mxfleet_spool::EntryId::new(n.into(), 1).unwrap(),
             destination: &"a.test".into(),
             recipients: Recipients::One(0),
             bytes: 1000,

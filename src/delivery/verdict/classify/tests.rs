@@ -1,4 +1,4 @@
-//! The rules one by one; the labelled corpus is in `tests/suite/delivery/classification.rs`.
+//! The rules one by one; the labelled corpus is in `tests/process/delivery/classification.rs`.
 
 use super::*;
 use Class::{OtherPermanent, RelayRejected, Temporary, UnknownUser};
@@ -149,6 +149,8 @@ fn providers_with_sayings_of_their_own_are_understood() {
             "550 5.1.1 RESOLVER.ADR.RecipNotFound; not found",
             "550 5.1.1 RESOLVER.ADR.ExRecipNotFound; not found",
             &format!("550 5.4.1 {denied} {tag}"),
+            &format!("550 5.4.1 {denied} [AB1PEPF00000001.eurprd01.prod.outlook.com]"),
+            &format!("550 5.4.1 {denied}"),
             &format!("550 5.5.0 Action not taken: mailbox unavailable (S2017062302). {tag}"),
             "550 5.1.351 Remote server returned 550 5.1.1 <a@b.test>: Recipient unknown",
         ],
@@ -156,7 +158,7 @@ fn providers_with_sayings_of_their_own_are_understood() {
     expect_not_unknown(&[
         "556 5.1.10 RESOLVER.ADR.RecipientNotFound",
         "550 5.1.10 Null MX",
-        &format!("550 5.4.1 {denied}"),
+        &format!("554 5.7.1 {denied}"),
         &format!("550 5.4.1 All recipient addresses rejected : Access denied. {tag}"),
         "550 5.5.0 Requested action not taken: mailbox unavailable",
         "550 5.1.351 Remote server returned: try again",

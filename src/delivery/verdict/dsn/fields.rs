@@ -1,6 +1,6 @@
 //! The machine-readable part of a notification: blocks of fields (RFC 3464 section 2.1).
 
-use crate::base::smtp::{Enhanced, xtext};
+use mxfleet_base::smtp::{Enhanced, xtext};
 
 /// The fields about one recipient.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -12,10 +12,11 @@ mod notification;
 mod plain_text;
 mod reply;
 
+use mxfleet_base::smtp::{Enhanced, Stage};
+
 use self::fields::Block;
 use self::notification::Notification;
 use super::classify::{Class, Classification, classify_text};
-use crate::base::smtp::{Enhanced, Stage};
 
 /// Maximum number of recipients that are classified; our messages have no more.
 const RECIPIENTS_MAX: usize = 1000;
@@ -48,7 +49,7 @@ struct QuotedReply {
 /// Classify the recipients of a notification, given as the whole message. Any other message has no
 /// recipients.
 pub fn classify_dsn(bytes: &[u8]) -> Vec<DsnRecipient> {
-    let Some(notification) = Notification::parse(bytes) else { return Vec::new() };
+    let notification = Notification::parse(bytes);
     let mut quoted = plain_text::findings(&notification);
     quoted.truncate(RECIPIENTS_MAX);
     let classified: Vec<DsnRecipient> = if notification.blocks.is_empty() {

@@ -1,17 +1,13 @@
 //! Parses a notification into its text for people and its machine-readable fields.
 
-use std::borrow::Cow;
-
-use mail_parser::decoders::html::html_to_text;
-use mail_parser::{Message, MessageParser, MimeHeaders as _, PartType};
+use mxfleet_base::mime::{Entity, Text};
 
 use super::fields::{self, Block};
 
-/// The rest of a notification is ignored; what counts is at the beginning.
-const BYTES_MAX: usize = 512 * 1024;
-/// More parts than any notification has. Limits the work and depth of the parser for a malicious
-/// message.
-const CONTENT_TYPES_MAX: usize = 32;
+/// The part of the text for people that is searched for replies, which are at its beginning.
+const TEXT_BYTES_MAX: usize = 64 << 10;
+/// Each address in the text is compared with these. A notification has two.
+const CORRESPONDENTS_MAX: usize = 16;
 
 /// The parts of a notification.
 #[derive(Debug, Default)]
@@ -27,78 +23,25 @@ pub(super) struct Notification {
 }
 
 impl Notification {
-    /// Parse a message. `None` if it cannot be parsed.
-    pub(super) fn parse(bytes: &[u8]) -> Option<Self> {
-        let bytes = cut(bytes);
-        let message = MessageParser::default().parse(bytes)?;
-        let failed = message.header_raw("X-Failed-Recipients").unwrap_or_default();
-        let mut notification = Self {
-            failed_recipients: failed.split([',', ' ', '\r', '\n']).map(str::to_owned).collect(),
-            ..Self::default()
-        };
-        notification.failed_recipients.retain(|address| address.contains('@'));
-        let correspondents = [message.from(), message.to()].into_iter().flatten();
-        notification.correspondents = correspondents
-            .flat_map(|list| list.iter())
-            .filter_map(|one| one.address().map(str::to_lowercase))
-            .collect();
-        let mut status = String::new();
-        collect(&message, &mut notification.text, &mut status);
-        notification.text = before_the_copy(&notification.text);
-        notification.blocks = fields::parse(&status);
-        if notification.blocks.is_empty() {
+    pub(super) fn parse(bytes: &[u8]) -> Self {
+        let message = Entity::parse(bytes);
+        let failed = message.values("X-Failed-Recipients").last().unwrap_or_default();
+        let failed = failed.split([',', ' ', '\r', '\n']).filter(|address| address.contains('@'));
+        let correspondents = message.addresses("From").chain(message.addresses("To"));
+        let Text { plain, status } = message.text();
+        let plain = &plain[..plain.floor_char_boundary(TEXT_BYTES_MAX)];
+        let text = before_the_copy(&plain.replace("\r\n", "\n").replace('\r', "\n"));
+        let blocks = fields::parse(&status);
+        Self {
             // Some servers put the fields into the text for people.
-            notification.blocks = fields::parse(&notification.text);
+            blocks: if blocks.is_empty() { fields::parse(&text) } else { blocks },
+            text,
+            failed_recipients: failed.map(str::to_owned).collect(),
+            correspondents: correspondents
+                .take(CORRESPONDENTS_MAX)
+                .map(|one| one.to_lowercase())
+                .collect(),
         }
-        Some(notification)
-    }
-}
-
-/// Text and status fields of a message's own parts, not of a message within it.
-fn collect(message: &Message<'_>, text: &mut String, status: &mut String) {
-    let mut html = None;
-    for part in &message.parts {
-        let kind = part.content_type();
-        let subtype = kind.and_then(|kind| kind.subtype()).unwrap_or("plain");
-        if let PartType::Html(words) = &part.body {
-            html = html.or(Some(words));
-        }
-        // A multipart whose boundary is lost comes as one piece.
-        let is_multipart = kind.is_some_and(|kind| kind.ctype() == "multipart");
-        if subtype != "plain" && !is_multipart && !subtype.ends_with("delivery-status") {
-            continue;
-        }
-        let words = match &part.body {
-            PartType::Text(words) => Cow::Borrowed(&**words),
-            PartType::Binary(bytes) | PartType::InlineBinary(bytes) => {
-                String::from_utf8_lossy(bytes)
-            }
-            PartType::Html(_) | PartType::Message(_) | PartType::Multipart(_) => continue,
-        };
-        let target = if subtype.ends_with("delivery-status") { &mut *status } else { &mut *text };
-        target.push_str(&words);
-        target.push_str("\n\n");
-    }
-    if let (true, Some(html)) = (text.trim().is_empty(), html) {
-        text.push_str(&html_to_text(html));
-    }
-    if text.contains('\r') {
-        *text = text.replace("\r\n", "\n").replace('\r', "\n");
-    }
-}
-
-/// The bytes up to the limits.
-fn cut(bytes: &[u8]) -> &[u8] {
-    let bytes = &bytes[..bytes.len().min(BYTES_MAX)];
-    let name = b"content-type";
-    let ends = bytes
-        .windows(name.len())
-        .enumerate()
-        .filter(|(_, window)| window.eq_ignore_ascii_case(name))
-        .map(|(at, _)| at);
-    match ends.take(CONTENT_TYPES_MAX + 1).nth(CONTENT_TYPES_MAX) {
-        Some(end) => &bytes[..end],
-        None => bytes,
     }
 }
 
@@ -146,17 +89,9 @@ mod tests {
             RmluYWwtUmVjaXBpZW50OiByZmM4MjI7YUBiLnRlc3QKQWN0aW9uOiBmYWlsZWQK\r\n\
             --b\r\nContent-Type: message/rfc822\r\n\r\nSubject: y\r\n\r\n<c@d.test>: z\r\n\
             --b--\r\n";
-        let notification = Notification::parse(text.as_bytes()).unwrap();
+        let notification = Notification::parse(text.as_bytes());
         assert_eq!(notification.text.trim(), "<a@b.test>: unknown");
         assert_eq!(notification.blocks.len(), 1);
         assert_eq!(notification.blocks[0].recipient().as_deref(), Some("a@b.test"));
-    }
-
-    #[test]
-    fn deeply_nested_messages_are_cut() {
-        let deep = "Content-Type: message/rfc822\n\n".repeat(200_000);
-        assert!(Notification::parse(deep.as_bytes()).is_some());
-        let wide = "Content-Type: multipart/mixed; boundary=a\n\n--a\n".repeat(10_000);
-        assert!(Notification::parse(wide.as_bytes()).is_some());
     }
 }

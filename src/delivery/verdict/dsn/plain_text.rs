@@ -1,9 +1,19 @@
 //! Notifications in plain text: the forms of qmail, Postfix, Exim, OpenSMTPD, DragonFly, Sendmail,
 //! Exchange, IMail, Notes and Netscape, and of the large providers that write like them.
 
+use mxfleet_base::smtp::Stage;
+
 use super::notification::Notification;
-use super::{QuotedReply, reply};
-use crate::base::smtp::Stage;
+use super::{QuotedReply, RECIPIENTS_MAX, reply};
+
+/// One text or address may be copied for many recipients, so both are bounded. A reply line has 512
+/// bytes (RFC 5321 section 4.5.3.1).
+const WORDS_BYTES_MAX: usize = 2048;
+const ADDRESS_BYTES_MAX: usize = 512;
+
+fn cut(words: &str) -> &str {
+    &words[..words.floor_char_boundary(WORDS_BYTES_MAX)]
+}
 
 /// The replies in a text, read in the first form that matches.
 pub(super) fn findings(notification: &Notification) -> Vec<QuotedReply> {
@@ -15,6 +25,7 @@ pub(super) fn findings(notification: &Notification) -> Vec<QuotedReply> {
 /// The reply in the text about a recipient. Without a reply code the text itself is the reply, if
 /// `codeless` is set because this form reports failures that way.
 fn finding(recipient: &str, words: &str, codeless: bool) -> Option<QuotedReply> {
+    let words = cut(words);
     let found = reply::find(words);
     if found.is_none() && !codeless {
         return None;
@@ -132,7 +143,7 @@ fn transcript(notification: &Notification) -> Vec<QuotedReply> {
     let mut command = "";
     let mut recipient: Option<&str> = None;
     let mut answered = false;
-    for line in notification.text.lines().map(str::trim) {
+    for line in notification.text.lines().map(str::trim).map(cut) {
         if let Some(sent) = line.strip_prefix(">>> ") {
             command = sent;
             answered = false;
@@ -269,13 +280,15 @@ fn named_in_words(notification: &Notification) -> Vec<&str> {
 fn announced(notification: &Notification) -> Vec<QuotedReply> {
     let paragraphs: Vec<&str> =
         notification.text.split("\n\n").filter(|p| !p.trim().is_empty()).collect();
-    let mut found = Vec::new();
-    for pair in paragraphs.windows(2).filter(|pair| pair[0].trim_end().ends_with(':')) {
+    let pairs = paragraphs.windows(2).filter(|pair| pair[0].trim_end().ends_with(':'));
+    let reasons = pairs.flat_map(|pair| {
         let addresses = pair[1].lines().map(|line| line.trim().trim_start_matches("SMTP "));
-        let addresses = addresses.map_while(lone_address);
-        found.extend(addresses.filter_map(|address| finding(address, pair[0], true)));
-    }
-    found
+        addresses.map_while(lone_address).map(|address| (address, pair[0]))
+    });
+    reasons
+        .take(RECIPIENTS_MAX)
+        .filter_map(|(address, words)| finding(address, words, true))
+        .collect()
 }
 
 /// `Unknown user: address` on a line of its own (IMail and others).
@@ -293,6 +306,7 @@ fn is_address(text: &str) -> bool {
     match text.rsplit_once('@') {
         Some((local, domain)) => {
             !local.is_empty()
+                && text.len() <= ADDRESS_BYTES_MAX
                 && domain.contains(|c: char| c.is_alphanumeric())
                 && !text.contains(|c: char| c.is_whitespace() || "<>,;:()".contains(c))
         }

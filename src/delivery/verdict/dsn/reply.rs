@@ -1,6 +1,6 @@
 //! Finds an SMTP reply, and the command that it answers, in the text of a notification.
 
-use crate::base::smtp::{Enhanced, Stage};
+use mxfleet_base::smtp::{Enhanced, Stage};
 
 /// The reply in a text: from its code to the end. The code must be at the start of a line, or after
 /// a colon, a quote or the like. Some servers write only the enhanced code.

@@ -1,4 +1,4 @@
-//! The rules one by one; the labelled corpus is in `tests/suite/delivery/classification.rs`.
+//! The rules one by one; the labelled corpus is in `tests/process/delivery/classification.rs`.
 
 use super::*;
 use Class::{OtherPermanent, Temporary, UnknownUser};
@@ -155,4 +155,13 @@ proptest! {
         damaged.splice(at..at, bytes);
         classify_dsn(&damaged);
     }
+}
+
+#[test]
+fn one_long_reason_for_many_recipients_takes_little_memory() {
+    let addresses: String = (0..3000).map(|n| format!("SMTP {n}@b\n")).collect();
+    let found =
+        classify_dsn(format!("Subject: x\n\n{}:\n\n{addresses}", "no ".repeat(9000)).as_bytes());
+    assert_eq!(found.len(), RECIPIENTS_MAX);
+    assert!(found.iter().all(|one| one.reply.as_ref().unwrap().len() < 2100));
 }

@@ -1,7 +1,8 @@
 //! Each rule, with the details that the scenarios in `tests/data/delivery` do not show.
 
+use mxfleet_base::smtp::parse::parse_reply;
+
 use super::*;
-use crate::base::smtp::parse::parse_reply;
 
 /// A failure as `STAGE REPLY`, or as `STAGE CAUSE`.
 fn failure(text: &str) -> Failure {
@@ -24,7 +25,7 @@ fn short(verdict: &Verdict) -> String {
 }
 
 /// Check each pair, also with other words in our own text.
-fn assert_judged(facts: Facts, pairs: &[(&str, &str)]) {
+fn assert_judged(facts: FailureContext, pairs: &[(&str, &str)]) {
     for (text, expected) in pairs {
         assert_eq!(short(&judge(failure(text), &facts)), *expected, "{text}");
         let reworded = Failure { text: "550 5.1.1 timed out over TLS".to_owned(), ..failure(text) };
@@ -32,12 +33,12 @@ fn assert_judged(facts: Facts, pairs: &[(&str, &str)]) {
     }
 }
 
-const FIRST: Facts = Facts { accepts_relay: false, ..Facts::NONE };
+const FIRST: FailureContext = FailureContext { accepts_relay: false, ..FailureContext::NONE };
 
 #[test]
 fn mail_waits_if_the_smarthost_rejects_it_by_policy() {
     assert_judged(
-        Facts { is_smarthost: true, ..Facts::NONE },
+        FailureContext { is_smarthost: true, ..FailureContext::NONE },
         &[
             ("rcpt 554 5.7.1 Recipient address rejected: Access denied", "retry 4.7.1 Relay"),
             ("mail 553 5.7.1 Sender address rejected: not owned by user", "retry 4.7.1 Relay"),
@@ -87,7 +88,7 @@ fn only_a_rejection_at_rcpt_can_mean_an_unknown_user() {
 fn a_rejection_of_the_relay_is_retried_at_every_stage() {
     for stage in ["mail", "rcpt", "data", "final-dot"] {
         assert_judged(
-            Facts::NONE,
+            FailureContext::NONE,
             &[
                 (
                     &format!("{stage} 550 Client host blocked using our blocklist"),
@@ -106,11 +107,11 @@ fn a_rejection_of_the_relay_is_retried_at_every_stage() {
 fn an_unclear_rejection_is_final_when_the_relay_is_not_the_reason() {
     let (waits, fails) = ("retry 4.0.0 Unclear", "fail 5.0.0 Unclear");
     for (facts, expected) in [
-        (Facts { attempt: 2, ..FIRST }, waits),
-        (Facts { attempt: 3, ..FIRST }, fails),
-        (Facts { attempt: 1000, has_watched: false, ..FIRST }, waits),
-        (Facts { attempt: 1000, rejects_everybody: true, ..FIRST }, waits),
-        (Facts { accepts_relay: true, rejects_everybody: true, ..FIRST }, fails),
+        (FailureContext { attempt: 2, ..FIRST }, waits),
+        (FailureContext { attempt: 3, ..FIRST }, fails),
+        (FailureContext { attempt: 1000, has_watched: false, ..FIRST }, waits),
+        (FailureContext { attempt: 1000, rejects_everybody: true, ..FIRST }, waits),
+        (FailureContext { accepts_relay: true, rejects_everybody: true, ..FIRST }, fails),
     ] {
         assert_judged(facts, &[("rcpt 554 Rejected", expected)]);
     }
@@ -119,7 +120,7 @@ fn an_unclear_rejection_is_final_when_the_relay_is_not_the_reason() {
 #[test]
 fn another_server_may_support_smtputf8() {
     assert_judged(
-        Facts { has_other_server: true, ..FIRST },
+        FailureContext { has_other_server: true, ..FIRST },
         &[
             ("mail 555 5.5.4 SMTPUTF8 not supported", "retry 4.5.4 Unsupported"),
             ("mail 501 unknown option smtputf8", "retry 4.5.0 Unsupported"),
@@ -137,7 +138,7 @@ fn a_server_with_unclear_replies_receives_a_message_twice_at_most() {
         ("final-dot closed", "retry 4.5.0 Unconfirmed"),
         ("rcpt garbled", "retry 4.5.0 Unconfirmed"),
     ] {
-        let facts = Facts { last: Some(failure(last).kind()), ..FIRST };
+        let facts = FailureContext { last: Some(failure(last).kind()), ..FIRST };
         assert_judged(facts, &[("final-dot garbled", expected)]);
     }
 }
@@ -145,7 +146,7 @@ fn a_server_with_unclear_replies_receives_a_message_twice_at_most() {
 #[test]
 fn a_rejection_of_the_original_client_is_final_unless_the_server_can_be_repaired() {
     assert_judged(
-        Facts { sees_client: true, ..FIRST },
+        FailureContext { sees_client: true, ..FIRST },
         &[
             ("rcpt 554 5.7.1 Client host rejected: Access denied", "fail 5.7.1 OtherPermanent"),
             ("mail 550 5.7.23 SPF validation failed", "fail 5.7.23 OtherPermanent"),
@@ -172,7 +173,11 @@ fn status_codes_have_the_class_of_the_verdict() {
         ("mail 530 x", "4.7.0"),
         ("rcpt 599 x", "5.0.0"),
     ] {
-        assert_eq!(judge(failure(text), &Facts::NONE).dsn().to_string(), expected, "{text}");
+        assert_eq!(
+            judge(failure(text), &FailureContext::NONE).dsn().to_string(),
+            expected,
+            "{text}"
+        );
     }
 }
 

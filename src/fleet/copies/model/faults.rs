@@ -1,8 +1,9 @@
 //! What happens to the hosts of the model.
 
+use mxfleet_spool::Hold;
+
 use super::super::evidence::Activity;
 use super::{Disk, HOSTS, Host, Link, World};
-use crate::spool::Hold;
 
 /// Crashes, partitions, drains and failed disks in one run.
 const FAULTS_MAX: u8 = 3;

@@ -8,10 +8,10 @@
 mod faults;
 mod steps;
 
-use std::collections::HashSet;
+use mxfleet_spool::Hold;
+use rustc_hash::FxHashSet;
 
 use super::evidence::Activity;
-use crate::spool::Hold;
 
 const HOSTS: [u16; 3] = [0, 1, 2];
 
@@ -165,7 +165,7 @@ impl World {
 /// states that were reached.
 fn explore(bug: Option<Bug>) -> (Option<(&'static str, Vec<World>)>, usize) {
     let first = World { bug, are_avoided: true, ..World::default() };
-    let (mut seen, mut reached) = (HashSet::from([first.clone()]), vec![(first, 0)]);
+    let (mut seen, mut reached) = (FxHashSet::from_iter([first.clone()]), vec![(first, 0)]);
     let mut at = 0;
     while let Some((world, _)) = reached.get(at) {
         let mut next = steps::all(world);

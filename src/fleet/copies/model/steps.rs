@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use mxfleet_cluster::Presence;
+use mxfleet_spool::Hold;
 
 use super::super::choice::is_test_due;
 use super::super::evidence::{self, Activity, Found, Orphan, Own, Survivor};
 use super::super::protocol::{self, Contact, Duty, Fate, Loss};
 use super::{Bug, HOSTS, Link, World};
-use crate::spool::Hold;
 
 const LOST_AFTER: Duration = Duration::from_secs(30);
 const ISOLATION_WAIT: Duration = Duration::from_secs(3600);

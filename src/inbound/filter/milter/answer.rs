@@ -5,16 +5,16 @@
 
 use std::borrow::Cow;
 
+use mxfleet_base::smtp::{Enhanced, Reply};
 use tokio::io::AsyncRead;
 
 use super::packet::{self, number, string};
-use crate::base::smtp::{Enhanced, Reply};
-use crate::inbound::filter::body::NewBody;
-use crate::inbound::filter::edit::{Changes, Edit};
-use crate::inbound::filter::envelope::EnvelopeEdit;
-use crate::inbound::filter::error::FilterError;
-use crate::inbound::filter::field::Field;
-use crate::inbound::filter::reply_text;
+use crate::filter::body::NewBody;
+use crate::filter::edit::{Changes, Edit};
+use crate::filter::envelope::EnvelopeEdit;
+use crate::filter::error::FilterError;
+use crate::filter::field::Field;
+use crate::filter::reply_text;
 
 /// Packets without content in one answer, such as reports of progress. They do not extend
 /// `filter.timeout`.
@@ -48,10 +48,10 @@ impl<E: Into<FilterError>> From<E> for Stop {
 
 /// What a milter changes at the end of a message.
 #[derive(Debug)]
-pub(in crate::inbound::filter) struct Ending {
-    pub(in crate::inbound::filter) changes: Changes,
-    pub(in crate::inbound::filter) body: NewBody,
-    pub(in crate::inbound::filter) body_bytes_max: u64,
+pub(in crate::filter) struct Ending {
+    pub(in crate::filter) changes: Changes,
+    pub(in crate::filter) body: NewBody,
+    pub(in crate::filter) body_bytes_max: u64,
 }
 
 /// Read the answer to a step. Changes are valid only with an `ending`. `keeps_spaces`: the values

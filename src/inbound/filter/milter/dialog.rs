@@ -1,18 +1,18 @@
 //! One connection to a milter, which serves one SMTP transaction.
 
 use futures_util::FutureExt as _;
+use mxfleet_base::smtp::dots::Unstuffer;
+use mxfleet_base::smtp::{Enhanced, Recipient, Reply};
 use tokio::io::{AsyncBufReadExt as _, AsyncRead, AsyncWrite, AsyncWriteExt as _, BufReader};
 use tokio::net::{TcpStream, UnixStream};
 
 use super::answer::{self, Ending, Next, Stop};
 use super::opening::{self, Context, Opening};
 use super::packet::{self, DATA_BYTES_MAX, MilterEvent, Negotiated};
-use crate::base::smtp::dots::Unstuffer;
-use crate::base::smtp::{Enhanced, Recipient, Reply};
-use crate::inbound::filter::entry::Reader;
-use crate::inbound::filter::error::FilterError;
-use crate::inbound::filter::header::Header;
-use crate::inbound::filter::text::Text;
+use crate::filter::entry::Reader;
+use crate::filter::error::FilterError;
+use crate::filter::header::Header;
+use crate::filter::text::Text;
 
 /// Any connection to a milter.
 trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}

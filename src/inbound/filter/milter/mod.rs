@@ -22,12 +22,13 @@ use self::opening::Context;
 pub use self::opening::Link;
 pub(super) use self::opening::Opening;
 pub(super) use self::pool::Milter;
+use mxfleet_base::smtp::{Enhanced, Recipient, Reply};
+
 use self::pool::Ticket;
 use super::breaker::Failure;
 use super::envelope;
 use super::error::FilterError;
 use super::text::Text;
-use crate::base::smtp::{Enhanced, Recipient, Reply};
 
 /// One milter in one SMTP transaction.
 pub(super) struct Session {

@@ -3,9 +3,10 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use mxfleet_base::smtp::command::Mail;
+use mxfleet_base::smtp::{Address, BodyType, Notify, Recipient, Ret};
+
 use super::packet::{self, MilterEvent, Negotiated};
-use crate::base::smtp::command::Mail;
-use crate::base::smtp::{Address, BodyType, Notify, Recipient, Ret};
 
 /// The macros of each stage, as by default in Postfix (`milter_connect_macros` and the others).
 /// Those about SASL and client certificates are absent, because this relay asks for neither.
@@ -34,14 +35,14 @@ pub struct Link {
 
 /// The session up to MAIL.
 #[derive(Debug)]
-pub(in crate::inbound::filter) struct Opening {
+pub(in crate::filter) struct Opening {
     /// The name of this host.
-    pub(in crate::inbound::filter) hostname: Arc<str>,
-    pub(in crate::inbound::filter) link: Link,
+    pub(in crate::filter) hostname: Arc<str>,
+    pub(in crate::filter) link: Link,
     /// The name of the client, according to DNS.
-    pub(in crate::inbound::filter) client_name: Option<String>,
-    pub(in crate::inbound::filter) helo: String,
-    pub(in crate::inbound::filter) mail: Mail,
+    pub(in crate::filter) client_name: Option<String>,
+    pub(in crate::filter) helo: String,
+    pub(in crate::filter) mail: Mail,
 }
 
 /// What the macros of a step describe.

@@ -6,7 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 
-use crate::inbound::filter::error::FilterError;
+use crate::filter::error::FilterError;
 
 /// The data of the largest packet that libmilter accepts.
 pub(super) const DATA_BYTES_MAX: usize = 65_535;

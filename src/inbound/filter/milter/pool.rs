@@ -9,14 +9,14 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use mxfleet_base::config::Limits;
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{sleep, timeout};
 
 use super::dialog::Dialog;
-use crate::base::config::Limits;
-use crate::inbound::filter::breaker::Breaker;
-use crate::inbound::filter::error::FilterError;
+use crate::filter::breaker::Breaker;
+use crate::filter::error::FilterError;
 
 /// A milter that needs longer for a new connection may have no room for it.
 const OPEN_WAIT: Duration = Duration::from_secs(1);
@@ -24,7 +24,7 @@ const OPEN_WAIT: Duration = Duration::from_secs(1);
 const CLOSE_WAIT: Duration = Duration::from_millis(200);
 
 /// A milter, which all transactions share.
-pub(in crate::inbound::filter) struct Milter {
+pub(in crate::filter) struct Milter {
     address: String,
     pub(super) breaker: Breaker,
     turns: Semaphore,
@@ -46,7 +46,7 @@ pub(super) struct Ticket {
 }
 
 impl Milter {
-    pub(in crate::inbound::filter) fn new(address: &str, limits: &Limits) -> Self {
+    pub(in crate::filter) fn new(address: &str, limits: &Limits) -> Self {
         Self {
             address: address.to_owned(),
             breaker: Breaker::new(address.to_owned()),

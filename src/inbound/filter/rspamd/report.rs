@@ -3,15 +3,15 @@
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::inbound::filter::edit::{Changes, Edit};
-use crate::inbound::filter::envelope::EnvelopeEdit;
-use crate::inbound::filter::error::FilterError;
-use crate::inbound::filter::field::{Field, encoded};
-use crate::inbound::filter::reply_text;
+use crate::filter::edit::{Changes, Edit};
+use crate::filter::envelope::EnvelopeEdit;
+use crate::filter::error::FilterError;
+use crate::filter::field::{Field, encoded};
+use crate::filter::reply_text;
 
 /// What Rspamd recommends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::inbound::filter) enum Action {
+pub(in crate::filter) enum Action {
     Accept,
     /// The message is probably spam.
     Mark,
@@ -21,13 +21,13 @@ pub(in crate::inbound::filter) enum Action {
 
 /// The result for a message.
 #[derive(Debug)]
-pub(in crate::inbound::filter) struct Report {
-    pub(in crate::inbound::filter) action: Action,
-    pub(in crate::inbound::filter) score: f64,
+pub(in crate::filter) struct Report {
+    pub(in crate::filter) action: Action,
+    pub(in crate::filter) score: f64,
     /// The reply to the client.
-    pub(in crate::inbound::filter) text: Option<String>,
+    pub(in crate::filter) text: Option<String>,
     /// An error here must not cancel a rejection, because the sender may have caused it.
-    pub(in crate::inbound::filter) changes: Result<Changes, FilterError>,
+    pub(in crate::filter) changes: Result<Changes, FilterError>,
 }
 
 #[derive(Deserialize)]
@@ -45,7 +45,7 @@ struct ScanResult {
 }
 
 /// Read the JSON of `/checkv2`.
-pub(in crate::inbound::filter) fn read(json: &[u8]) -> Result<Report, FilterError> {
+pub(in crate::filter) fn read(json: &[u8]) -> Result<Report, FilterError> {
     let answer: ScanResult =
         serde_json::from_slice(json).map_err(|error| FilterError::invalid(error.to_string()))?;
     let score = answer.score.unwrap_or_default();

@@ -20,12 +20,11 @@ mod tests;
 use std::collections::BTreeMap;
 use std::fmt;
 
+pub use loss::{Loss, check_loss};
+use mxfleet_base::smtp::address::domain_to_ascii;
+use mxfleet_base::smtp::{Address, extension};
 use mxfleet_cluster::RecipientList;
 use unicode_normalization::UnicodeNormalization as _;
-
-use crate::base::smtp::address::domain_to_ascii;
-use crate::base::smtp::{Address, extension};
-pub use loss::{Loss, check_loss};
 
 /// The most wrong lines in one error.
 const ERRORS_MAX: usize = 20;

@@ -1,4 +1,4 @@
-//! The formats of recipient lists. For real directories see `tests/suite/smtp/directories.rs`.
+//! The formats of recipient lists. For real directories see `tests/system/smtp/directories.rs`.
 
 use super::*;
 

@@ -1,12 +1,12 @@
 //! The text of DSNs, and how parsers read it.
 
 use mail_parser::{MessageParser, MimeHeaders as _, PartType};
+use mxfleet_base::smtp::Address;
+use mxfleet_base::testing::envelope;
+use mxfleet_delivery::verdict::{Class, classify_dsn};
 use proptest::prelude::*;
 
 use super::*;
-use crate::base::smtp::Address;
-use crate::delivery::client::testing::envelope;
-use crate::delivery::verdict::{Class, classify_dsn};
 
 const MESSAGE: &[u8] = b"Received: by mx1\r\nSubject: hello\r\n\r\n..dots\r\nbody\r\n";
 

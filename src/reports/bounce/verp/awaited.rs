@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-use crate::spool::EntryId;
+use mxfleet_spool::EntryId;
 
 /// Maximum number of recipients, about 20 MiB; others are ignored.
 const RECIPIENTS_MAX: usize = 100_000;

@@ -3,12 +3,11 @@
 
 use std::time::Duration;
 
+use mxfleet_base::system::clock::wall_ms;
+use mxfleet_base::system::random;
 use mxfleet_cluster::{Cluster, Command, ProposeError, ReturnKey, ReturnPathCommand, VaultError};
 use ring::hmac;
 use tokio_util::sync::CancellationToken;
-
-use crate::base::system::clock::wall_ms;
-use crate::base::system::random;
 
 /// How long a key is used for new signatures.
 const KEY_LIFE_MS: u64 = 30 * 24 * 3_600_000;
@@ -82,7 +81,7 @@ pub async fn rotate(cluster: Cluster, stop: CancellationToken) {
             .first()
             .is_some_and(|key| now_ms.saturating_sub(key.since_ms) >= KEY_LIFE_MS);
         if is_old
-            && view.return_paths().is_used()
+            && view.domains().any_uses_verp()
             && let Err(error) = next(&cluster).await
         {
             tracing::warn!(%error, "cannot replace the key that signs return paths");

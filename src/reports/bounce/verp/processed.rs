@@ -3,11 +3,11 @@
 use std::collections::HashSet;
 use std::time::Duration;
 
+use mxfleet_base::store::{Presence, Store, StoreError, Table};
+use mxfleet_base::system::clock::wall_ms;
 use parking_lot::Mutex;
 
 use super::VerpToken;
-use crate::base::store::{Presence, Store, StoreError, Table};
-use crate::base::system::clock::wall_ms;
 
 /// How long a bounce is remembered after its token has expired, since a repetition may be queued.
 const GRACE: Duration = Duration::from_hours(24);
@@ -72,10 +72,11 @@ impl Drop for Claim<'_> {
 mod tests {
     use std::sync::Arc;
 
+    use mxfleet_base::config::Limits;
+    use mxfleet_spool::EntryId;
+
     use super::super::SigningKey;
     use super::*;
-    use crate::base::config::Limits;
-    use crate::spool::EntryId;
 
     #[tokio::test]
     async fn a_bounce_is_processed_by_one_at_a_time_until_it_is_complete() {

@@ -7,25 +7,25 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use mxfleet_base::config::Limits;
+use mxfleet_base::smtp::dots::Unstuffer;
+use mxfleet_base::smtp::{Address, DsnKind, Enhanced, Failure, Reply};
+use mxfleet_base::system::clock::{self, millis, wall_ms, wall_us};
+use mxfleet_base::telemetry::metrics::METRICS;
 use mxfleet_cluster::recipient_key;
+use mxfleet_delivery::attempt::LoadedMessage;
+use mxfleet_delivery::route::Router;
+use mxfleet_delivery::verdict::{Class, DsnRecipient, Scope, Verdict, classify_dsn};
+use mxfleet_delivery::worker::excerpt;
+use mxfleet_spool::{EntryId, Queued, ReadError};
 use tokio_util::sync::CancellationToken;
 
 use super::processed::Denied;
 use super::{ProcessedBounces, Sent, VerpRecords, VerpToken, signing_keys};
-use crate::base::config::Limits;
-use crate::base::smtp::dots::Unstuffer;
-use crate::base::smtp::{Address, DsnKind, Enhanced, Failure, Reply};
-use crate::base::system::clock::{self, millis, wall_ms, wall_us};
-use crate::base::telemetry::metrics::METRICS;
-use crate::delivery::attempt::LoadedMessage;
-use crate::delivery::route::Router;
-use crate::delivery::verdict::{Class, DsnRecipient, Scope, Verdict, classify_dsn};
-use crate::delivery::worker::excerpt;
-use crate::reports::blacklist::{Event, EventRecorder};
-use crate::reports::bounce::notify::{Notifier, Original, RecipientReport};
-use crate::reports::bounce::policy::{Cause, NoBounce};
-use crate::reports::trace::Notification;
-use crate::spool::{EntryId, Queued, ReadError};
+use crate::blacklist::{Event, EventRecorder};
+use crate::bounce::notify::{Notifier, Original, RecipientReport};
+use crate::bounce::policy::{Cause, NoBounce};
+use crate::trace::Notification;
 
 /// Maximum number of bytes of a bounce that are parsed.
 const BOUNCE_BYTES_MAX: usize = 512 * 1024;

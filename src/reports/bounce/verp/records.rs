@@ -9,15 +9,15 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use mxfleet_cluster::Clock;
+use mxfleet_base::smtp::{Address, Envelope};
+use mxfleet_base::system::private::{self, erase_lines};
+use mxfleet_cluster::{Clock, Person};
+use mxfleet_spool::EntryId;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use super::VerpToken;
 use super::awaited::{Awaited, Deliveries};
-use crate::base::smtp::{Address, Envelope};
-use crate::base::system::private::{self, erase_lines};
-use crate::spool::EntryId;
 
 const DAY_S: u64 = 86_400;
 const SUFFIX: &str = ".returns";
@@ -36,12 +36,11 @@ pub struct Sent {
 }
 
 impl Sent {
-    fn names(&self, address: &str) -> bool {
-        let address = address.to_lowercase();
-        let is = |found: &Address| found.to_string().to_lowercase() == address;
+    fn names(&self, person: &Person) -> bool {
+        let is = |found: &Address| person.has(found.as_str());
         self.envelope.mail_from.as_ref().is_some_and(is)
             || self.envelope.recipients.iter().any(|to| is(&to.address) || is(to.given()))
-            || self.header.to_lowercase().contains(&address)
+            || person.is_named_in(&self.header)
     }
 }
 
@@ -133,12 +132,12 @@ impl VerpRecords {
 
     /// Remove every delivery whose envelope or header names this address; how many there were. Its
     /// sender will not be notified of a late failure. Blocks.
-    pub fn erase(&self, address: &str) -> io::Result<u64> {
+    pub fn erase(&self, person: &Person) -> io::Result<u64> {
         let mut files = self.shared.files.lock();
         // The next record opens its file again.
         files.open = None;
         let names = |line: &[u8]| match serde_json::from_slice(line) {
-            Ok(Record::Sent(sent)) => sent.names(address),
+            Ok(Record::Sent(sent)) => sent.names(person),
             _ => false,
         };
         let mut erased = 0;
@@ -197,10 +196,11 @@ fn day(tag: &VerpToken) -> u64 {
 
 #[cfg(test)]
 mod tests {
+    use mxfleet_base::system::clock::wall_ms;
+    use mxfleet_base::testing::envelope;
+
     use super::super::SigningKey;
     use super::*;
-    use crate::base::system::clock::wall_ms;
-    use crate::delivery::client::testing::envelope;
 
     fn tag(micros: u64, recipient: u16, in_days: i64) -> VerpToken {
         let key = SigningKey::new(1, &[1; 32]);
@@ -273,8 +273,14 @@ mod tests {
         let (one, two) = (tag(1, 0, 5), tag(2, 0, 6));
         returns.keep(&one, sent(&one)).unwrap();
         returns.keep(&two, sent(&two)).unwrap();
-        assert_eq!(returns.erase("b@acme.test").unwrap(), 0);
-        assert_eq!(returns.erase("A@acme.test").unwrap(), 2);
+        assert_eq!(
+            returns.erase(&mxfleet_cluster::State::default().person("b@acme.test")).unwrap(),
+            0
+        );
+        assert_eq!(
+            returns.erase(&mxfleet_cluster::State::default().person("A@acme.test")).unwrap(),
+            2
+        );
         returns.keep(&two, sent(&two)).unwrap();
         for returns in [returns, open(&dir)] {
             assert_eq!(returns.sent(&one).unwrap(), None);

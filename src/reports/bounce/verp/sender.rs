@@ -3,16 +3,16 @@
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
+use mxfleet_base::smtp::{Address, Envelope};
+use mxfleet_base::system::clock::wall_ms;
 use mxfleet_cluster::settings;
+use mxfleet_delivery::attempt::{LoadedMessage, ReturnPaths};
+use mxfleet_spool::EntryId;
 
 use super::{Awaited, Sent, VerpRecords, VerpToken, signing_keys};
-use crate::base::smtp::{Address, Envelope};
-use crate::base::system::clock::wall_ms;
-use crate::delivery::attempt::{LoadedMessage, ReturnPaths};
-use crate::reports::blacklist::EventRecorder;
-use crate::reports::bounce::notify::Notifier;
-use crate::reports::bounce::policy::{Cause, NoBounce, Rule};
-use crate::spool::EntryId;
+use crate::blacklist::EventRecorder;
+use crate::bounce::notify::Notifier;
+use crate::bounce::policy::{Cause, NoBounce, Rule};
 
 /// Bytes of the headers that are kept for a possible bounce.
 const HEADER_BYTES_MAX: usize = 1024;
@@ -131,7 +131,7 @@ impl ReturnPaths for VerpSender {
         let domain = recipient.map_or("", |recipient| recipient.row());
         !envelope.is_generated()
             && envelope.mail_from.is_some()
-            && self.notifier.cluster.view().return_paths().uses_verp(domain)
+            && self.notifier.cluster.view().domains().uses_verp(domain)
     }
 
     fn envelope<'a>(

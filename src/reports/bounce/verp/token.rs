@@ -7,11 +7,11 @@
 use std::fmt;
 
 use data_encoding::BASE32_NOPAD;
+use mxfleet_spool::EntryId;
 use ring::hmac;
 
 use super::SigningKey;
-use crate::reports::bounce::policy::NoBounce;
-use crate::spool::EntryId;
+use crate::bounce::policy::NoBounce;
 
 const PREFIX: &str = "rp-";
 /// Length of the truncated signature: 80 bits, too many to guess over SMTP.
@@ -104,7 +104,7 @@ impl VerpToken {
     }
 
     /// Whether it was created for this canonical address.
-    pub fn is_for(&self, keys: &[SigningKey], address: &str) -> bool {
+    pub(crate) fn is_for(&self, keys: &[SigningKey], address: &str) -> bool {
         keys.iter().any(|key| mark(key, self.id, self.recipient, address) == self.mark)
     }
 

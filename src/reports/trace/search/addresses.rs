@@ -3,7 +3,6 @@
 use rusqlite::types::Value;
 use rusqlite::{Connection, params};
 
-use super::super::record::OwnDomain;
 use super::super::{address_list, value};
 use super::word;
 
@@ -41,15 +40,13 @@ pub(super) enum Reading {
 }
 
 impl Reading {
-    /// The readings to try until one finds something. What a customer with these `own` domains
-    /// finds must not depend on the mail of others, so its texts are read by their form.
-    pub(super) fn all_of(text: Option<&str>, own: Option<&[OwnDomain]>) -> &'static [Self] {
-        let (Some(text), Some(own)) = (text, own) else { return &[Self::Likely] };
+    /// The readings to try until one finds something. What a customer finds must not
+    /// depend on the mail of others, so its texts are read by their form.
+    pub(super) fn all_of(text: Option<&str>, is_customer: bool) -> &'static [Self] {
+        let Some(text) = text.filter(|_| is_customer) else { return &[Self::Likely] };
         let name = value::stored_domain(text.strip_prefix('@').unwrap_or(text));
         if !name.contains('.') || name.contains('@') {
             &[Self::Part]
-        } else if own.iter().any(|domain| domain.name == name) {
-            &[Self::Domain]
         } else {
             &[Self::Domain, Self::Part]
         }
@@ -78,7 +75,7 @@ impl Addresses {
         if reading != Reading::Part
             && let Some(domain) = word(db, text.strip_prefix('@').unwrap_or(&text))?
         {
-            let (ids, is_cut) = in_domains(db, &[domain])?;
+            let (ids, is_cut) = in_domain(db, domain)?;
             // The word may be something else, such as the name of a client.
             if !ids.is_empty() {
                 return Ok(Self { meaning: Meaning::Domain(domain), ids, is_cut });
@@ -135,19 +132,13 @@ impl Addresses {
     }
 }
 
-/// The rows of addresses in these domains, and whether there are more.
-pub(super) fn in_domains(db: &Connection, domains: &[i64]) -> rusqlite::Result<(Vec<i64>, bool)> {
-    let mut ids = Vec::new();
+/// The rows of addresses in a domain, and whether there are more.
+fn in_domain(db: &Connection, domain: i64) -> rusqlite::Result<(Vec<i64>, bool)> {
     let mut find = db.prepare("SELECT id FROM address WHERE domain = ? LIMIT ?")?;
-    for domain in domains {
-        for id in find.query_map(params![domain, ADDRESSES_MAX + 1], |row| row.get(0))? {
-            ids.push(id?);
-        }
-        if ids.len() > ADDRESSES_MAX {
-            return Ok((ids, true));
-        }
-    }
-    Ok((ids, false))
+    let ids = find.query_map(params![domain, ADDRESSES_MAX + 1], |row| row.get(0))?;
+    let ids = ids.collect::<rusqlite::Result<Vec<i64>>>()?;
+    let is_cut = ids.len() > ADDRESSES_MAX;
+    Ok((ids, is_cut))
 }
 
 /// The same for addresses that contain a text.

@@ -7,19 +7,14 @@ use rusqlite::types::Value;
 use rusqlite::{Connection, Row, params_from_iter};
 
 use super::super::record::{Filter, Outcome, TraceRow};
-use super::super::{days, indirect, notifications, value};
-use super::addresses::{Addresses, COUNT_MAX, Reading, in_domains};
+use super::super::{days, notifications, value};
+use super::addresses::{Addresses, COUNT_MAX, Reading};
 use super::list;
-use super::owned::Owned;
 
 /// Parameters before those of the conditions: the key and the range of rows.
 const FIXED: usize = 3;
 /// The column of an index without delivered mail ([`Outcome::code`] 2), which most messages are.
 const UNDELIVERED: &str = "r.status <> 2 AND r.status";
-
-/// The tables, if an index of `indirect` is used.
-const BY_INDIRECT: &str = "indirect x CROSS JOIN message m ON m.id = x.message \
-    CROSS JOIN recipient r ON r.message = x.message AND r.number = x.number";
 
 /// A search in one day.
 pub(super) struct Search<'a> {
@@ -28,8 +23,6 @@ pub(super) struct Search<'a> {
     pub(super) filter: &'a Filter,
     pub(super) senders: Option<Addresses>,
     pub(super) recipients: Option<Addresses>,
-    /// The domains that recipients must be in.
-    pub(super) domains: Option<Owned>,
 }
 
 /// The rows that are read, and how.
@@ -58,20 +51,15 @@ impl<'a> Search<'a> {
         let find = |text: &Option<String>, reading| {
             text.as_deref().map(|text| Addresses::find(db, text, reading)).transpose()
         };
-        let domains = filter.domains.as_deref();
-        let domains = domains.map(|own| Owned::find(db, start_us, own)).transpose()?;
         let (senders, recipients) = (find(&filter.from, from)?, find(&filter.to, to)?);
-        Ok(Self { db, start_us, filter, senders, recipients, domains })
+        Ok(Self { db, start_us, filter, senders, recipients })
     }
 
     /// The newest messages.
     pub(super) fn messages(&self) -> rusqlite::Result<Vec<TraceRow>> {
         let is_impossible =
             |addresses: &Option<Addresses>| addresses.as_ref().is_some_and(|a| a.ids.is_empty());
-        if is_impossible(&self.senders)
-            || is_impossible(&self.recipients)
-            || self.domains.as_ref().is_some_and(|own| own.ids.is_empty())
-        {
+        if is_impossible(&self.senders) || is_impossible(&self.recipients) {
             return Ok(Vec::new());
         }
         let mut found = Vec::new();
@@ -99,7 +87,7 @@ impl<'a> Search<'a> {
         }
         let mut plan = (COUNT_MAX, Plan::Scan);
         let recipients =
-            [("recipient", "address", "r.address"), ("indirect", "original", "x.original")];
+            [("recipient", "address", "r.address"), ("recipient", "original", "r.original")];
         let senders = [("message", "sender", "m.sender"), ("message", "author", "m.author")];
         for (addresses, columns) in [(&self.senders, senders), (&self.recipients, recipients)] {
             let Some(addresses) = addresses else { continue };
@@ -118,11 +106,8 @@ impl<'a> Search<'a> {
             let client = Value::Blob(value::client_bytes(client));
             return Ok(Plan::Index(vec![("m.client", vec![client])]));
         }
-        if let Some(domains) = &self.domains
-            && let (ids, false) = in_domains(self.db, &domains.ids)?
-        {
-            let wildcards = ("x.wildcard", integers(&domains.wildcards));
-            return Ok(Plan::Index(vec![("r.address", integers(&ids)), wildcards]));
+        if let Some(owner) = self.filter.owner {
+            return Ok(Plan::Index(vec![("r.owner", integers(&[owner.number().cast_signed()]))]));
         }
         match self.filter.status.as_slice() {
             [] => Ok(Plan::Scan),
@@ -138,20 +123,16 @@ impl<'a> Search<'a> {
     /// Add the newest messages with each key.
     fn read(&self, key: &str, keys: &[Value], found: &mut Vec<Match>) -> rusqlite::Result<()> {
         // The first table in the list is read first.
-        let (tables, join, order) = match key.split_once('.') {
-            Some(("r", _)) => (
-                "recipient r CROSS JOIN message m ON m.id = r.message",
-                indirect::JOIN,
-                "r.message",
-            ),
-            Some(("x", _)) => (BY_INDIRECT, "", "x.message"),
-            _ => ("message m CROSS JOIN recipient r ON r.message = m.id", indirect::JOIN, "m.id"),
+        let (tables, order) = match key.starts_with("r.") {
+            true => ("recipient r CROSS JOIN message m ON m.id = r.message", "r.message"),
+            false => ("message m CROSS JOIN recipient r ON r.message = m.id", "m.id"),
         };
         let limit = self.filter.limit;
         let mut sql = format!(
             "SELECT m.id, s.value, a.value, r.status, iif(r.count, r.last, NULL), w.value, \
-             r.reply, m.client, r.number, r.address, o.value \
-             FROM {tables} {join} LEFT JOIN address o ON o.id = x.original \
+             r.reply, m.client, r.number, r.address, o.value, max(r.dsn, ( \
+             SELECT ifnull(max(dsn), 0) FROM attempt WHERE message = m.id AND number = r.number)) \
+             FROM {tables} LEFT JOIN address o ON o.id = r.original \
              JOIN address s ON s.id = m.sender JOIN address a ON a.id = r.address \
              LEFT JOIN address u ON u.id = m.author LEFT JOIN word w ON w.id = r.server \
              WHERE {order} >= ?2 AND {order} <= ?3 AND {key}"
@@ -194,11 +175,9 @@ impl<'a> Search<'a> {
                 ["a", "o"].map(|table| recipients.condition(table, values.len() + FIXED));
             let _ = write!(sql, " AND ({to} OR {given})");
         }
-        if let Some(domains) = &self.domains {
-            // Generated mail has no client. It is not the customer's, who may not own the domain.
-            *sql += " AND m.client IS NOT NULL";
-            *sql += &domains
-                .condition("x.wildcard", "m.id", |at_us| days::first_row(self.start_us, at_us));
+        if let Some(owner) = self.filter.owner {
+            // The plus sign leaves the choice of the index to the plan.
+            let _ = write!(sql, " AND +r.owner = {owner}");
         }
         if let Some(client) = self.filter.client {
             values.push(Value::Blob(value::client_bytes(client)));
@@ -231,6 +210,7 @@ impl<'a> Search<'a> {
             notifications: Vec::new(),
             is_queued: false,
             is_held: false,
+            possible_duplicate: value::duplicate_of(row.get(11)?),
         };
         Ok(Match { message, number: row.get(8)?, address: row.get(9)?, row: trace_row })
     }

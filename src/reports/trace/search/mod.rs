@@ -5,7 +5,6 @@
 
 mod addresses;
 mod messages;
-mod owned;
 mod rejections;
 mod similar;
 
@@ -15,8 +14,8 @@ use std::time::{Duration, Instant};
 
 use rusqlite::{Connection, ErrorCode, OpenFlags, OptionalExtension as _};
 
-use super::record::{Filter, Found, Outcome, TraceRow};
-use super::{day, days, indirect};
+use super::record::{Filter, Outcome, SearchResult, TraceRow};
+use super::{day, days};
 use addresses::Reading;
 use messages::Search;
 
@@ -35,7 +34,6 @@ pub(super) fn open(path: &Path) -> rusqlite::Result<Connection> {
     let flags = OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_NO_MUTEX;
     let db = day::connect(path, flags)?;
     db.busy_timeout(TIMEOUT)?;
-    indirect::pretend(&db)?;
     db.pragma_update(None, "query_only", true)?;
     Ok(db)
 }
@@ -51,8 +49,8 @@ fn list(ids: &[i64]) -> String {
     ids.iter().map(i64::to_string).collect::<Vec<_>>().join(",")
 }
 
-pub(super) fn search(dir: &Path, filter: &Filter) -> Found {
-    let mut found = Found::default();
+pub(super) fn search(dir: &Path, filter: &Filter) -> SearchResult {
+    let mut found = SearchResult::default();
     let deadline = Instant::now() + TIMEOUT;
     let all = match days::all(dir) {
         Ok(all) => all,
@@ -93,7 +91,12 @@ fn keep_newest(rows: &mut Vec<TraceRow>, filter: &Filter) {
 }
 
 /// Search several days at the same time, and add their results in order.
-fn search_days(days: &[&(u64, PathBuf)], filter: &Filter, deadline: Instant, found: &mut Found) {
+fn search_days(
+    days: &[&(u64, PathBuf)],
+    filter: &Filter,
+    deadline: Instant,
+    found: &mut SearchResult,
+) {
     let results = std::thread::scope(|scope| {
         let mut threads = Vec::with_capacity(days.len());
         for (start_us, path) in days.iter().copied() {
@@ -131,7 +134,7 @@ fn search_day(
     let mut db = open(path)?;
     db.progress_handler(STEPS, Some(move || Instant::now() >= deadline))?;
     let [from, to] = [&filter.from, &filter.to]
-        .map(|text| Reading::all_of(text.as_deref(), filter.domains.as_deref()));
+        .map(|text| Reading::all_of(text.as_deref(), filter.owner.is_some()));
     let mut may_be_counted_only = false;
     for readings in to.iter().flat_map(|to| from.iter().map(move |from| (*from, *to))) {
         let (rows, may_be) = rows_of(&Search::new(&db, start_us, filter, readings)?, filter)?;

@@ -19,7 +19,6 @@ impl Search<'_> {
     pub(super) fn rejections(&self) -> rusqlite::Result<Vec<TraceRow>> {
         let mut sql = "SELECT r.last, s.value, a.value, r.reply, r.client, r.count, w.value \
              FROM rejection r JOIN word s ON s.id = r.sender JOIN word w ON w.id = r.reason \
-             LEFT JOIN indirect_rejection x ON x.rejection = r.rowid \
              LEFT JOIN address a ON a.id = r.recipient WHERE r.last >= ?1 AND r.first < ?2"
             .to_owned();
         let mut values = Vec::new();
@@ -50,8 +49,8 @@ impl Search<'_> {
                 let _ = write!(sql, " AND r.recipient IN ({})", list(&recipients.ids));
             }
         }
-        if let Some(domains) = &self.domains {
-            sql += &domains.condition("x.domain", "r.last", |at_us| self.ms(at_us));
+        if let Some(owner) = self.filter.owner {
+            let _ = write!(sql, " AND r.owner = {owner}");
         }
         if let Some(client) = self.filter.client {
             values.push(Value::Blob(value::client_bytes(client)));
@@ -111,6 +110,7 @@ impl Search<'_> {
             notifications: Vec::new(),
             is_queued: false,
             is_held: false,
+            possible_duplicate: None,
         })
     }
 }

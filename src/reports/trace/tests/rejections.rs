@@ -5,7 +5,7 @@ use super::*;
 /// A recipient that is rejected because of the blacklist.
 pub(super) fn rejection<'a>(client: u8, from: &'a str, to: &'a str) -> Rejection<'a> {
     Rejection {
-        row: None,
+        owner: None,
         id: None,
         client: [192, 0, 2, client].into(),
         helo: None,
@@ -108,6 +108,13 @@ fn a_rejected_sender_is_found_by_its_address_until_it_is_erased() {
     for from in ["it@partner.test", "@artner.test", "it@", ""] {
         assert!(senders(from).is_empty(), "{from}");
     }
-    assert_eq!(world.trace.erase("hr@partner.test", None).unwrap().records, 1);
+    assert_eq!(
+        world
+            .trace
+            .erase(&mxfleet_cluster::State::default().person("hr@partner.test"), None)
+            .unwrap()
+            .records,
+        1
+    );
     assert!(senders("hr@").is_empty());
 }

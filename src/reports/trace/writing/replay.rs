@@ -1,5 +1,5 @@
-//! Writes the records of another host's journal. They may be repeated, or arrive out of order: a
-//! journal has all earlier records of a day once more if it began later than that day.
+//! Writes the records of another host's trace log. They may be repeated, or arrive out of order: a
+//! trace log has all earlier records of a day once more if it began later than that day.
 
 use rusqlite::{OptionalExtension as _, params};
 
@@ -22,9 +22,9 @@ const SET_BYTES: &str = "UPDATE message SET bytes = ?2 WHERE id = ?1 AND bytes I
 const IS_NOTIFIED: &str =
     "SELECT 1 FROM notification WHERE message = ? AND address = ? AND at = ? AND kind = ?";
 /// Counts of periods that overlap are about the same rejections.
-const MERGE_REJECTION: &str = "INSERT INTO rejection VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8) \
+const MERGE_REJECTION: &str = "INSERT INTO rejection VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9) \
     ON CONFLICT DO UPDATE SET first = min(first, ?5), last = max(last, ?6), reply = ?8, \
-    count = iif(?5 > last OR ?6 < first, count + ?7, max(count, ?7)) RETURNING rowid";
+    count = iif(?5 > last OR ?6 < first, count + ?7, max(count, ?7))";
 
 impl Writing<'_> {
     /// Add what the day lacks of these records.

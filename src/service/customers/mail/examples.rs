@@ -2,9 +2,10 @@
 
 use mxfleet_cluster::ProblemKind;
 
-use super::LetterKind;
-use super::facts::{
-    DomainRecords, Facts, HostAddress, Incident, Incidents, Migration, Record, Time, Variables,
+use super::NotificationKind;
+use super::variables::{
+    DomainRecords, HostAddress, Incident, Incidents, KindVariables, Migration, Record, Time,
+    Variables,
 };
 
 const WHEN: Time = Time(1_906_416_000_000);
@@ -29,13 +30,13 @@ enum Extent {
     Most,
 }
 
-/// The facts of a usual letter about this domain.
-pub fn example(kind: LetterKind, domain: &str) -> Facts {
+/// The facts of a usual notification about this domain.
+pub fn example(kind: NotificationKind, domain: &str) -> KindVariables {
     facts(kind, domain, Extent::Usual)
 }
 
 /// Variables for all cases that a template must handle.
-pub(super) fn cases(kind: LetterKind) -> [Variables; 3] {
+pub(super) fn cases(kind: NotificationKind) -> [Variables; 3] {
     [Extent::Usual, Extent::Most, Extent::Least].map(|extent| Variables {
         customer: "Example Inc.".to_owned(),
         customer_id: "example".to_owned(),
@@ -46,18 +47,22 @@ pub(super) fn cases(kind: LetterKind) -> [Variables; 3] {
     })
 }
 
-fn facts(kind: LetterKind, domain: &str, extent: Extent) -> Facts {
+fn facts(kind: NotificationKind, domain: &str, extent: Extent) -> KindVariables {
     let more_domains = usize::from(extent == Extent::Most);
     match kind {
-        LetterKind::Incident => Facts::Incident(incidents(domain, extent)),
-        LetterKind::IncidentEnded => {
-            Facts::IncidentEnded { domains: vec![domain.to_owned()], more_domains }
+        NotificationKind::Incident => KindVariables::Incident(incidents(domain, extent)),
+        NotificationKind::IncidentEnded => {
+            KindVariables::IncidentEnded { domains: vec![domain.to_owned()], more_domains }
         }
-        LetterKind::LoginLink => Facts::LoginLink { link: LINK.to_owned(), ends: WHEN },
-        LetterKind::Migration
-        | LetterKind::MigrationCanceled
-        | LetterKind::MigrationEnded
-        | LetterKind::MigrationReminder => Facts::Migration(migration(domain, extent)),
+        NotificationKind::LoginLink => {
+            KindVariables::LoginLink { link: LINK.to_owned(), ends: WHEN }
+        }
+        NotificationKind::Migration
+        | NotificationKind::MigrationCanceled
+        | NotificationKind::MigrationEnded
+        | NotificationKind::MigrationReminder => {
+            KindVariables::Migration(migration(domain, extent))
+        }
     }
 }
 

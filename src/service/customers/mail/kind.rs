@@ -1,13 +1,13 @@
-//! The kinds of letters, and their built-in templates.
+//! The kinds of notifications, and their built-in templates.
 
 use clap::ValueEnum;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// A kind of letter to customers.
+/// A kind of notification to customers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema, ValueEnum)]
 #[serde(rename_all = "kebab-case")]
-pub enum LetterKind {
+pub enum NotificationKind {
     Incident,
     IncidentEnded,
     LoginLink,
@@ -27,7 +27,7 @@ macro_rules! template {
     };
 }
 
-impl LetterKind {
+impl NotificationKind {
     /// All of them, in order of name.
     pub fn all() -> impl Iterator<Item = Self> {
         Self::value_variants().iter().copied()

@@ -1,4 +1,4 @@
-//! Checks and fills templates of letters, which are written in Jinja. Pure.
+//! Checks and fills templates of notifications, which are written in Jinja. Pure.
 //!
 //! The result is a line `Subject: ...`, an empty line, and the body. A template writes no other
 //! field, and can read nothing but its variables.
@@ -8,27 +8,24 @@ use jiff::fmt::strtime;
 use minijinja::syntax::SyntaxConfig;
 use minijinja::value::Serde;
 use minijinja::{AutoEscape, Environment, Error, ErrorKind, UndefinedBehavior, Value};
+use mxfleet_base::system::clock::MOMENT;
 use mxfleet_cluster::TEMPLATE_BYTES_MAX;
+use serde::{Deserialize, Serialize};
 
-use super::facts::{Facts, Variables};
-use super::{LetterKind, examples, paragraph};
-use crate::base::system::clock::MOMENT;
+use super::{NotificationKind, examples, paragraph};
 
-/// Bounds time and memory: an instruction or 64 bytes cost one. The longest built-in letter needs
-/// less than a tenth.
+/// Ends most runaway templates with a line number: an instruction or 64 bytes cost one. The longest
+/// built-in notification needs less than a tenth. `sandbox.rs` bounds the others.
 const FUEL: u64 = 500_000;
-/// The length of a letter. The most records with the longest names have half of it.
+/// The length of a notification. The most records with the longest names have half of it.
 const TEXT_BYTES_MAX: usize = 1 << 20;
-/// The engine recurses once for each operator in a chain such as `1+1+1`, and a stack overflow ends
-/// the node. This is enough for the longest template. Only what is used takes memory.
-const STACK_BYTES: usize = 256 << 20;
 /// A longer subject is a mistake, such as a paragraph in its place.
 const SUBJECT_BYTES_MAX: usize = 500;
 /// The part of a line that an error quotes, in characters.
 const QUOTED_MAX: usize = 100;
 
 /// Why a template cannot be used.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error("{}{reason}", line.map(|line| format!("line {line}: ")).unwrap_or_default())]
 pub struct TemplateError {
     /// The line in the template, from 1.
@@ -38,7 +35,7 @@ pub struct TemplateError {
 }
 
 impl TemplateError {
-    fn new(line: Option<usize>, reason: impl Into<String>) -> Self {
+    pub(super) fn new(line: Option<usize>, reason: impl Into<String>) -> Self {
         Self { line, reason: reason.into() }
     }
 
@@ -56,25 +53,12 @@ impl TemplateError {
     }
 }
 
-/// Whether a template works for a kind of letter, as far as examples can show it.
-pub fn check(kind: LetterKind, template: &str) -> Result<(), TemplateError> {
+/// Whether a template works for a kind of notification, as far as examples can show it. This may
+/// crash or hang, so the node calls it only in the sandbox.
+pub fn check(kind: NotificationKind, template: &str) -> Result<(), TemplateError> {
     if template.len() > TEMPLATE_BYTES_MAX {
         return Err(TemplateError::new(None, "a template has at most 32 KiB"));
     }
-    with_large_stack(|| try_examples(kind, template))
-}
-
-fn with_large_stack<T: Send>(
-    work: impl FnOnce() -> Result<T, TemplateError> + Send,
-) -> Result<T, TemplateError> {
-    std::thread::scope(|scope| {
-        let thread = std::thread::Builder::new().stack_size(STACK_BYTES).spawn_scoped(scope, work);
-        let thread = thread.map_err(|e| TemplateError::new(None, format!("no thread: {e}")))?;
-        thread.join().unwrap_or_else(|_| Err(TemplateError::new(None, "the engine has failed")))
-    })
-}
-
-fn try_examples(kind: LetterKind, template: &str) -> Result<(), TemplateError> {
     let (cases, of_engine) = (examples::cases(kind), |e| TemplateError::of_engine(&e, template));
     let engine = engine().map_err(of_engine)?;
     let used = engine.template_from_str(template).map_err(of_engine)?.undeclared_variables(false);
@@ -86,7 +70,7 @@ fn try_examples(kind: LetterKind, template: &str) -> Result<(), TemplateError> {
     let unknown = used.iter().filter(|name| !is_known(name));
     if let Some((line, name)) = unknown.map(|name| (line_of(name, template), name)).min() {
         let (kind, known) = (kind.name(), known.join(", "));
-        let reason = format!("there is no variable {name}; the letter {kind} has {known}");
+        let reason = format!("there is no variable {name}; the notification {kind} has {known}");
         return Err(TemplateError::new(line, reason));
     }
     cases.iter().try_for_each(|variables| fill(template, variables).map(drop))
@@ -106,19 +90,21 @@ fn line_of(word: &str, template: &str) -> Option<usize> {
 }
 
 /// The subject and the body.
-pub(super) fn fill(template: &str, values: &Variables) -> Result<(String, String), TemplateError> {
-    let text = with_large_stack(|| {
-        let text = engine().and_then(|engine| engine.render_str(template, Serde(values)));
-        text.map_err(|error| TemplateError::of_engine(&error, template))
-    })?;
+pub(super) fn fill(
+    template: &str,
+    values: &impl Serialize,
+) -> Result<(String, String), TemplateError> {
+    let values = Value::from(Serde(values));
+    let text = engine().and_then(|engine| engine.render_str(template, &values));
+    let text = text.map_err(|error| TemplateError::of_engine(&error, template))?;
     if text.len() > TEXT_BYTES_MAX {
-        return Err(TemplateError::new(None, "the letter would be longer than 1 MiB"));
+        return Err(TemplateError::new(None, "the notification would be longer than 1 MiB"));
     }
     let place = template.lines().position(|line| line.contains("Subject:"));
     let in_header = |reason| Err(TemplateError::new(Some(place.unwrap_or(0) + 1), reason));
     let mut lines = text.trim().lines();
     let Some(subject) = lines.next().and_then(|line| line.strip_prefix("Subject:")) else {
-        return in_header("a letter must begin with `Subject: ` and its subject");
+        return in_header("a notification must begin with `Subject: ` and its subject");
     };
     if subject.trim().is_empty() || subject.len() > SUBJECT_BYTES_MAX {
         return in_header("the subject must have 1 to 500 bytes");
@@ -130,7 +116,8 @@ pub(super) fn fill(template: &str, values: &Variables) -> Result<(String, String
         );
     }
     let body: String = lines.flat_map(|line| [line, "\n"]).collect();
-    if matches!(&values.facts, Facts::LoginLink { link, .. } if !body.contains(link)) {
+    if values.get_attr("link").unwrap_or_default().as_str().is_some_and(|link| !body.contains(link))
+    {
         return Err(TemplateError::new(None, "the text must contain {{ link }}"));
     }
     Ok((subject.trim().to_owned(), body))
@@ -138,7 +125,7 @@ pub(super) fn fill(template: &str, values: &Variables) -> Result<(String, String
 
 fn engine<'a>() -> Result<Environment<'a>, Error> {
     let mut engine = Environment::new();
-    // A line with only a tag such as `{% if %}` leaves nothing in the letter.
+    // A line with only a tag such as `{% if %}` leaves nothing in the notification.
     engine.set_syntax(SyntaxConfig::builder().trim_blocks(true).lstrip_blocks(true).build()?);
     engine.set_auto_escape_callback(|_| AutoEscape::None);
     engine.set_undefined_behavior(UndefinedBehavior::Strict);

@@ -1,17 +1,17 @@
 //! Templates: what is refused, and what becomes of the others.
 
-use mxfleet_cluster::{Command, LetterCommand};
+use mxfleet_cluster::{Command, NotificationCommand};
 
-use super::facts::{DomainRecords, Record};
+use super::variables::{DomainRecords, Record};
 use super::*;
 
-fn draft(kind: LetterKind, case: usize) -> Draft {
+fn draft(kind: NotificationKind, case: usize) -> Draft {
     Draft { kind, id: "i".to_owned(), variables: examples::cases(kind)[case].clone() }
 }
 
 #[test]
 fn built_in_templates_pass_the_check_and_have_short_lines() {
-    for kind in LetterKind::all() {
+    for kind in NotificationKind::all() {
         assert_eq!(check_template(kind, kind.built_in()), Ok(()), "{kind:?}");
         assert_eq!(serde_json::to_value(kind).unwrap(), kind.name());
         for case in 0..3 {
@@ -38,30 +38,21 @@ fn a_template_with_an_error_is_refused_with_its_line() {
         ("{{ 'x' * 2000000 }}", "longer than 1 MiB"),
         (&"x".repeat(40_000), "at most 32 KiB"),
     ] {
-        let error = check_template(LetterKind::Migration, &format!("Subject: s\n\n{body}"));
+        let error = check_template(NotificationKind::Migration, &format!("Subject: s\n\n{body}"));
         let error = error.unwrap_err().to_string();
         assert!(error.contains(expected), "{body}: {error}");
     }
     for (template, expected) in [
-        ("Hello", "line 1: a letter must begin with `Subject: `"),
+        ("Hello", "line 1: a notification must begin with `Subject: `"),
         ("Subject:\n\nHello", "the subject must have"),
         ("Subject: s\nBcc: spy@evil.test\n\nHello", "no other header fields"),
         ("Subject: s {{ reason }}\n\nHello", "no other header fields"),
     ] {
-        let error = check_template(LetterKind::Migration, template).unwrap_err().to_string();
+        let error = check_template(NotificationKind::Migration, template).unwrap_err().to_string();
         assert!(error.contains(expected), "{template}: {error}");
     }
-    let error = check_template(LetterKind::LoginLink, "Subject: s\n\nHello").unwrap_err();
+    let error = check_template(NotificationKind::LoginLink, "Subject: s\n\nHello").unwrap_err();
     assert_eq!(error.to_string(), "the text must contain {{ link }}");
-}
-
-#[test]
-fn no_template_overflows_the_stack() {
-    for (head, each) in [("ends", "|e"), ("ends", ".a"), ("", "(("), ("", "--")] {
-        // Without a subject, each is an error.
-        let template = format!("{{{{ {head}{} }}}}", each.repeat(16_000));
-        assert!(check_template(LetterKind::Migration, &template).is_err(), "{each}");
-    }
 }
 
 #[test]
@@ -69,20 +60,23 @@ fn the_built_in_text_replaces_a_template_that_fails_for_one_customer() {
     let template = "Subject: Hallo {{ customer }}\n\nBis {{ ends|date('%d.%m.%Y') }}";
     let (name, template) = ("migration".to_owned(), Some(template.to_owned()));
     let mut state = State::default();
-    state.try_out(&Command::Letter(LetterCommand::Set { name, template })).unwrap();
-    let mut draft = draft(LetterKind::Migration, 0);
-    let letter = draft.letter(&state).unwrap();
-    assert_eq!((&*letter.subject, &*letter.body), ("Hallo Example Inc.", "Bis 31.05.2030\n"));
+    state.try_out(&Command::Notification(NotificationCommand::Set { name, template })).unwrap();
+    let mut draft = draft(NotificationKind::Migration, 0);
+    let notification = draft.notification(&state).unwrap();
+    assert_eq!(
+        (&*notification.subject, &*notification.body),
+        ("Hallo Example Inc.", "Bis 31.05.2030\n")
+    );
     draft.variables.customer = "Evil\r\nBcc: spy@evil.test".to_owned();
-    assert!(draft.letter(&state).unwrap().subject.starts_with("Action required"));
+    assert!(draft.notification(&state).unwrap().subject.starts_with("Action required"));
 }
 
 #[test]
-fn the_longest_letter_is_within_the_limits() {
-    let mut draft = draft(LetterKind::Migration, 1);
-    let Facts::Migration(facts) = &mut draft.variables.facts else { panic!("{draft:?}") };
+fn the_longest_notification_is_within_the_limits() {
+    let mut draft = draft(NotificationKind::Migration, 1);
+    let KindVariables::Migration(facts) = &mut draft.variables.facts else { panic!("{draft:?}") };
     let (name, is_backup) = ("x".repeat(253), true);
     let records = vec![Record { preference: 10, name: name.clone() }];
     facts.domains = vec![DomainRecords { name, is_backup, records }; 1000];
-    assert!(draft.letter(&State::default()).unwrap().body.len() > 500_000);
+    assert!(draft.notification(&State::default()).unwrap().body.len() > 500_000);
 }

@@ -1,7 +1,7 @@
 //! Steps for spam filters, and for mailcow, which contains one.
 
 use super::guide::{Guide, Instruction, Values};
-use crate::service::probe::Obstacle::{Address, Authentication, Later};
+use crate::probe::Obstacle::{Address, Authentication, Later};
 
 /// See the documentation of Rspamd's module `external_relay`.
 pub(super) fn rspamd(values: Values<'_>) -> Guide {

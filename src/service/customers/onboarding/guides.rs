@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use super::guide::{Guide, Values};
 use super::{filters, hosted, servers};
-use crate::service::probe::Obstacle;
+use crate::probe::Obstacle;
 
 /// The guides for all products, with our addresses and a domain of the customer. If the fleet is
 /// its backup MX, the steps are left out that assume that all mail comes from us.

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use super::guide::{Guide, Instruction, Values};
-use crate::service::probe::Obstacle::{Address, Authentication, Later};
+use crate::probe::Obstacle::{Address, Authentication, Later};
 
 pub(super) const MICROSOFT_365: &str = "microsoft-365";
 pub(super) const GOOGLE_WORKSPACE: &str = "google-workspace";

@@ -2,11 +2,10 @@
 
 use std::net::IpAddr;
 
+use mxfleet_base::system::clock::timestamp;
 use mxfleet_cluster::State;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-
-use crate::base::system::clock::timestamp;
 
 /// All hosts that deliver mail to customers' servers, or soon will.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -59,10 +58,10 @@ fn iso(at_ms: u64) -> String {
 
 #[cfg(test)]
 mod tests {
+    use mxfleet_base::testing::new_host;
     use mxfleet_cluster::{ClusterCommand, Command, HostCommand, Request};
 
     use super::*;
-    use crate::fleet::tests::new_host;
 
     #[test]
     fn a_host_is_listed_with_its_name_in_ehlo_and_its_addresses() {

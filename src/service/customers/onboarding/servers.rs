@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use super::guide::{Guide, Instruction, Values};
-use crate::service::probe::Obstacle::{Address, Authentication, Later};
+use crate::probe::Obstacle::{Address, Authentication, Later};
 
 /// See Microsoft's documentation of `Set-TransportConfig` and `New-ReceiveConnector`.
 pub(super) fn exchange(values: Values<'_>) -> Guide {

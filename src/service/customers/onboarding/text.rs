@@ -2,10 +2,11 @@
 
 use std::fmt::Write as _;
 
+use mxfleet_base::system::clock::{moment, reformat};
+
 use super::{DeliveryHosts, Guide, Instruction};
-use crate::base::system::clock::{moment, reformat};
-use crate::service::customers::mail::paragraph;
-use crate::service::probe::Obstacle;
+use crate::customers::mail::paragraph;
+use crate::probe::Obstacle;
 
 /// The text for the customer of a domain. Writing to a string cannot fail.
 pub fn render(domain: &str, hosts: &DeliveryHosts, guides: &[Guide]) -> String {
@@ -91,7 +92,7 @@ fn numbered(number: usize, step: &Instruction) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::service::customers::onboarding::{DeliveryHost, guides};
+    use crate::customers::onboarding::{DeliveryHost, guides};
 
     #[test]
     fn the_text_has_the_addresses_the_dates_of_new_hosts_and_lines_to_copy() {

@@ -2,19 +2,19 @@
 
 use std::time::Duration;
 
+use mxfleet_base::smtp::Address;
+use mxfleet_base::system::clock::wall_ms;
+use mxfleet_base::system::secret::Secret;
 use mxfleet_cluster::{
-    Cluster, Command, Customer, LinkCommand, LinkRequest, ProposeError, Request, SenderRule, State,
-    WaitingChange, random_id, settings,
+    Cluster, Command, Customer, DomainChange, LinkCommand, LinkRequest, MaintenanceWindow,
+    ProposeError, Request, State, random_id, settings,
 };
+use mxfleet_inbound::policy::contacts::{contacts, customers_of};
 use tokio::time::sleep;
 
 use super::PortalError;
-use crate::base::smtp::Address;
-use crate::base::system::clock::wall_ms;
-use crate::base::system::secret::Secret;
-use crate::inbound::policy::contacts::{contacts, customers_of};
-use crate::service::customers::mail::facts::{Facts, Time};
-use crate::service::customers::mail::{Draft, LetterKind, Mailer};
+use crate::customers::mail::variables::{KindVariables, Time};
+use crate::customers::mail::{Draft, Mailer, NotificationKind};
 
 /// Customers of one contact that get a link at once.
 const CUSTOMERS_MAX: usize = 5;
@@ -39,7 +39,7 @@ pub struct Links {
 }
 
 impl Links {
-    /// Letters go into this host's queue.
+    /// Notifications go into this host's queue.
     pub fn new(cluster: Cluster, mailer: Mailer) -> Self {
         Self { cluster, mailer }
     }
@@ -52,7 +52,6 @@ impl Links {
         operator: Option<&str>,
         actor: &str,
     ) -> Result<Secret, PortalError> {
-        let operator = operator.filter(|_| self.cluster.view().has_sessions());
         let requested =
             operator.map_or(LinkRequest::Operator, |name| LinkRequest::Named(name.to_owned()));
         let (secret, request) = request(customer, actor, requested)?;
@@ -103,10 +102,10 @@ impl Links {
         let recorded = state.links().customer(&secret.hash(), wall_ms());
         let life_ms = state.settings().ms(settings::customer::LINK_LIFETIME);
         let ends_ms = recorded.map_or_else(|| wall_ms().saturating_add(life_ms), |(_, ends)| ends);
-        let facts = Facts::LoginLink { link: url, ends: Time(ends_ms) };
+        let facts = KindVariables::LoginLink { link: url, ends: Time(ends_ms) };
         let id = format!("link-{:032x}", random_id());
-        let letter = Draft::new(LetterKind::LoginLink, id, &state, customer, facts);
-        Ok(self.mailer.queue(&state, to, &letter).await?)
+        let notification = Draft::new(NotificationKind::LoginLink, id, &state, customer, facts);
+        Ok(self.mailer.queue(&state, to, &notification).await?)
     }
 
     /// The visitor expects the link, so this repeats the change if there is no quorum.
@@ -139,28 +138,27 @@ impl Links {
         Ok(self.change(secret, customer, command).await? > 0)
     }
 
-    /// Change with this link how mail for domains of its customer waits.
-    pub async fn set_waiting(
+    /// Announce or end maintenance for domains of the customer.
+    pub async fn set_maintenance(
         &self,
         secret: &Secret,
         customer: &Customer,
         domains: Vec<String>,
-        change: WaitingChange,
+        window: Option<MaintenanceWindow>,
     ) -> Result<(), PortalError> {
-        let command = LinkCommand::SetWaiting { hash: secret.hash(), domains, change };
+        let command = LinkCommand::SetMaintenance { hash: secret.hash(), domains, window };
         self.change(secret, customer, command).await.map(drop)
     }
 
-    /// Accept or reject mail from a sender for domains of the customer; `None` removes the rule.
-    pub async fn set_sender(
+    /// Change domains of the customer.
+    pub async fn set_domains(
         &self,
         secret: &Secret,
         customer: &Customer,
         domains: Vec<String>,
-        sender: String,
-        rule: Option<SenderRule>,
+        change: DomainChange,
     ) -> Result<(), PortalError> {
-        let command = LinkCommand::SetSender { hash: secret.hash(), domains, sender, rule };
+        let command = LinkCommand::SetDomains { hash: secret.hash(), domains, change };
         self.change(secret, customer, command).await.map(drop)
     }
 
@@ -234,7 +232,7 @@ fn addresses(state: &State, recipient: &Recipient) -> Vec<(Customer, Vec<Address
 
 #[cfg(test)]
 mod tests {
-    use mxfleet_cluster::{CustomerStatus, Domain, RecipientPolicy, TlsPolicy};
+    use mxfleet_cluster::{CustomerStatus, Domain};
 
     use super::*;
     use mxfleet_cluster::{CustomerCommand, DomainCommand};
@@ -250,17 +248,7 @@ mod tests {
             }))
         };
         let domain = |name: &str, customer: &str| {
-            Command::Domain(DomainCommand::Add(Domain {
-                name: name.to_owned(),
-                customer: customer.to_owned(),
-                route: "mx".parse().unwrap(),
-                tls: TlsPolicy::Opportunistic,
-                connections_max: None,
-                copies: None,
-                smtp: mxfleet_cluster::SmtpOptions::default(),
-                recipients: RecipientPolicy::default(),
-                filter: Default::default(),
-            }))
+            Command::Domain(DomainCommand::Add(Domain::new(name, customer, "mx".parse().unwrap())))
         };
         for command in [
             customer("acme", &["Ops@Acme.test", "boss@acme.test"]),

@@ -1,6 +1,6 @@
 //! The customer page: login links, and what each node has of a customer's mail.
 //!
-//! **Invariant:** the secret of a link is in the letter and in the URL of the page only. The
+//! **Invariant:** the secret of a link is in the notification and in the URL of the page only. The
 //! replicated state has its hash; logs and metrics contain neither.
 
 mod links;
@@ -12,9 +12,10 @@ use mxfleet_cluster::{Cluster, CommandError, ProposeError};
 
 pub use self::links::{Links, Recipient, holder, path, url};
 pub use self::summary::{MailSummary, SummaryHandler, SummaryQuery, Suppressed, Waiting};
-use crate::fleet::peers::QueryAll;
-use crate::reports::trace::Trace;
-use crate::service::customers::mail::{MailError, Mailer};
+use mxfleet_fleet::peers::QueryAll;
+use mxfleet_reports::trace::Trace;
+
+use crate::customers::mail::{MailError, Mailer};
 
 /// How long nodes have to start the delivery of a customer's mail.
 const DELIVER_TIMEOUT: Duration = Duration::from_secs(4);
@@ -37,7 +38,7 @@ pub enum PortalError {
     /// The change was rejected.
     #[error(transparent)]
     Refused(#[from] CommandError),
-    /// The letter was not queued.
+    /// The notification was not queued.
     #[error(transparent)]
     Mail(#[from] MailError),
     /// Links need the address of the site.
@@ -59,7 +60,9 @@ impl Portal {
     /// Attempt the delivery of a customer's mail on every node. One that does not answer in time
     /// delivers at its next attempt.
     pub async fn deliver_now(&self, customer: &str) {
-        let query = SummaryQuery { customer: customer.to_owned(), deliver: true, queue_only: true };
+        let owner = self.summaries.local().cluster.view().customers().owner(customer);
+        let query =
+            SummaryQuery { owner, customer: customer.to_owned(), deliver: true, queue_only: true };
         let mut replies = self.summaries.ask(&query, DELIVER_TIMEOUT);
         while let Some(reply) = replies.receiver.recv().await {
             if let Err(error) = reply.answer {

@@ -1,16 +1,14 @@
 //! What one node has of a customer's mail: waiting messages, and failures without a bounce.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
-use mxfleet_cluster::{Cluster, Topic};
+use mxfleet_base::smtp::Destination;
+use mxfleet_cluster::{Cluster, OwnerId, Topic};
+use mxfleet_delivery::queue::{DestinationState, DestinationView};
+use mxfleet_delivery::worker::QueueManager;
+use mxfleet_fleet::peers::QueryHandler;
+use mxfleet_reports::trace::{Failure, FailureQuery, Failures, Trace};
 use serde::{Deserialize, Serialize};
-
-use crate::base::smtp::Destination;
-use crate::delivery::queue::{DestinationState, DestinationView};
-use crate::delivery::worker::QueueManager;
-use crate::fleet::peers::QueryHandler;
-use crate::reports::trace::{Failure, FailureQuery, Failures, Trace};
 
 /// Domains with waiting mail in one answer, those with the most messages.
 const WAITING_MAX: usize = 4000;
@@ -30,11 +28,11 @@ const TRACE_TIMEOUT: Duration = Duration::from_secs(2);
 pub struct SummaryQuery {
     /// The customer's id.
     pub customer: String,
+    /// Distinguishes it from others with that ID.
+    pub owner: OwnerId,
     /// Attempt the delivery of all its mail now.
-    #[serde(default)]
     pub deliver: bool,
     /// Leave out the failures, for which the trace must be read.
-    #[serde(default)]
     pub queue_only: bool,
 }
 
@@ -68,7 +66,6 @@ pub struct Waiting {
     /// The last error.
     pub error: Option<String>,
     /// Whether this host gets no mail through. One full mailbox does not count.
-    #[serde(default)]
     pub is_deferred: bool,
 }
 
@@ -86,7 +83,7 @@ pub struct Suppressed {
 /// Summarizes the mail on this node. Clones share it.
 #[derive(Clone)]
 pub struct SummaryHandler {
-    cluster: Cluster,
+    pub(super) cluster: Cluster,
     deliveries: QueueManager,
     trace: Trace,
 }
@@ -101,31 +98,32 @@ impl SummaryHandler {
     fn summarize(&self, query: &SummaryQuery) -> Result<MailSummary, String> {
         let customer = query.customer.as_str();
         let state = self.cluster.view();
-        let domains = state.domains().of_customer(customer);
-        let domains: BTreeSet<&str> = domains.map(|domain| domain.name.as_str()).collect();
+        let domains = state.domains().of_customer(customer).filter(|row| row.owner == query.owner);
+        let domains: Vec<_> = domains.map(|row| (row.name.as_str(), row.owner)).collect();
         if query.deliver {
-            for domain in &domains {
-                self.deliveries
-                    .retry_destination(&(*domain).into(), &format!("customer {customer}"));
+            for (name, _) in &domains {
+                self.deliveries.retry_destination(
+                    &Destination::of(&state, name),
+                    &format!("customer {customer}"),
+                );
             }
         }
-        let is_theirs = |domain: &str| domains.contains(domain);
-        let is_waiting = |to: &Destination| to.relayed_domain().is_some_and(is_theirs);
+        let is_waiting =
+            |to: &Destination| to.row(&state).is_some_and(|row| row.owner == query.owner);
         let mut summary = waiting(self.deliveries.destinations(is_waiting));
         if query.queue_only {
             return Ok(summary);
         }
-        let names: Vec<&str> = domains.iter().copied().collect();
-        // Hosts that have left are not asked, so one of their keepers counts for them.
-        let inherited = state.history().tenures().filter(|host| {
+        // Hosts that have left are not asked, so one of their replicas counts for them.
+        let inherited = state.trace_log().tenures().filter(|host| {
             host.left_ms.is_some()
                 && state.losses().successor(host.id) == host.id
-                && state.history().keepers(host.id).first().copied() == self.cluster.node_id()
+                && state.trace_log().replicas(host.id).first().copied() == self.cluster.node_id()
         });
         let inherited: Vec<_> = inherited.map(|host| host.id).collect();
         let failures = self.trace.failures(&FailureQuery {
             inherited: &inherited,
-            domains: &names,
+            domains: &domains,
             with_bounces: false,
             newest_max: NEWEST_MAX,
             days_max: usize::MAX,
@@ -191,6 +189,7 @@ mod tests {
 
     fn view(domain: &str, messages: usize, oldest_seconds: Option<u64>) -> DestinationView {
         DestinationView {
+            owner: None,
             domain: domain.to_owned(),
             state: DestinationState::Ok,
             messages,

@@ -4,11 +4,11 @@ use std::io;
 use std::path::Path;
 
 use instant_acme::{Account, AccountCredentials, NewAccount};
+use mxfleet_base::system::{crypto, private};
 use mxfleet_cluster::{State, settings};
 use serde::{Deserialize, Serialize};
 
 use super::{Acme, IssueError};
-use crate::base::system::{crypto, private};
 
 /// An account and the directory of its server.
 #[derive(Serialize, Deserialize)]

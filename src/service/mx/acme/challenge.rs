@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use crate::service::mx::dns::{DnsAccess, Publisher, RETRY_EVERY, SyncError};
+use crate::mx::dns::{DnsAccess, Publisher, RETRY_EVERY, SyncError};
 
 /// How long all servers have to publish the record, or to delete it.
 const TIMEOUT: Duration = Duration::from_mins(5);

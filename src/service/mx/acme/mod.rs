@@ -16,6 +16,7 @@ use std::time::Duration;
 use instant_acme::{
     AuthorizationStatus, ChallengeType, Identifier, NewOrder, Order, OrderStatus, RetryPolicy,
 };
+use mxfleet_base::system::clock::wall_ms;
 use mxfleet_cluster::{
     Certificate, CertificateCommand, Cluster, Command, State, VaultError, settings,
 };
@@ -26,7 +27,6 @@ use self::challenge::{Challenge, Progress};
 use self::order::{NewCertificate, due};
 use super::certificates::{CertificateError, seal};
 use super::dns::{DnsAccess, SyncError};
-use crate::base::system::clock::wall_ms;
 
 const CHECK_EVERY: Duration = Duration::from_secs(5);
 /// The pause after a failure: servers allow few failures an hour.

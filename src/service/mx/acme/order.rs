@@ -67,6 +67,7 @@ fn renew_ms(row: &Certificate) -> u64 {
 
 #[cfg(test)]
 mod tests {
+    use mxfleet_base::testing::new_host;
     use mxfleet_cluster::HostId;
     use mxfleet_cluster::{
         CertificateCommand, ClusterCommand, Command, HostCommand, NameCommand, Request,
@@ -75,7 +76,6 @@ mod tests {
     use rcgen::{CertificateParams, KeyPair};
 
     use super::*;
-    use crate::fleet::tests::new_host;
 
     #[test]
     fn a_certificate_is_renewed_after_two_thirds_of_its_life() {

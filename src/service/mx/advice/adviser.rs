@@ -8,7 +8,7 @@ use mxfleet_cluster::{
 };
 
 use super::{Exchanger, Lookup, MxRecord, NoOwnServer, Owner, wanted};
-use crate::service::mx::mta_sts::ask_to_wait;
+use crate::mx::mta_sts::ask_to_wait;
 
 /// What the MX records of a domain are, and should be.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -62,7 +62,7 @@ impl<'a> Adviser<'a> {
     }
 
     /// For the newest migration, even if it is only planned.
-    pub fn planning(state: &'a State) -> Self {
+    pub(crate) fn planning(state: &'a State) -> Self {
         Self::new(state, state.migrations().newest())
     }
 
@@ -106,7 +106,7 @@ impl<'a> Adviser<'a> {
     }
 
     /// The MX name that a record leads to, also through aliases.
-    pub fn name_in<'e>(&self, exchanger: &'e Exchanger) -> Option<&'e String> {
+    pub(crate) fn name_in<'e>(&self, exchanger: &'e Exchanger) -> Option<&'e String> {
         let mut names = [&exchanger.record.1].into_iter().chain(&exchanger.aliases);
         // A canceled migration deletes its names.
         names.find(|name| self.state.names().get(name).is_some() || self.is_new(name))

@@ -3,12 +3,12 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
+use mxfleet_base::resolver::{Dns, LookupError};
 use mxfleet_cluster::{State, wildcard_parent};
+use mxfleet_delivery::route::Router;
 use tokio::time::{Instant, timeout_at};
 
 use super::MxRecord;
-use crate::base::resolver::{Dns, LookupError};
-use crate::delivery::route::Router;
 
 /// Records of a domain that are considered. Real ones have fewer than ten.
 const RECORDS_MAX: usize = 64;

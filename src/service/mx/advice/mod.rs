@@ -1,4 +1,4 @@
-//! The MX records that a customer's domain should have. Pages and letters show this advice.
+//! The MX records that a customer's domain should have. Pages and notifications show this advice.
 //!
 //! **Invariant:** a record that works stays as it is, whichever of our names it has.
 //!

@@ -7,6 +7,7 @@ use std::process::{ExitStatus, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
+use mxfleet_base::config::Config;
 use parking_lot::Mutex;
 use rustix::fs::Access;
 use rustix::process::{Pid, Signal, kill_process_group};
@@ -17,7 +18,6 @@ use tokio::sync::MutexGuard;
 use tokio::time::timeout;
 
 use super::sets::{Set, SetName, Sets};
-use crate::base::config::Config;
 
 /// The end of the output that is kept: a traceback ends with its reason.
 const KEPT_BYTES_MAX: usize = 600;
@@ -42,7 +42,7 @@ pub struct DnsCommand {
 
 /// A configured command.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in crate::service::mx) struct Program {
+pub(in crate::mx) struct Program {
     path: String,
     arguments: Vec<String>,
     timeout: Duration,
@@ -60,7 +60,7 @@ pub(super) struct Run {
 
 /// Why a run failed. The text follows the name of the command.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(in crate::service::mx) enum Failure {
+pub(in crate::mx) enum Failure {
     #[error("cannot start {path} or its interpreter ({why})")]
     NotStarted { path: String, why: String },
     #[error("failed ({0})")]
@@ -126,7 +126,7 @@ impl DnsCommand {
         Some(format!("dns.command: {}: {why}", path.display()))
     }
 
-    pub(in crate::service::mx) fn program(&self) -> Option<Program> {
+    pub(in crate::mx) fn program(&self) -> Option<Program> {
         self.program.lock().clone()
     }
 

@@ -9,7 +9,7 @@ use super::key::KeyError;
 
 /// Why records are not in DNS. `host` is the name of the leader.
 #[derive(Debug, thiserror::Error)]
-pub(in crate::service::mx) enum SyncError {
+pub(in crate::mx) enum SyncError {
     #[error(transparent)]
     Key(#[from] KeyError),
     #[error(transparent)]
@@ -40,7 +40,7 @@ pub(in crate::service::mx) enum SyncError {
 /// A set that a server does not have as desired.
 #[derive(Debug, thiserror::Error)]
 #[error("{server} is out of sync: {words}")]
-pub(in crate::service::mx) struct Difference {
+pub(in crate::mx) struct Difference {
     pub(super) server: SocketAddr,
     pub(super) words: String,
 }
@@ -51,7 +51,7 @@ fn after(separator: &str, text: &str) -> String {
 
 impl SyncError {
     /// Whether it may end without an operator.
-    pub(in crate::service::mx) fn is_temporary(&self) -> bool {
+    pub(in crate::mx) fn is_temporary(&self) -> bool {
         match self {
             Self::OutOfSync(_) | Self::Command { .. } | Self::NoEffect { .. } => true,
             Self::Exchange(error) => error.is_temporary(),
@@ -62,7 +62,7 @@ impl SyncError {
     }
 
     /// Whether the change was accepted, and may only need time to reach all servers.
-    pub(in crate::service::mx) fn is_propagation(&self) -> bool {
+    pub(in crate::mx) fn is_propagation(&self) -> bool {
         matches!(self, Self::OutOfSync(_) | Self::NoEffect { .. })
     }
 }

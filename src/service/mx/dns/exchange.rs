@@ -8,12 +8,12 @@ use std::time::Duration;
 use hickory_proto::op::{Message, OpCode, Query, ResponseCode};
 use hickory_proto::rr::rdata::tsig::TsigError;
 use hickory_proto::rr::{Name, RecordType, TSigner};
+use mxfleet_base::system::random::random_u64;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::sets::{Data, Set, SetName, Sets};
-use crate::base::system::random::random_u64;
 
 const CONNECT: Duration = Duration::from_secs(3);
 /// A whole exchange: many queries or one update.
@@ -23,7 +23,7 @@ const PIPELINE: usize = 50;
 
 /// Why an exchange failed.
 #[derive(Debug, thiserror::Error)]
-pub(in crate::service::mx) enum ExchangeError {
+pub(in crate::mx) enum ExchangeError {
     #[error("{0} cannot be reached: {1}")]
     Unreachable(SocketAddr, io::Error),
     #[error("{0} did not answer in time")]
@@ -47,12 +47,14 @@ pub(in crate::service::mx) enum ExchangeError {
     Changed(SocketAddr),
     #[error("{0} cannot be in DNS: {1}")]
     Unusable(String, String),
+    #[error("this host is no longer the leader")]
+    NotLeader,
 }
 
 impl ExchangeError {
     /// Whether it may end without an operator.
     pub(super) fn is_temporary(&self) -> bool {
-        matches!(self, Self::Unreachable(..) | Self::Late(_) | Self::Changed(_))
+        matches!(self, Self::Unreachable(..) | Self::Late(_) | Self::Changed(_) | Self::NotLeader)
     }
 
     /// Whether updates of other names may succeed.
@@ -63,7 +65,7 @@ impl ExchangeError {
 
 /// The sets that a server has.
 #[derive(Debug, Default)]
-pub(super) struct Found {
+pub(super) struct ServerRecords {
     pub(super) sets: Sets,
     /// Sets that could not be read.
     pub(super) errors: BTreeMap<SetName, ExchangeError>,
@@ -78,8 +80,8 @@ pub(super) fn message_id() -> u16 {
 pub(super) async fn read_sets(
     server: SocketAddr,
     sets: impl Iterator<Item = &SetName>,
-) -> Result<Found, ExchangeError> {
-    let mut found = Found::default();
+) -> Result<ServerRecords, ExchangeError> {
+    let mut found = ServerRecords::default();
     let mut left: BTreeSet<&SetName> = sets.collect();
     let work = async {
         while !left.is_empty() {
@@ -99,7 +101,7 @@ pub(super) async fn read_sets(
 async fn ask(
     server: SocketAddr,
     left: &mut BTreeSet<&SetName>,
-    found: &mut Found,
+    found: &mut ServerRecords,
 ) -> Result<(), ExchangeError> {
     let mut stream = connect(server).await?;
     while !left.is_empty() {

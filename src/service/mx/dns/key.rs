@@ -4,15 +4,14 @@ use std::path::{Path, PathBuf};
 
 use hickory_proto::rr::rdata::tsig::TsigAlgorithm;
 use hickory_proto::rr::{Name, TSigner};
-
-use crate::base::system::text_file;
+use mxfleet_base::system::text_file;
 
 /// The maximum difference between the clocks, in seconds (RFC 8945 section 10).
 const FUDGE_S: u16 = 300;
 
 /// Why a key file cannot be used.
 #[derive(Debug, thiserror::Error)]
-pub(in crate::service::mx) enum KeyError {
+pub(in crate::mx) enum KeyError {
     #[error("the key file {}: {source}", path.display())]
     Io { path: PathBuf, source: std::io::Error },
     #[error(

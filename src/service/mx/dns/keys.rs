@@ -6,7 +6,7 @@ use hickory_proto::rr::RecordType;
 use mxfleet_cluster::{CertificateCommand, State};
 
 use super::sets::{Data, Set, SetName, Sets};
-use crate::service::mx::records::tlsa_owner;
+use crate::mx::records::tlsa_owner;
 
 /// The TLSA sets that decide about waiting certificates.
 pub(super) fn watched(state: &State, now_ms: u64) -> BTreeSet<SetName> {

@@ -33,10 +33,11 @@ use self::key::KeyError;
 use self::observed::Observed;
 use self::ownership::Ownership;
 pub(super) use self::publisher::{DnsAccess, Publisher};
+use mxfleet_base::system::clock::wall_ms;
+use mxfleet_base::telemetry::metrics::METRICS;
+
 use self::publisher::{Synced, Target, Way};
 use self::sets::{Sets, desired};
-use crate::base::system::clock::wall_ms;
-use crate::base::telemetry::metrics::METRICS;
 
 /// How often the controller checks whether there is something to do.
 const CHECK_EVERY: Duration = Duration::from_millis(500);
@@ -125,6 +126,9 @@ impl DnsController {
         let since = same.map_or_else(Instant::now, |last| last.since);
         let (watched, ownership) = (keys::watched(&state, now_ms), Ownership::of(&state));
         let synced = publisher.sync(&state, &desired, &watched, &ownership).await;
+        if !self.access.cluster.is_leader() {
+            return; // the next leader may have changed what was observed
+        }
         let in_sync = synced.errors.is_empty();
         if synced.is_changed && same.is_some_and(|last| last.in_sync) {
             METRICS.dns_drift_total.inc();

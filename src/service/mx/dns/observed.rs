@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use futures_util::future::join_all;
 
 use super::error::{Difference, SyncErrors};
-use super::exchange::{ExchangeError, Found, read_sets};
+use super::exchange::{ExchangeError, ServerRecords, read_sets};
 use super::ownership::Ownership;
 use super::sets::{Set, SetName, Sets, describe};
 
@@ -84,7 +84,7 @@ async fn read(
     server: SocketAddr,
     desired: &Sets,
     watched: &BTreeSet<SetName>,
-) -> Result<Found, ExchangeError> {
+) -> Result<ServerRecords, ExchangeError> {
     let mut found = read_sets(server, desired.keys().chain(watched)).await?;
     let mut unwanted = Vec::new();
     for (name, set) in &mut found.sets {

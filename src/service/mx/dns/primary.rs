@@ -4,14 +4,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
+use hickory_proto::op::Message;
 use hickory_proto::rr::TSigner;
+use mxfleet_base::system::clock::wall_ms;
+use mxfleet_base::telemetry::metrics::METRICS;
+use mxfleet_cluster::Cluster;
 
 use super::exchange::{ExchangeError, read_sets, send_update};
 use super::ownership::Ownership;
 use super::sets::{SetName, Sets, differences};
 use super::update::{compose, compose_new};
-use crate::base::system::clock::wall_ms;
-use crate::base::telemetry::metrics::METRICS;
 
 /// Names in one update: a message has at most 64 KiB.
 const NAMES_MAX: usize = 60;
@@ -22,6 +24,7 @@ pub(super) struct Primary<'a> {
     pub(super) zone: &'a str,
     pub(super) key: Option<&'a TSigner>,
     pub(super) ownership: &'a Ownership,
+    pub(super) cluster: &'a Cluster,
 }
 
 impl Primary<'_> {
@@ -89,7 +92,7 @@ impl Primary<'_> {
         desired: &Sets,
     ) -> Result<(), ExchangeError> {
         let update = compose_new(self.zone, sets, found, desired)?;
-        match send_update(self.server, update, self.key, wall_ms() / 1000).await {
+        match self.send_as_leader(update).await {
             Err(ExchangeError::Changed(server)) => {
                 let name = sets.first().map_or("", SetName::mx_name).to_owned();
                 let what = self.ownership.foreign(sets, found).unwrap_or_default();
@@ -131,7 +134,15 @@ impl Primary<'_> {
         found: &Sets,
         desired: &Sets,
     ) -> Result<(), ExchangeError> {
-        let update = compose(self.zone, sets, found, desired)?;
+        self.send_as_leader(compose(self.zone, sets, found, desired)?).await
+    }
+
+    /// Reading the server may have taken long. If the next leader changes the records after this
+    /// check, the prerequisites of the update fail.
+    async fn send_as_leader(&self, update: Message) -> Result<(), ExchangeError> {
+        if !self.cluster.is_leader() {
+            return Err(ExchangeError::NotLeader);
+        }
         send_update(self.server, update, self.key, wall_ms() / 1000).await
     }
 }

@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use std::time::Instant;
 
 use hickory_proto::rr::RecordType;
+use mxfleet_base::telemetry::metrics::METRICS;
 use mxfleet_cluster::{Cluster, State, settings};
 
 use super::command::{DnsCommand, Program, Run};
@@ -18,20 +19,19 @@ use super::ownership::Ownership;
 use super::primary::Primary;
 use super::schedule::Schedule;
 use super::sets::{Data, Set, SetName, Sets, listed};
-use crate::base::telemetry::metrics::METRICS;
 
 /// What this host needs to change DNS.
 #[derive(Clone)]
-pub(in crate::service::mx) struct DnsAccess {
-    pub(in crate::service::mx) cluster: Cluster,
+pub(in crate::mx) struct DnsAccess {
+    pub(in crate::mx) cluster: Cluster,
     /// The key that signs dynamic updates.
-    pub(in crate::service::mx) key_file: Option<PathBuf>,
-    pub(in crate::service::mx) command: DnsCommand,
+    pub(in crate::mx) key_file: Option<PathBuf>,
+    pub(in crate::mx) command: DnsCommand,
 }
 
 /// How and where this host publishes records now.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in crate::service::mx) struct Target {
+pub(in crate::mx) struct Target {
     pub(super) way: Way,
     /// The servers that confirm a change.
     pub(super) servers: Vec<SocketAddr>,
@@ -45,7 +45,7 @@ pub(super) enum Way {
 }
 
 /// Publishes one group of sets, and remembers what it has tried.
-pub(in crate::service::mx) struct Publisher {
+pub(in crate::mx) struct Publisher {
     access: DnsAccess,
     /// The schedule is valid for this target.
     target: Target,
@@ -65,7 +65,7 @@ pub(super) struct Synced {
 
 impl DnsAccess {
     /// A host with a command uses it; `mx.dns_primary` is for the others.
-    pub(in crate::service::mx) fn target(&self, state: &State) -> Target {
+    pub(in crate::mx) fn target(&self, state: &State) -> Target {
         let primary = state.settings().get(settings::mx::DNS_PRIMARY);
         let mut servers = state.settings().get(settings::mx::DNS_SERVERS);
         if servers.is_empty() {
@@ -82,14 +82,14 @@ impl DnsAccess {
 }
 
 impl Publisher {
-    pub(in crate::service::mx) fn new(access: DnsAccess) -> Self {
+    pub(in crate::mx) fn new(access: DnsAccess) -> Self {
         let target = access.target(&access.cluster.view());
         Self { access, target, schedule: Schedule::default() }
     }
 
     /// Try once to add this text at `owner`, or to remove it. Other texts there stay. If all
     /// servers confirm that, the result is the longest TTL that they answer, in seconds.
-    pub(in crate::service::mx) async fn sync_text(
+    pub(in crate::mx) async fn sync_text(
         &mut self,
         owner: &str,
         text: &str,
@@ -200,7 +200,8 @@ impl Publisher {
             Ok(key) => key,
             Err(error) => return errors.add_for_all(error),
         };
-        match (Primary { server, zone, key: key.as_ref(), ownership }).update(sets).await {
+        let cluster = &self.access.cluster;
+        match (Primary { server, zone, key: key.as_ref(), ownership, cluster }).update(sets).await {
             Ok(failed) => failed.into_iter().for_each(|(name, error)| errors.add(&name, error)),
             Err(error) => errors.add_for_all(error),
         }

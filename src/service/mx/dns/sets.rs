@@ -9,7 +9,7 @@ use hickory_proto::rr::rdata::{A, AAAA, CNAME, TLSA, TXT};
 use hickory_proto::rr::{Name, RData, RecordType};
 use mxfleet_cluster::{NameStage, State, settings};
 
-use crate::service::mx::records::{RecordData, mx_name_of, records, tlsa_owner};
+use crate::mx::records::{RecordData, mx_name_of, records, tlsa_owner};
 
 /// The owner and type of a record set.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use mxfleet_cluster::{Survey, USED_NAMES_MAX, UsedNames};
 
-use crate::service::mx::advice::{Adviser, Exchanger, Lookup};
+use crate::mx::advice::{Adviser, Exchanger, Lookup};
 
 /// The domains of a customer with their MX records, in order of name.
 pub(super) type Lookups = [(String, Lookup)];
@@ -71,18 +71,17 @@ mod tests {
 
     use hickory_proto::rr::rdata::{A, CNAME, MX};
     use hickory_proto::rr::{Name, RData};
-    use mxfleet_cluster::{HostCommand, NameCommand, Request};
-
+    use mxfleet_base::config::Limits;
+    use mxfleet_base::resolver::Dns;
+    use mxfleet_base::resolver::testing::{Zone, serve};
+    use mxfleet_base::testing::new_host;
     use mxfleet_cluster::{Cluster, Command, MigrationCommand, State};
+    use mxfleet_cluster::{ClusterCommand, SettingCommand};
+    use mxfleet_cluster::{HostCommand, NameCommand, Request};
+    use mxfleet_delivery::route::{HostIdentity, Router};
 
     use super::*;
-    use crate::base::config::Limits;
-    use crate::base::resolver::Dns;
-    use crate::base::resolver::testing::{Zone, serve};
-    use crate::delivery::route::{HostIdentity, Router};
-    use crate::fleet::tests::new_host;
-    use crate::service::mx::advice::look_up;
-    use mxfleet_cluster::{ClusterCommand, SettingCommand};
+    use crate::mx::advice::look_up;
 
     const DAY_MS: u64 = 86_400_000;
 

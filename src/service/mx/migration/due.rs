@@ -3,11 +3,10 @@
 use std::collections::BTreeSet;
 
 use mxfleet_cluster::{Customer, CustomerStatus, Migration, MigrationStage, MigrationStep, State};
+use mxfleet_inbound::policy::contacts::contacts;
 
-use crate::inbound::policy::contacts::contacts;
-
-/// Whether letters can be sent at `now_ms`: the names that they announce are in DNS. After the end,
-/// customers that were suspended until then are notified.
+/// Whether notifications can be sent at `now_ms`: the names that they announce are in DNS. After
+/// the end, customers that were suspended until then are notified.
 pub(super) fn is_ready(state: &State, migration: &Migration, now_ms: u64) -> bool {
     let in_dns =
         |name: &String| state.names().get(name).is_some_and(|row| row.observed_host.is_some());
@@ -19,7 +18,7 @@ pub(super) fn is_ready(state: &State, migration: &Migration, now_ms: u64) -> boo
     }
 }
 
-/// Active customers that may have to act, and have not got their letter of the newest round.
+/// Active customers that may have to act, and have not got their notification of the newest round.
 pub(super) fn due<'a>(
     state: &'a State,
     migration: &'a Migration,

@@ -1,16 +1,16 @@
-//! Migrations: letters to customers, and surveys of their MX records.
+//! Migrations: notifications to customers, and surveys of their MX records.
 
 mod adoption;
 mod due;
-mod letter;
 mod mta_sts;
+mod notification;
 mod notifier;
 mod survey;
 #[cfg(test)]
 mod tests;
 
 pub use adoption::is_incomplete;
-pub use letter::draft as migration_letter;
 pub(super) use mta_sts::PolicyReader;
+pub use notification::draft as migration_notification;
 pub(super) use notifier::MigrationNotifier;
 pub use survey::{Findings, SurveyError, Surveyor};

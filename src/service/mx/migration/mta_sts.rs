@@ -7,15 +7,14 @@ use std::time::Duration;
 
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::{Request, StatusCode};
+use mxfleet_base::resolver::Dns;
+use mxfleet_base::system::http_client;
+use mxfleet_base::system::public_address::AllowedAddresses;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
-
-use crate::base::resolver::Dns;
-use crate::base::system::http_client;
-use crate::base::system::public_address::AllowedAddresses;
 
 /// Time limit for a policy. RFC 8461 section 3.3 suggests a minute, but a survey has many domains.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -25,10 +24,10 @@ const PORT: u16 = 443;
 
 /// Reads policies.
 #[derive(Clone)]
-pub(in crate::service::mx) struct PolicyReader {
-    pub(in crate::service::mx) dns: Dns,
-    pub(in crate::service::mx) tls: Arc<ClientConfig>,
-    pub(in crate::service::mx) allowed: AllowedAddresses,
+pub(in crate::mx) struct PolicyReader {
+    pub(in crate::mx) dns: Dns,
+    pub(in crate::mx) tls: Arc<ClientConfig>,
+    pub(in crate::mx) allowed: AllowedAddresses,
 }
 
 impl PolicyReader {

@@ -1,77 +1,78 @@
 //! The leader mails customers about a migration.
 //!
-//! A customer's MX records are looked up just before its letter is written, so the letter has only
-//! changes that are still needed.
+//! A customer's MX records are looked up just before its notification is written, so the
+//! notification has only changes that are still needed.
 //!
-//! A letter is put into the leader's own queue first and recorded in the replicated state after
-//! that. If the leader stops in between, the next one sends the letter again with the same
-//! Message-ID, so that every customer gets it at least once.
+//! A notification is put into the leader's own queue first and recorded in the replicated state
+//! after that. If the leader stops in between, the next one sends the notification again with the
+//! same Message-ID, so that every customer gets it at least once.
 
 use std::time::Duration;
 
+use mxfleet_base::system::clock::wall_ms;
 use mxfleet_cluster::{
     Cluster, Command, CommandError, Migration, MigrationCommand, Request, State, random_id,
 };
+use mxfleet_inbound::policy::contacts::contacts;
 use tokio::time::sleep;
 
 use super::due::{self, is_ready};
-use super::letter;
+use super::notification;
 use super::survey::{Findings, Surveyor};
-use crate::base::system::clock::wall_ms;
-use crate::inbound::policy::contacts::contacts;
-use crate::service::customers::mail::{Mailer, are_letters_on};
+use crate::customers::mail::{Mailer, are_notifications_on};
 
 const CHECK_EVERY: Duration = Duration::from_secs(1);
-/// Letters recorded with one command, and so the most that are sent twice.
+/// Notifications recorded with one command, and so the most that are sent twice.
 const BATCH: usize = 20;
 /// For the audit log.
 const ACTOR: &str = "migration";
 
 /// Mails customers while this node leads.
 #[derive(Clone)]
-pub(in crate::service::mx) struct MigrationNotifier {
-    pub(in crate::service::mx) cluster: Cluster,
-    pub(in crate::service::mx) mailer: Mailer,
-    pub(in crate::service::mx) surveyor: Surveyor,
+pub(in crate::mx) struct MigrationNotifier {
+    pub(in crate::mx) cluster: Cluster,
+    pub(in crate::mx) mailer: Mailer,
+    pub(in crate::mx) surveyor: Surveyor,
 }
 
 impl MigrationNotifier {
-    /// Run until a record is rejected: then the same letters would be sent again and again.
-    pub(in crate::service::mx) async fn run(self) {
+    /// Run until a record is rejected: then the same notifications would be sent again and again.
+    pub(in crate::mx) async fn run(self) {
         loop {
-            let has_more = match self.cluster.is_leader() && are_letters_on(&self.cluster.view()) {
-                true => self.notify_next().await,
-                false => Ok(false),
-            };
+            let has_more =
+                match self.cluster.is_leader() && are_notifications_on(&self.cluster.view()) {
+                    true => self.notify_next().await,
+                    false => Ok(false),
+                };
             match has_more {
                 Ok(true) => {}
                 Ok(false) => sleep(CHECK_EVERY).await,
                 Err(refusal) => {
-                    tracing::error!(%refusal, "cannot record migration letters; sending no more");
+                    tracing::error!(%refusal, "cannot record notifications; sending no more");
                     return;
                 }
             }
         }
     }
 
-    /// Notify the next customers; `false` if nobody is due or letters cannot be queued.
+    /// Notify the next customers; `false` if nobody is due or notifications cannot be queued.
     async fn notify_next(&self) -> Result<bool, CommandError> {
         let Some(findings) = self.survey_next().await else { return Ok(false) };
         let state = self.cluster.view();
         let Some(migration) = ready(&state) else { return Ok(false) };
         let (mut customers, mut without_contact) = (Vec::new(), Vec::new());
         let mut queued = Ok(());
-        for customer in due::due(&state, migration) {
+        for customer in due::due(&state, migration).take_while(|_| self.cluster.is_leader()) {
             let Some(lookups) = findings.get(&customer.id) else { continue };
             let to = contacts(customer);
             if to.is_empty() {
                 without_contact.push(customer.id.clone());
                 continue;
             }
-            let letter = letter::draft(&state, migration, customer, lookups);
-            queued = self.mailer.queue(&state, &to, &letter).await;
+            let notification = notification::draft(&state, migration, customer, lookups);
+            queued = self.mailer.queue(&state, &to, &notification).await;
             if let Err(error) = &queued {
-                tracing::warn!(%error, customer = customer.id, "cannot queue a migration letter");
+                tracing::warn!(%error, customer = customer.id, "cannot queue a notification");
                 break;
             }
             customers.push(customer.id.clone());
@@ -88,7 +89,7 @@ impl MigrationNotifier {
     /// Look up the records of the next customers; `None` if there is nothing to do for now.
     async fn survey_next(&self) -> Option<Findings> {
         let state = self.cluster.view();
-        // A letter advises names, which cached MTA-STS policies must allow.
+        // A notification advises names, which cached MTA-STS policies must allow.
         let is_safe = |id: &str| state.mta_sts().wait_of_customer(id, wall_ms()).is_none();
         let due = due::due(&state, ready(&state)?).filter(|row| is_safe(&row.id)).take(BATCH);
         let due: Vec<String> = due.map(|customer| customer.id.clone()).collect();
@@ -96,31 +97,32 @@ impl MigrationNotifier {
             return None;
         }
         if let Err(error) = self.mailer.check(&state) {
-            tracing::warn!(%error, "cannot queue migration letters");
+            tracing::warn!(%error, "cannot queue migration notifications");
             return None;
         }
         let findings = self.surveyor.look_up(due).await;
         if let Err(error) = self.surveyor.record_steps(&findings).await {
-            tracing::warn!(%error, "cannot record the survey before migration letters");
+            tracing::warn!(%error, "cannot record the survey before migration notifications");
             return None;
         }
         Some(findings)
     }
 
-    /// Repeats the command until it is decided: without a record the same letters are due again.
+    /// Repeats the command until it is decided: without a record the same notifications are due
+    /// again.
     async fn record(&self, command: MigrationCommand) -> Result<(), CommandError> {
         let request = Request::new(random_id(), ACTOR, wall_ms(), Command::Migration(command));
         loop {
             match self.cluster.propose(request.clone()).await {
                 Ok(decided) => return decided.map(drop),
-                Err(error) => tracing::debug!(%error, "cannot record migration letters yet"),
+                Err(error) => tracing::debug!(%error, "cannot record notifications yet"),
             }
             sleep(CHECK_EVERY).await;
         }
     }
 }
 
-/// The migration whose letters can be sent.
+/// The migration whose notifications can be sent.
 fn ready(state: &State) -> Option<&Migration> {
     state.migrations().newest().filter(|last| is_ready(state, last, wall_ms()))
 }

@@ -6,19 +6,19 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures_util::{StreamExt as _, stream};
+use mxfleet_base::resolver::{Dns, LookupError};
+use mxfleet_base::system::clock::wall_ms;
 use mxfleet_cluster::{
     Cluster, Command, CommandError, Migration, MigrationCommand, MtaStsMode, ProposeError, State,
     SurveyRow, settings,
 };
+use mxfleet_delivery::route::Router;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
 use super::adoption::{adopted, summarize, used_names};
 use super::mta_sts::PolicyReader;
-use crate::base::resolver::{Dns, LookupError};
-use crate::base::system::clock::wall_ms;
-use crate::delivery::route::Router;
-use crate::service::mx::advice::{Adviser, Lookup, look_up};
+use crate::mx::advice::{Adviser, Lookup, look_up};
 
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// The pause after results could not be recorded, so that name servers are not asked in a loop.
@@ -68,22 +68,17 @@ struct Progress {
 }
 
 impl Surveyor {
-    pub(in crate::service::mx) fn new(
-        cluster: Cluster,
-        router: Router,
-        policies: PolicyReader,
-    ) -> Self {
+    pub(in crate::mx) fn new(cluster: Cluster, router: Router, policies: PolicyReader) -> Self {
         Self { cluster, dns: policies.dns.clone(), router, policies, watched: Arc::default() }
     }
 
-    pub(in crate::service::mx) async fn run(self) {
+    pub(in crate::mx) async fn run(self) {
         // The state of the last survey, and when the last complete one ended.
         let mut last: Option<(Arc<State>, Instant)> = None;
         loop {
             sleep(CHECK_EVERY).await;
             let state = self.cluster.view();
-            let is_useful = state.follows_dns() || open_migration(&state).is_some();
-            if !self.cluster.is_leader() || !is_useful || names(&state).next().is_none() {
+            if !self.cluster.is_leader() || names(&state).next().is_none() {
                 last = None;
                 continue;
             }
@@ -174,9 +169,6 @@ impl Surveyor {
     /// Assign customers the names that they use. Returns the number of those that had others.
     pub async fn record_names(&self, findings: &Findings) -> Result<u64, SurveyError> {
         let state = self.cluster.view();
-        if !state.follows_dns() {
-            return Ok(0);
-        }
         let adviser = Adviser::planning(&state);
         let rows = findings.iter().map(|(id, lookups)| used_names(&adviser, id, lookups));
         let rows: Vec<_> = rows.filter(|row| state.names().is_changed_by(row)).collect();

@@ -1,26 +1,25 @@
-//! Letters of a migration in a real queue, on a fleet of one host.
+//! Notifications of a migration in a real queue, on a fleet of one host.
 
 use std::net::IpAddr;
-use std::sync::Arc;
 use std::time::Duration;
 
+use mxfleet_base::resolver::Dns;
+use mxfleet_base::system::clock::wall_ms;
+use mxfleet_base::testing::{new_host, wait_until};
 use mxfleet_cluster::{
     Cluster, ClusterCommand, Command, Customer, CustomerCommand, CustomerStatus, Domain,
     DomainCommand, HostCommand, HostId, MigrationCommand, NameCommand, Request, SettingCommand,
     Survey, SurveyRow, random_id,
 };
+use mxfleet_delivery::client::{self, Roots};
+use mxfleet_delivery::route::Router;
+use mxfleet_fleet::testing::{World, limits};
+use mxfleet_inbound::policy::contacts::contacts;
+use mxfleet_spool::sim_fs::SimFs;
 
 use super::notifier::MigrationNotifier;
-use super::{PolicyReader, Surveyor, due, letter};
-use crate::base::resolver::Dns;
-use crate::base::system::clock::wall_ms;
-use crate::delivery::client::{self, Roots};
-use crate::delivery::route::Router;
-use crate::delivery::worker::tests::{World, limits, wait_until};
-use crate::fleet::tests::new_host;
-use crate::inbound::policy::contacts::contacts;
-use crate::service::customers::mail::Mailer;
-use crate::spool::sim_fs::SimFs;
+use super::{PolicyReader, Surveyor, due, notification};
+use crate::customers::mail::Mailer;
 
 const OLD: &str = "mx-a.relay.test";
 const STAYS: &str = "mx-b.relay.test";
@@ -39,10 +38,9 @@ async fn must(cluster: &Cluster, command: Command) {
 }
 
 impl Bench {
-    /// A migration is announced and its new name not in DNS, so that no letter is due.
+    /// A migration is announced and its new name not in DNS, so that no notification is due.
     async fn announced() -> Self {
-        let dir = Arc::new(tempfile::tempdir().unwrap());
-        let world = World::on(Arc::new(SimFs::new()), dir, Cluster::detached(), limits());
+        let world = World::on(&SimFs::new());
         let mailer = Mailer {
             spool: world.spool.clone(),
             deliveries: world.deliveries.clone(),
@@ -120,14 +118,14 @@ impl Bench {
         self.must(Command::Domain(DomainCommand::Add(domain))).await;
     }
 
-    /// Queue the next letter to acme, without a record of it.
+    /// Queue the next notification to acme, without a record of it.
     async fn write_to_acme(&self) {
         let state = self.world.cluster.view();
         let (migration, acme) =
             (state.migrations().newest().unwrap(), state.customers().get("acme").unwrap());
         let found = self.notifier.surveyor.look_up(vec![acme.id.clone()]).await;
-        let letter = letter::draft(&state, migration, acme, &found["acme"]);
-        self.notifier.mailer.queue(&state, &contacts(acme), &letter).await.unwrap();
+        let notification = notification::draft(&state, migration, acme, &found["acme"]);
+        self.notifier.mailer.queue(&state, &contacts(acme), &notification).await.unwrap();
     }
 
     async fn published(&self, name: &str, host: HostId) {
@@ -158,23 +156,23 @@ impl Bench {
         self.world.spool.ids().len()
     }
 
-    /// The text of every letter in the queue.
-    async fn letters(&self) -> Vec<String> {
-        let mut letters = Vec::new();
+    /// The text of every notification in the queue.
+    async fn notifications(&self) -> Vec<String> {
+        let mut notifications = Vec::new();
         for id in self.world.spool.ids() {
             let message = self.world.spool.load(id).unwrap().unwrap();
             let (mut reader, mut text) = (message.text(), Vec::new());
             while let Some(piece) = reader.next_chunk().await.unwrap() {
                 text.extend_from_slice(&piece);
             }
-            letters.push(String::from_utf8(text).unwrap());
+            notifications.push(String::from_utf8(text).unwrap());
         }
-        letters
+        notifications
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_customer_gets_one_letter_once_the_new_name_is_in_dns() {
+async fn every_customer_gets_one_notification_once_the_new_name_is_in_dns() {
     let bench = Bench::announced().await;
     let running = tokio::spawn(bench.notifier.clone().run());
     tokio::time::sleep(Duration::from_millis(200)).await;
@@ -188,16 +186,19 @@ async fn every_customer_gets_one_letter_once_the_new_name_is_in_dns() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_letter_that_was_not_recorded_is_sent_again_with_the_same_message_id() {
+async fn a_notification_that_was_not_recorded_is_sent_again_with_the_same_message_id() {
     let bench = Bench::announced().await;
     for _ in 0..2 {
         bench.write_to_acme().await;
     }
     assert!(bench.due().contains(&"acme".to_owned()), "there is no record of it");
-    let letters = bench.letters().await;
-    assert_eq!(letters.len(), 2);
+    let notifications = bench.notifications().await;
+    assert_eq!(notifications.len(), 2);
     let id = "Message-ID: <migration-1.1.acme@relay.test>\r\n";
-    assert!(letters.iter().all(|letter| letter.contains(id)), "{letters:?}");
+    assert!(
+        notifications.iter().all(|notification| notification.contains(id)),
+        "{notifications:?}"
+    );
 }
 
 fn surveyed(customer: &str, survey: Survey) -> SurveyRow {
@@ -206,7 +207,7 @@ fn surveyed(customer: &str, survey: Survey) -> SurveyRow {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_reminder_goes_to_late_customers_and_a_first_letter_to_those_without_one() {
+async fn a_reminder_goes_to_late_customers_and_a_first_notification_to_those_without_one() {
     let bench = Bench::announced().await;
     bench.notified(1, &[], &["acme", "bolt"]).await;
     bench.change(MigrationCommand::Remind).await;
@@ -228,7 +229,7 @@ async fn only_notified_customers_get_a_cancellation() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_letter_lists_the_names_that_are_assigned_when_it_is_written() {
+async fn a_notification_lists_the_names_that_are_assigned_when_it_is_written() {
     let bench = Bench::announced().await;
     bench
         .must(Command::Customer(CustomerCommand::AssignNames {
@@ -237,7 +238,7 @@ async fn a_letter_lists_the_names_that_are_assigned_when_it_is_written() {
         }))
         .await;
     bench.write_to_acme().await;
-    let text = bench.letters().await.remove(0);
+    let text = bench.notifications().await.remove(0);
     assert!(text.contains(STAYS) && !text.contains(NEW), "{text}");
 }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use mxfleet_base::system::clock::wall_ms;
 use mxfleet_cluster::{Domain, MtaStsMode, State, settings};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -11,8 +12,7 @@ use tokio::time::timeout;
 
 use super::record::{self, OWNER_PREFIX, Published};
 use super::{HOST_PREFIX, LOOKUP_TIMEOUT, Policies, waits_for};
-use crate::base::system::clock::wall_ms;
-use crate::service::probe::Prober;
+use crate::probe::Prober;
 
 /// MX hosts whose certificates are checked.
 const HOSTS_MAX: usize = 8;

@@ -19,8 +19,8 @@ use tokio::time::{Instant, timeout};
 
 pub use self::check::{AliasRow, MtaStsRow};
 pub(super) use self::record::record;
-use crate::base::resolver::Dns;
-use crate::base::system::clock::{moment, wall_ms};
+use mxfleet_base::resolver::Dns;
+use mxfleet_base::system::clock::{moment, wall_ms};
 
 /// What the host name of a domain's policy begins with (RFC 8461 section 3.2).
 pub const HOST_PREFIX: &str = "mta-sts.";

@@ -1,11 +1,11 @@
 //! The TXT record with the ID of all policies (RFC 8461 section 3.1).
 
 use futures_util::future::join_all;
+use mxfleet_base::resolver::Dns;
 use mxfleet_cluster::{State, settings};
 use tokio::time::timeout;
 
 use super::LOOKUP_TIMEOUT;
-use crate::base::resolver::Dns;
 
 /// What the record of a domain's policy begins with.
 pub(super) const OWNER_PREFIX: &str = "_mta-sts.";
@@ -17,7 +17,7 @@ pub(super) fn owner(state: &State) -> Option<String> {
 }
 
 /// Owner, TTL in seconds and text of the record; `None` if the fleet has never hosted a policy.
-pub(in crate::service::mx) fn record(state: &State) -> Option<(String, u32, String)> {
+pub(in crate::mx) fn record(state: &State) -> Option<(String, u32, String)> {
     Some((owner(state)?, ttl_s(state), text(state)?))
 }
 

@@ -4,12 +4,12 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use mxfleet_base::system::clock::wall_ms;
 use mxfleet_cluster::{MtaStsCommand, State};
 use tokio::time::{Instant, sleep};
 
 use super::Policies;
 use super::record::Published;
-use crate::base::system::clock::wall_ms;
 
 /// The pause between two rounds. The resolver's cache answers until a TTL has passed.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
@@ -26,7 +26,7 @@ const ACTOR: &str = "mta-sts";
 
 impl Policies {
     /// Never ends.
-    pub(in crate::service::mx) async fn run(&self) {
+    pub(in crate::mx) async fn run(&self) {
         tokio::join!(self.watch_id(), self.watch_hosts());
     }
 

@@ -8,6 +8,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::fd::{AsRawFd as _, RawFd};
 use std::time::{Duration, Instant};
 
+use mxfleet_base::system::source_address::any;
 use nix::cmsg_space;
 use nix::libc::{
     SO_EE_ORIGIN_ICMP, SO_EE_ORIGIN_ICMP6, sock_extended_err, sockaddr_in, sockaddr_in6,
@@ -18,8 +19,6 @@ use nix::sys::socket::{
 use tokio::io::Interest;
 use tokio::net::UdpSocket;
 use tokio::time::timeout;
-
-use crate::base::system::source_address::any;
 
 /// The first port, which is usually closed. Each hop has its own port, as in other traceroutes.
 const PORT: u16 = 33_433;

@@ -6,13 +6,13 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
+use mxfleet_base::system::clock::micros;
+use mxfleet_delivery::client::Grade;
 use tokio::task::JoinSet;
 
 use self::datagram::HopResult;
 use super::ping::port;
 use super::report::{Details, Finding, milliseconds};
-use crate::base::system::clock::micros;
-use crate::delivery::client::Grade;
 
 /// Maximum number of hops.
 const HOPS_MAX: u8 = 30;

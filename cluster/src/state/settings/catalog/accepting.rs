@@ -127,7 +127,6 @@ super::settings! {
             about: "how long the fleet remembers that a recipient received mail",
             caution: "too low: `--outage-recipients known` defers mail for rarely used mailboxes; \
                       too high: addresses of people are kept for longer",
-            since: 3,
         }
         UNKNOWN_PER_HOUR: u64 {
             name: "outage.unknown_per_hour", default: "20",
@@ -136,7 +135,6 @@ super::settings! {
                     `--outage-recipients known` whose server is down",
             caution: "too low: mail for new mailboxes waits at its senders, and servers that work \
                       are tested more often; too high: more bounces after an outage",
-            since: 3,
         }
     }
 
@@ -147,7 +145,6 @@ super::settings! {
             about: "characters that begin an address extension, as in jane+shop; empty for none",
             caution: "one that is missing: recipient lists reject addresses with it; one that \
                       customers' servers do not use: mail is accepted that they reject",
-            since: 3,
         }
     }
 
@@ -160,7 +157,6 @@ super::settings! {
                     or a null MX: `accept`, `defer` with 450, or `reject` with 550",
             caution: "`defer` and `reject`: mail from misconfigured devices is not accepted, and \
                       no mail is while the name servers fail",
-            since: 3,
         }
     }
 }

@@ -46,7 +46,6 @@ super::settings! {
                     unless it is for a customer's domain; port 465 uses implicit TLS",
             caution: "when empty, hosts must reach port 25 of any server; a login belongs in the \
                       section [smarthost] of each host's configuration",
-            since: 3,
         }
     }
 

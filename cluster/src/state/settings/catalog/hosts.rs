@@ -32,7 +32,6 @@ super::settings! {
             about: "how long senders may cache a hosted MTA-STS policy",
             caution: "too low: an attacker who blocks the policy for this long turns it off; too \
                       high: customers with a policy wait this long for new MX names",
-            since: 4,
         }
         WILDCARD: str {
             name: "mta_sts.wildcard", default: "off", kind: SettingKind::Choice(&["on", "off"]),
@@ -40,7 +39,6 @@ super::settings! {
                     names, such as *.mx.relay.example, so that new names there need no wait",
             caution: "`on`: senders trust any host with a certificate for a name in these domains, \
                       so keep other hosts out of them",
-            since: 4,
         }
     }
 
@@ -77,7 +75,6 @@ super::settings! {
                     return when it has been healthy for twice this time",
             caution: "too low: names move whenever a machine reboots; too high or `off`: senders \
                       try the lost host first, and mail is delayed",
-            since: 4,
         }
         NAMES_PER_CUSTOMER: u64 {
             name: "mx.names_per_customer", default: "2",

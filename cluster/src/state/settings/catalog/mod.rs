@@ -21,7 +21,7 @@ pub use people::{console, customer, incident, service, site};
 use super::declare::settings;
 use super::dns_lists::DnsList;
 use super::unknown_domain::UnknownDomain;
-use super::value::{
+use super::{
     AuthenticatedMail, CopyRule, FilterFailure, FilterMode, NonCustomers, Rate, SettingKind, Tlsa,
 };
 use super::{Key, Setting};

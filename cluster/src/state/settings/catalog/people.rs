@@ -1,4 +1,4 @@
-//! Settings of the pages and letters for operators and customers.
+//! Settings of the pages and notifications for operators and customers.
 
 super::settings! {
     /// The web console.
@@ -9,7 +9,6 @@ super::settings! {
             about: "how long a new login link to the web console is valid; it works once",
             caution: "too low: the link expires before it is opened; too high: a leaked link that \
                       was not used is valid for longer",
-            since: 5,
         }
         SESSION_LIFETIME: Duration {
             name: "console.session_lifetime", default: "30d",
@@ -17,7 +16,6 @@ super::settings! {
             about: "how long a new session of the web console lasts, unless the operator logs out",
             caution: "too low: operators often need new login links, which only the command line \
                       creates; too high: a stolen cookie is valid for longer",
-            since: 5,
         }
         URL: Option<&'static str> {
             name: "console.url", default: "", kind: SettingKind::WebSite,
@@ -26,8 +24,17 @@ super::settings! {
         }
     }
 
-    /// The customer page.
+    /// Customers and their page.
     customer {
+        BUDGET_MIB: u64 {
+            name: "customer.budget_mib", default: "64",
+            kind: SettingKind::Count { min: 1, max: 2048 },
+            about: "memory that the domains, sender rules and recipient lists of one customer may \
+                    take on each host, in MiB; a domain counts about 350 bytes, a rule 90 and a \
+                    recipient 16",
+            caution: "too low: changes of large customers are refused; too high: one customer can \
+                      use up the memory of all hosts",
+        }
         LINK_LIFETIME: Duration {
             name: "customer.link_lifetime", default: "1d",
             kind: SettingKind::Duration { min_ms: SECOND_MS, max_ms: 30 * DAY_MS },
@@ -66,12 +73,12 @@ super::settings! {
                       domain; when empty, only mail to these mailboxes at the hosts' hostnames is \
                       forwarded",
         }
-        LETTERS: str {
-            name: "service.letters", default: "on", kind: SettingKind::Choice(&["on", "off"]),
+        NOTIFICATIONS: str {
+            name: "service.notifications", default: "on", kind: SettingKind::Choice(&["on", "off"]),
             about: "whether the fleet writes to customers' contacts; `off` is for a pilot",
-            caution: "`off`: customers get no login links and no letters about incidents, and \
-                      migrations wait; `on`: letters about incidents that still last are sent",
-            since: 3,
+            caution: "`off`: customers get no login links and no notifications about incidents, \
+                      and migrations wait; `on`: notifications about incidents that still last are \
+                      sent",
         }
         OPERATORS: str {
             name: "service.operators", default: "",

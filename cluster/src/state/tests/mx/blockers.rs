@@ -125,9 +125,9 @@ fn a_later_customer_with_an_old_name_blocks_its_removal_too() {
     assert_eq!(
         (step.round, &step.after[..]),
         (0, bench.state.names().of_customer("late")),
-        "it gets a letter"
+        "it gets a notification"
     );
-    assert!(bench.state.migrations().step("later").is_none(), "it needs no letter");
+    assert!(bench.state.migrations().step("later").is_none(), "it needs no notification");
 }
 
 #[test]
@@ -198,7 +198,7 @@ fn a_suspended_customer_is_listed_but_does_not_block() {
         "it is still listed afterwards"
     );
     bench.must(status(CustomerStatus::Active));
-    assert_eq!(bench.state.migrations().blockers(), left_out, "it can get letters now");
+    assert_eq!(bench.state.migrations().blockers(), left_out, "it can get notifications now");
     assert!(bench.state.migrations().suspended_dependents().is_empty());
 }
 

@@ -10,12 +10,6 @@ impl Bench {
     /// A fleet whose DNS is checked, so that names can move by themselves.
     fn with_failover(names: usize, customers: usize) -> Self {
         let mut bench = Self::new(names, customers);
-        for id in 1..=4 {
-            let (address, version) = (format!("192.0.2.{id}:7946"), "1".to_owned());
-            let protocol_version = CLUSTER_VERSION;
-            bench.must(ClusterCommand::Announce { id, address, version, protocol_version }.into());
-        }
-        bench.must(ClusterCommand::RaiseVersion { to: CLUSTER_VERSION }.into());
         bench.change_setting("mx.dns_servers", "192.0.2.53:53");
         bench
     }

@@ -5,16 +5,16 @@ mod blockers;
 mod certificates;
 mod draining;
 mod failover;
-mod letters;
 mod loads;
 mod losses;
 mod mta_sts;
+mod notifications;
 mod random;
 mod usage;
 
 use proptest::prelude::*;
 
-use self::letters::notified;
+use self::notifications::notified;
 use super::super::*;
 use super::rebuilt;
 use crate::state::HostId;
@@ -39,17 +39,13 @@ fn host(n: usize) -> String {
 
 impl Bench {
     fn new(names: usize, customers: usize) -> Self {
-        Self::of_version(1, names, customers)
-    }
-
-    fn of_version(protocol_version: u16, names: usize, customers: usize) -> Self {
         let mut bench = Self { state: State::default(), index: 0, now_ms: DAY_MS };
         let new = |n: usize| NewHost {
             name: host(n),
             address: format!("192.0.2.{n}:7946"),
             version: "0.1.0".to_owned(),
             key: [u8::try_from(n).unwrap(); 32],
-            protocol_version,
+            protocol_version: CLUSTER_VERSION,
         };
         bench.must(Command::Cluster(ClusterCommand::Bootstrap { host: new(1), seed: 1 }));
         for n in 2..=4 {
@@ -82,7 +78,7 @@ impl Bench {
         bench
     }
 
-    /// An announced migration of six customers; no letter is sent yet.
+    /// An announced migration of six customers; no notification is sent yet.
     fn announced() -> Self {
         let mut bench = Self::new(4, 6);
         bench.must(plan(&[1], &[(5, 1)], bench.now_ms + 30 * DAY_MS));
@@ -140,12 +136,8 @@ impl Bench {
 
     /// What a refused command must not change.
     fn tables(&self) -> Vec<Part> {
-        let kept = |part: &Part| {
-            !matches!(
-                part,
-                Part::Core { .. } | Part::Audit(_) | Part::AuditEntries(_) | Part::Requests(_)
-            )
-        };
+        let kept =
+            |part: &Part| !matches!(part, Part::Core { .. } | Part::Audit(_) | Part::Requests(_));
         self.state.parts().filter(kept).collect()
     }
 
@@ -167,7 +159,7 @@ impl Bench {
             }
         }
         let mut copy = State::default();
-        self.state.parts().for_each(|part| copy.absorb(part));
+        self.state.parts().for_each(|part| copy.restore(part));
         prop_assert!(copy.parts().eq(self.state.parts()));
         Ok(())
     }

@@ -11,7 +11,11 @@ fn setting(name: &str, value: &str) -> Command {
 }
 
 fn mode(domain: &str, mode: MtaStsMode) -> Command {
-    MtaStsCommand::Set { domain: domain.to_owned(), mode }.into()
+    DomainCommand::Set {
+        name: domain.to_owned(),
+        change: DomainChange::option("mta_sts", &mode.to_string()),
+    }
+    .into()
 }
 
 fn observed(hosts: &[&str]) -> Command {
@@ -31,15 +35,7 @@ impl Bench {
             let domain = Domain::new(&format!("c{n}.test"), &format!("c{n}"), Route::Mx);
             bench.must(DomainCommand::Add(domain).into());
         }
-        assert!(bench.why(mode(DOMAIN, MtaStsMode::Enforce)).contains("cluster version 4"));
         assert!(!bench.state.parts().any(|part| matches!(part, Part::MtaSts(_))));
-        for id in 1..=4 {
-            let (address, version) = (format!("192.0.2.{id}:7946"), "1.0.0".to_owned());
-            bench.must(
-                ClusterCommand::Announce { id, address, version, protocol_version: 4 }.into(),
-            );
-        }
-        bench.must(ClusterCommand::RaiseVersion { to: 4 }.into());
         bench.must(mode(DOMAIN, MtaStsMode::Enforce));
         bench.publish_id();
         bench.now_ms += 30 * DAY_MS;

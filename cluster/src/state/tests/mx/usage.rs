@@ -4,8 +4,8 @@ use super::*;
 use crate::state::{Need, UsedNames};
 
 /// Four names and two customers, with this cluster version.
-fn bench(version: u16) -> Bench {
-    Bench::of_version(version, 4, 2)
+fn bench() -> Bench {
+    Bench::new(4, 2)
 }
 
 fn found(customer: &str, names: &[usize], is_incomplete: bool) -> Command {
@@ -27,7 +27,7 @@ fn assert_assigned(bench: &Bench, names: &[usize]) {
 
 #[test]
 fn a_customer_keeps_the_names_in_its_records_even_if_a_lookup_fails() {
-    let mut bench = bench(4);
+    let mut bench = bench();
     assert_eq!(bench.must(found("c1", &[4, 9], false)), 1);
     assert_assigned(&bench, &[4]);
     assert_eq!(bench.must(Command::Name(NameCommand::AssignMissing)), 0, "one name works");
@@ -41,7 +41,7 @@ fn a_customer_keeps_the_names_in_its_records_even_if_a_lookup_fails() {
 
 #[test]
 fn the_choice_of_an_operator_stands_until_the_customer_has_followed_it() {
-    let mut bench = bench(4);
+    let mut bench = bench();
     bench.must(choose(&[2, 3]));
     bench.must(found("c1", &[4], false));
     assert_assigned(&bench, &[2, 3]);
@@ -52,16 +52,8 @@ fn the_choice_of_an_operator_stands_until_the_customer_has_followed_it() {
 }
 
 #[test]
-fn nothing_new_is_stored_before_cluster_version_4() {
-    let mut bench = bench(3);
-    bench.must(choose(&[2, 3]));
-    assert!(bench.why(found("c1", &[4], false)).contains("cluster version 4"));
-    assert!(!bench.state.parts().any(|part| matches!(part, Part::Usages(_))));
-}
-
-#[test]
 fn a_migration_concerns_those_with_an_old_name_and_those_without_an_answer() {
-    let mut bench = bench(4);
+    let mut bench = bench();
     bench.must(found("c1", &[1], false));
     bench.must(found("c2", &[2, 3], true));
     bench.must(plan(&[1], &[(5, 1)], bench.now_ms + DAY_MS));
@@ -79,5 +71,9 @@ fn a_migration_concerns_those_with_an_old_name_and_those_without_an_answer() {
     let (customers, without_contact) = (vec!["c1".to_owned()], Vec::new());
     let sent = MigrationCommand::Notified { migration: 1, round: 1, customers, without_contact };
     bench.must(Command::Migration(sent));
-    assert_eq!(bench.must(Command::Migration(MigrationCommand::Remind)), 1, "c2 needs no letter");
+    assert_eq!(
+        bench.must(Command::Migration(MigrationCommand::Remind)),
+        1,
+        "c2 needs no notification"
+    );
 }

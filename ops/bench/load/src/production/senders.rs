@@ -24,7 +24,7 @@ const CUSTOMERS: u64 = 500;
 /// One in this many of the servers is down.
 const DOWN_ONE_IN: u64 = 100;
 /// A sender gives up if it has no reply to RCPT after this time. That keeps a failed trial short.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a trial waits for accepted mail.
 const ARRIVAL_MAX: Duration = Duration::from_secs(20);
 /// A reply that takes this long has waited for a delayed ACK, which takes 40 ms in Linux.
@@ -177,7 +177,7 @@ impl Attempt {
             client.expect(digit).await?;
             Ok((client, first_reply))
         };
-        timeout(PATIENCE, dialog).await?
+        timeout(TIMEOUT, dialog).await?
     }
 }
 

@@ -1,0 +1,210 @@
+//! Whatever the state machine accepts can be saved and read back, in small parts.
+//!
+//! The test knows no limit of any table. It takes each command of a history that reaches all
+//! tables, enlarges its texts and lists as far as the state machine allows, and repeats it.
+
+use std::collections::BTreeSet;
+use std::io::Seek as _;
+
+use proptest::prelude::*;
+use proptest::test_runner::{TestRng, TestRunner};
+use serde_json::Value;
+
+use super::{domain, host, releases};
+use crate::codec;
+use crate::node::propose::REQUEST_BYTES_MAX;
+use crate::raft::snapshot;
+use crate::state::*;
+
+/// A piece of a table, and the row that completes it.
+const PART_BYTES_MAX: usize = 2 * REQUEST_BYTES_MAX;
+/// A command is repeated up to this size, which no table may keep in one part.
+const FILL_BYTES: usize = 3 * REQUEST_BYTES_MAX;
+const REPEATS_MAX: usize = 100;
+const TEXT_BYTES: [usize; 8] = [400_000, 30_000, 4000, 980, 480, 220, 90, 40];
+const LIST_LENGTHS: [usize; 5] = [1000, 250, 50, 16, 4];
+
+/// Commands that put a row into every table.
+fn history() -> Vec<Command> {
+    let (name, site) = (|| "mx3".to_owned(), || "site.test".to_owned());
+    let join = |key| -> [Command; 3] {
+        let (hash, protocol_version) = ([key; 32], CLUSTER_VERSION);
+        let address = format!("192.0.2.{key}:7946");
+        let host = NewHost { name: name(), address, key: hash, protocol_version, ..host() };
+        [
+            ClusterCommand::IssueToken { hash, name: name(), expires_ms: releases::NOW_MS + 9 }
+                .into(),
+            ClusterCommand::Join { token: hash, host }.into(),
+            LossCommand::Declare { name: name() }.into(),
+        ]
+    };
+    let mut with_rules = Domain { name: "rules.test".to_owned(), ..domain() };
+    with_rules.senders.insert(site(), SenderRule::Block);
+    // With its customer, the commands for acme.test are accepted too.
+    let keeps_customer =
+        |command: &_| !matches!(command, Command::Customer(CustomerCommand::Remove { .. }));
+    let mut all: Vec<_> = releases::history().filter(keeps_customer).collect();
+    all.push(
+        DomainCommand::Set {
+            name: site(),
+            change: DomainChange::option("outage_recipients", "known"),
+        }
+        .into(),
+    );
+    all.push(DomainCommand::Add(with_rules).into());
+    all.extend(reports(all.len() as u64));
+    all.extend(join(11));
+    all.push(FailoverCommand::Observe { host: name(), health: Health::Lost }.into());
+    all.push(ClusterCommand::Remove { name: name(), force: true }.into());
+    all.extend(join(12));
+    all.push(LossCommand::Succeed { name: name(), removed: 2 }.into());
+    all
+}
+
+/// What hosts find out about rules.test, whose row has this version.
+fn reports(version: u64) -> [Command; 3] {
+    let (domain, at_ms) = (|| "rules.test".to_owned(), releases::NOW_MS);
+    let (address, reply) = ("jane@rules.test".to_owned(), || "a reply".to_owned());
+    let is_known = Some(true);
+    let answer =
+        RecipientObservation::Answered { address, is_known, version, at_ms, reply: reply() };
+    let all =
+        RecipientObservation::CatchAll { domain: domain(), is_catch_all: true, version, at_ms };
+    let problem =
+        ServerProblem { kind: ProblemKind::Down, since_ms: at_ms - 3_600_000, reply: reply() };
+    let reports = vec![ServerReport { domain: domain(), finding: Finding::Fails(problem) }];
+    [
+        Command::Observations { observations: vec![answer] },
+        Command::Observations { observations: vec![all] },
+        IncidentCommand::Report { host: 1, servers: 100, reports }.into(),
+    ]
+}
+
+/// Apply a command as a node would. Returns its size if it is accepted.
+fn apply(state: &mut State, command: &Value) -> Option<usize> {
+    let command: Command = serde::Deserialize::deserialize(command).ok()?;
+    let index = state.applied_index() + 1;
+    let request = Request::new(index.into(), "ops", releases::NOW_MS, command);
+    let bytes = codec::size(&request).ok().filter(|bytes| *bytes <= REQUEST_BYTES_MAX)?;
+    state.apply(index, &request).ok().map(|_| bytes)
+}
+
+/// Maps have names of domains as their keys, which structs do not.
+fn is_map(value: &Value) -> bool {
+    value.as_object().is_some_and(|map| map.keys().any(|key| key.contains('.')))
+}
+
+/// The JSON pointers of all texts, lists and maps: inner ones first, otherwise in a random order.
+fn places(value: &Value, pointer: &str, random: &mut TestRng) -> Vec<String> {
+    let mut inner: Vec<(String, &Value)> = match value {
+        Value::Array(list) => list.iter().enumerate().map(|(at, v)| (at.to_string(), v)).collect(),
+        Value::Object(fields) => fields.iter().map(|(key, v)| (key.clone(), v)).collect(),
+        _ => Vec::new(),
+    };
+    inner.sort_by_cached_key(|_| random.next_u32());
+    let inner = inner.iter().flat_map(|(key, v)| places(v, &format!("{pointer}/{key}"), random));
+    let can_grow = value.is_string() || value.is_array() || is_map(value);
+    inner.chain(can_grow.then(|| pointer.to_owned())).collect()
+}
+
+/// A longer text that is still a name or an address. It begins with a mark for [`numbered`].
+fn longer(text: &str, bytes: usize) -> String {
+    let filler = (4..bytes).map(|at| if at % 50 == 49 { '.' } else { 'x' });
+    format!("qqqq{}{text}", filler.collect::<String>())
+}
+
+/// A value whose enlarged texts differ from those with another number.
+fn numbered(value: &Value, number: usize) -> Value {
+    serde_json::from_str(&value.to_string().replace("qqqq", &format!("qqqq{number}x"))).unwrap()
+}
+
+/// Larger versions of a value, the largest first.
+fn larger(value: &Value) -> Vec<Value> {
+    let lengths = |first: &Value| {
+        let fitting = REQUEST_BYTES_MAX / (first.to_string().len() + 16);
+        LIST_LENGTHS.into_iter().filter(move |length| *length <= fitting)
+    };
+    match value {
+        Value::String(text) => TEXT_BYTES.map(|bytes| longer(text, bytes).into()).into(),
+        Value::Array(list) if let Some(first) = list.first() => {
+            lengths(first).map(|length| (0..length).map(|n| numbered(first, n)).collect()).collect()
+        }
+        Value::Object(map) if let Some((key, first)) = map.iter().next() => {
+            let entry = |n| (format!("{n}{}", longer(key, 220)), first.clone());
+            lengths(first).map(|length| (0..length).map(entry).collect()).collect()
+        }
+        _ => Vec::new(),
+    }
+}
+
+/// The state after many copies of a command, each as large as it can be.
+fn filled(state: &State, mut command: Value, random: &mut TestRng) -> State {
+    for place in places(&command, "", random) {
+        let with = |value| {
+            let mut command = command.clone();
+            *command.pointer_mut(&place).unwrap() = value;
+            command
+        };
+        let mut candidates = larger(command.pointer(&place).unwrap()).into_iter().map(with);
+        let largest = candidates.find(|command| apply(&mut state.clone(), command).is_some());
+        command = largest.unwrap_or(command);
+    }
+    let mut state = state.clone();
+    let repeats = apply(&mut state, &command).map_or(0, |bytes| FILL_BYTES / bytes);
+    for number in 0..repeats.min(REPEATS_MAX) {
+        apply(&mut state, &numbered(&command, number));
+    }
+    state
+}
+
+fn table(part: &Part) -> String {
+    format!("{part:?}").chars().take_while(char::is_ascii_alphabetic).collect()
+}
+
+fn assert_is_read_back(state: &State) {
+    for part in state.parts() {
+        let bytes = codec::size(&part).unwrap();
+        assert!(bytes <= PART_BYTES_MAX, "{bytes} bytes in a part of {}", table(&part));
+    }
+    let mut file = tempfile::tempfile().unwrap();
+    snapshot::write_to(&file, 7, &Default::default(), state).unwrap();
+    file.rewind().unwrap();
+    let (_, read) = snapshot::read_from(file, Some(7)).unwrap();
+    let difference = state.parts().zip(read.parts()).find(|(written, read)| written != read);
+    assert_eq!(difference.map(|(written, _)| table(&written)), None);
+    assert_eq!(read.parts().count(), state.parts().count());
+}
+
+#[test]
+fn the_history_reaches_every_table() {
+    // serde lists the variants when it meets an unknown one.
+    let error = serde_json::from_str::<Part>("\"\"").unwrap_err().to_string();
+    let mut missing: BTreeSet<&str> = error.split('`').skip(3).step_by(2).collect();
+    assert!(missing.contains("Core"), "{error}");
+    let mut state = State::default();
+    for command in history() {
+        apply(&mut state, &serde_json::to_value(command).unwrap());
+        for part in state.parts() {
+            missing.remove(table(&part).as_str());
+        }
+    }
+    assert!(missing.is_empty(), "add commands for {missing:?} to `history`");
+}
+
+#[test]
+fn the_largest_rows_of_every_table_are_read_back() {
+    // One case fills all tables. The macro would let PROPTEST_CASES override the number.
+    let config = ProptestConfig { cases: 1, source_file: Some(file!()), ..Default::default() };
+    let check = |mut random| {
+        let mut state = State::default();
+        for command in history() {
+            let command = serde_json::to_value(command).unwrap();
+            let before = state.clone();
+            if apply(&mut state, &command).is_some() {
+                assert_is_read_back(&filled(&before, command, &mut random));
+            }
+        }
+        Ok(())
+    };
+    TestRunner::new(config).run(&Just(()).prop_perturb(|(), random| random), check).unwrap();
+}

@@ -1,0 +1,129 @@
+//! Commands that the fleet issues itself. Without a quorum they are issued again in the next round.
+
+use super::ACTOR;
+use crate::handle::Cluster;
+use crate::state::{ClusterCommand, Command, HostCommand, MigrationCommand};
+
+/// As the leader, apply the commands whose time has come, such as the end of an MX name.
+pub(super) async fn apply_due(cluster: &Cluster) {
+    let Ok(node) = cluster.node() else { return };
+    if !node.is_leader() {
+        return;
+    }
+    let (state, now_ms) = (cluster.view(), node.passed_ms());
+    let membership = node.raft.metrics().borrow().membership_config.membership().clone();
+    let votes = |name: &str| {
+        let host = state.hosts().named(name);
+        host.is_some_and(|host| membership.voter_ids().any(|voter| voter == host.id))
+    };
+    for command in state.due(now_ms) {
+        // A host gives up its vote before it is retired.
+        if matches!(&command, Command::Host(HostCommand::Retire { name, .. }) if votes(name)) {
+            continue;
+        }
+        let is_overdue = command == Command::Migration(MigrationCommand::Overdue);
+        // A refusal means that somebody else was faster.
+        let applied = cluster.change(ACTOR, now_ms, command).await;
+        if is_overdue && matches!(applied, Ok(Ok(_))) {
+            let customers = state.migrations().overdue_customers(now_ms);
+            tracing::warn!(
+                customers,
+                "the date of a migration has passed; its old names stay until all customers moved"
+            );
+        }
+    }
+}
+
+/// Update this host's address and version in the replicated state.
+pub(super) async fn announce(cluster: &Cluster) {
+    let Ok(node) = cluster.node() else { return };
+    let (now_ms, state) = (node.passed_ms(), cluster.view());
+    let Some(host) = state.hosts().get(node.id()) else { return };
+    let address = node.endpoint.advertised().to_string();
+    let (version, protocol_version) = (node.config.version.clone(), node.config.protocol_version);
+    if (&host.address, &host.version, host.protocol_version)
+        == (&address, &version, protocol_version)
+    {
+        return;
+    }
+    let command = ClusterCommand::Announce { id: node.id(), address, version, protocol_version };
+    if let Ok(Err(refusal)) = cluster.change(ACTOR, now_ms, command).await {
+        tracing::warn!(%refusal, "the fleet refused an update of this host's address or version");
+    }
+}
+
+/// As the leader, advance the fleet's clock and delete expired rows. Other commands advance the
+/// clock, too, but delete nothing, so this must not depend on them.
+pub(super) async fn tick(cluster: &Cluster) {
+    let Ok(node) = cluster.node() else { return };
+    if node.is_leader()
+        && let Err(error) = cluster.change(ACTOR, node.passed_ms(), Command::Tick).await
+    {
+        tracing::debug!(%error, "expired rows are deleted a minute later");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::{Ipv4Addr, SocketAddr};
+    use std::sync::Arc;
+    use std::time::Duration;
+
+    use super::*;
+    use crate::node::ClusterConfig;
+    use crate::state::{
+        CLUSTER_VERSION, Customer, CustomerCommand, CustomerStatus, RecipientsCommand,
+    };
+
+    const NOW_MS: u64 = 1_800_000_000_000;
+
+    async fn only_host(dir: &std::path::Path) -> Cluster {
+        let config = ClusterConfig {
+            dir: dir.to_owned(),
+            listen: SocketAddr::from((Ipv4Addr::LOCALHOST, 0)),
+            advertise: None,
+            resolver: crate::no_resolver(),
+            version: "test".to_owned(),
+            protocol_version: CLUSTER_VERSION,
+            clock: Arc::new(|| NOW_MS),
+            observer: Arc::new(|_| ()),
+            segmentation_offload: true,
+            on_failure: Default::default(),
+        };
+        Cluster::init(&config, "mx1").unwrap();
+        let cluster = Cluster::start(config).await.unwrap();
+        while !cluster.node().unwrap().is_leader() {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+        cluster
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn an_abandoned_import_is_deleted_although_other_changes_are_made() {
+        let dir = tempfile::tempdir().unwrap();
+        let cluster = only_host(dir.path()).await;
+        let change = async |command| cluster.change("ops", NOW_MS, command).await.unwrap();
+        let stage = |part| {
+            Command::Recipients(RecipientsCommand::Stage {
+                customer: "acme".to_owned(),
+                upload: 7,
+                part,
+                entries: vec![],
+            })
+        };
+        change(stage(0)).await.unwrap();
+        change(stage(1)).await.unwrap();
+        for id in 0..60 {
+            let customer = Customer {
+                id: format!("c{id}"),
+                name: String::new(),
+                contacts: vec!["ops@acme.test".to_owned()],
+                status: CustomerStatus::Active,
+            };
+            change(Command::Customer(CustomerCommand::Add(customer))).await.unwrap();
+            tick(&cluster).await;
+        }
+        change(stage(2)).await.unwrap_err();
+        cluster.shutdown().await;
+    }
+}

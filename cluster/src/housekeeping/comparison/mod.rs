@@ -1,0 +1,160 @@
+//! The leader compares the digests of all states at the end of its log, and replaces the states
+//! that differ.
+//!
+//! No host can have applied more than that when it is asked, unless the call takes longer than a
+//! whole change. So hosts need not keep old states, and a comparison adds nothing to the log.
+
+mod replace;
+#[cfg(test)]
+mod tests;
+mod verdict;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use tokio::task::JoinSet;
+use tokio::time::{Instant, timeout};
+
+use self::verdict::{Compared, MemberDigest, Verdict};
+use crate::handle::Cluster;
+use crate::membership::leadership;
+use crate::node::Node;
+use crate::node::differences::{self, Findings};
+use crate::raft::replica::Difference;
+use crate::state::HostId;
+use crate::transport::wire::{Answer, Ask, StateReport};
+
+/// The pause between two comparisons of small states.
+const PAUSE_MIN: Duration = Duration::from_secs(10);
+/// The pause is this many times as long as a digest takes, which reads the whole state. So
+/// comparisons use at most 0.5% of a processor core.
+const PAUSE_FACTOR: u32 = 200;
+/// While a host is known to differ, the pause is shorter by this factor.
+const HURRY_FACTOR: u32 = 10;
+/// The timeout for a digest. Ten million rows take a few seconds.
+const DIGEST_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Compare the states if this node leads and that is due.
+pub(super) async fn step(cluster: &Cluster) {
+    let Ok(node) = cluster.node() else { return };
+    let comparisons = &node.forwarder.network.comparisons;
+    if node.raft.metrics().borrow().current_leader != Some(node.id()) {
+        *comparisons.lock() = Findings::default();
+        return;
+    }
+    cluster.shared.view.replica.resume();
+    if !node.is_leader() || !is_due(&comparisons.lock()) {
+        return;
+    }
+    let reports = ask_all(node).await;
+    let took_ms = reports.values().flatten().map(|report| report.took_ms).max().unwrap_or(0);
+    let pause = PAUSE_MIN.max(Duration::from_millis(took_ms).saturating_mul(PAUSE_FACTOR));
+    let begun = Instant::now();
+    let has_acted = act(node, &reports).await;
+    // A replacement that keeps failing must not keep the leader busy.
+    let least = if has_acted { PAUSE_MIN.max(begun.elapsed()) } else { pause / HURRY_FACTOR };
+    let now = Instant::now();
+    comparisons.lock().next = Some((now + least, now + pause.max(least)));
+}
+
+fn is_due(findings: &Findings) -> bool {
+    let is_urgent = findings.differences.values().any(|found| *found == Difference::Differs);
+    let due = findings.next.map(|(earliest, usual)| if is_urgent { earliest } else { usual });
+    due.is_none_or(|due| due <= Instant::now())
+}
+
+/// The report of each member, if it answers. Empty if there is nobody to compare with.
+async fn ask_all(node: &Node) -> BTreeMap<HostId, Option<StateReport>> {
+    let metrics = node.raft.metrics().borrow().clone();
+    let members: Vec<HostId> = metrics.membership_config.nodes().map(|(id, _)| *id).collect();
+    if members.len() < 2 {
+        return BTreeMap::new();
+    }
+    let index = metrics.last_log_index.unwrap_or(0);
+    let mut calls = JoinSet::new();
+    for id in members {
+        let (forwarder, version) = (node.forwarder.clone(), node.config.version.clone());
+        calls.spawn(async move {
+            if id == forwarder.node {
+                return (id, Some(differences::report(&forwarder.view, index, &version).await));
+            }
+            match timeout(DIGEST_TIMEOUT, forwarder.ask(id, Ask::Digest { index })).await {
+                Ok(Ok(Answer::Digest(report))) => (id, Some(report)),
+                Ok(_) | Err(_) => (id, None),
+            }
+        });
+    }
+    crate::tasks::results_of(calls).await.into_iter().collect()
+}
+
+/// Record who differs, and correct that. Returns whether there was something to correct.
+async fn act(node: &Node, reports: &BTreeMap<HostId, Option<StateReport>>) -> bool {
+    let voters: Vec<HostId> = node.raft.metrics().borrow().membership_config.voter_ids().collect();
+    let compared = |(id, report): (&HostId, &Option<StateReport>)| Compared {
+        id: *id,
+        votes: voters.contains(id),
+        found: report.as_ref().map_or(MemberDigest::Unknown, found),
+    };
+    let members: Vec<Compared> = reports.iter().map(compared).collect();
+    let Some(own) = reports.get(&node.id()).and_then(|report| report.as_ref()?.digest) else {
+        return false;
+    };
+    match verdict::judge(own, &members) {
+        Verdict::LeaderDiffers => {
+            record(node, reports, &members, &[node.id()]);
+            if let Err(error) = leadership::transfer(&node.forwarder.proposer).await {
+                tracing::warn!(%error, "this host still leads, although its state differs");
+            }
+            true
+        }
+        Verdict::Others { replace, undecided } => {
+            record(node, reports, &members, &[replace.as_slice(), &undecided].concat());
+            for id in &replace {
+                match replace::replace(node, *id).await {
+                    Ok(()) => {
+                        let mut findings = node.forwarder.network.comparisons.lock();
+                        findings.differences.insert(*id, Difference::Replaced);
+                    }
+                    Err(error) => {
+                        tracing::warn!(host = name(node, *id), %error, "a state was not replaced");
+                    }
+                }
+            }
+            !replace.is_empty()
+        }
+    }
+}
+
+fn found(report: &StateReport) -> MemberDigest {
+    match report.digest {
+        _ if report.difference == Some(Difference::Differs) => MemberDigest::Waiting,
+        Some(digest) => MemberDigest::Digest(digest),
+        None => MemberDigest::Unknown,
+    }
+}
+
+/// Keep the result for `cluster status` and the metrics, and log hosts that differ.
+fn record(
+    node: &Node,
+    reports: &BTreeMap<HostId, Option<StateReport>>,
+    members: &[Compared],
+    differing: &[HostId],
+) {
+    let mut findings = node.forwarder.network.comparisons.lock();
+    let before = std::mem::take(&mut findings.differences);
+    for Compared { id, found, .. } in members {
+        let differed = before.get(id) == Some(&Difference::Differs);
+        let differs = differing.contains(id) || (differed && *found == MemberDigest::Unknown);
+        if differs && !differed {
+            tracing::error!(host = name(node, *id), "the state of a host differs from the others");
+        }
+        let reported = reports.get(id).and_then(|report| report.as_ref()?.difference);
+        if let Some(difference) = differs.then_some(Difference::Differs).or(reported) {
+            findings.differences.insert(*id, difference);
+        }
+    }
+}
+
+fn name(node: &Node, id: HostId) -> String {
+    node.forwarder.view.state().hosts().get(id).map_or_else(|| id.to_string(), |h| h.name.clone())
+}

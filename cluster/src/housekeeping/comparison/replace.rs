@@ -1,0 +1,79 @@
+//! Replaces the state of another host with a snapshot of the leader.
+//!
+//! Raft installs a snapshot only if it is ahead of what the host has committed. So the host stops
+//! applying, and the leader extends its log beyond that point. The rest is the usual installation,
+//! which is safe against crashes and keeps the entries that the host has acknowledged since.
+
+use std::time::Duration;
+
+use tokio::time::{sleep, timeout};
+
+use crate::node::Node;
+use crate::raft::{Batch, SNAPSHOT_MS};
+use crate::state::{HostId, Request};
+use crate::transport::Tail;
+use crate::transport::wire::{Answer, Ask};
+
+/// The maximum number of empty entries that are written at once, so that commands wait little.
+const ENTRIES_MAX: u64 = 256;
+/// The pause between two looks at the snapshot that is being written.
+const PAUSE: Duration = Duration::from_millis(100);
+
+/// Give `host` the state of this node, which leads. The error is a text for the log.
+pub(super) async fn replace(node: &Node, host: HostId) -> Result<(), String> {
+    let steps = async {
+        let committed_index = match node.forwarder.ask(host, Ask::Differs).await.map_err(text)? {
+            Answer::Differs { committed_index } => committed_index,
+            other => return Err(unexpected(&other)),
+        };
+        let index = extend_log(node, committed_index).await?;
+        while node.raft.metrics().borrow().snapshot.is_none_or(|id| id.index < index) {
+            if let Some(why) = node.forwarder.view.saved.failure() {
+                return Err(format!("this host cannot save a snapshot: {why}"));
+            }
+            node.raft.trigger().snapshot().await.map_err(text)?; // ignored during another one
+            sleep(PAUSE).await;
+        }
+        send_snapshot(node, host).await
+    };
+    timeout(Duration::from_millis(SNAPSHOT_MS), steps).await.map_err(text)?
+}
+
+/// Apply empty entries, at least one, until the log is beyond an index. Returns the last index.
+async fn extend_log(node: &Node, beyond: u64) -> Result<u64, String> {
+    let empty = Batch::new::<Request>(&[]).map_err(text)?;
+    loop {
+        let last = node.raft.client_write(empty.clone()).await.map_err(text)?.log_id.index;
+        if last > beyond {
+            return Ok(last);
+        }
+        for _ in 0..(beyond - last).min(ENTRIES_MAX) {
+            // The next round waits for them.
+            drop(node.raft.client_write_ff(empty.clone()).await.map_err(text)?);
+        }
+    }
+}
+
+async fn send_snapshot(node: &Node, host: HostId) -> Result<(), String> {
+    let snapshot = node.raft.get_snapshot().await.map_err(text)?.ok_or("there is no snapshot")?;
+    let vote = node.raft.metrics().borrow().vote;
+    if !vote.committed || vote.leader_id.node_id != node.id() {
+        return Err("this host is no longer the leader".to_owned());
+    }
+    let (ask, file) = (Ask::Snapshot { vote, meta: snapshot.meta }, snapshot.snapshot.path);
+    match node.forwarder.ask_with(host, ask, Tail::File(file)).await.map_err(text)? {
+        Answer::Snapshot(response) if response.vote == vote => Ok(()),
+        other => Err(unexpected(&other)),
+    }
+}
+
+fn unexpected(answer: &Answer) -> String {
+    match answer {
+        Answer::Refused(why) => why.clone(),
+        _ => "it follows another leader".to_owned(),
+    }
+}
+
+fn text(error: impl std::fmt::Display) -> String {
+    error.to_string()
+}

@@ -1,0 +1,88 @@
+//! The periodic work of a node: Raft's membership, due commands, failover, comparisons of the
+//! states, snapshots and certificates.
+
+mod ca_rotation;
+mod commands;
+mod comparison;
+mod failover;
+mod renewal;
+mod snapshots;
+
+use std::pin::pin;
+use std::sync::atomic::AtomicU32;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use tokio::time::{MissedTickBehavior, interval};
+
+use crate::handle::{Cluster, Shared, contact, freshness};
+use crate::membership::reconcile;
+use crate::panics;
+
+/// Commands that the fleet issues itself have this actor in the audit log.
+const ACTOR: &str = "fleet";
+
+/// Start all periodic tasks. They end with the cluster's shutdown or its last handle.
+pub(crate) fn start(cluster: &Cluster) {
+    let shared = Arc::downgrade(&cluster.shared);
+    let (millis, seconds) = (Duration::from_millis, Duration::from_secs);
+    every(&shared, millis(250), async |cluster| reconcile::step(&cluster).await);
+    every(&shared, millis(500), async |cluster| freshness::check(&cluster).await);
+    every(&shared, seconds(1), async |cluster| contact::keep(&cluster).await);
+    every(&shared, seconds(1), async |cluster| commands::apply_due(&cluster).await);
+    every(&shared, seconds(1), async |cluster| commands::announce(&cluster).await);
+    let led = Arc::new(AtomicU32::new(0));
+    every(&shared, seconds(1), move |cluster| {
+        let led = Arc::clone(&led);
+        async move { failover::step(&cluster, &led).await }
+    });
+    every(&shared, seconds(1), async |cluster| comparison::step(&cluster).await);
+    every(&shared, seconds(1), async |cluster| snapshots::save(&cluster).await);
+    every(&shared, seconds(1), async |cluster| ca_rotation::follow(&cluster).await);
+    every(&shared, seconds(2), async |cluster| ca_rotation::reseal(&cluster).await);
+    every(&shared, seconds(60), async |cluster| save_time(&cluster).await);
+    every(&shared, seconds(60), async |cluster| commands::tick(&cluster).await);
+    every(&shared, seconds(3600), async |cluster| {
+        renewal::renew(&cluster);
+    });
+}
+
+fn every<F, W>(shared: &Weak<Shared>, period: Duration, work: F)
+where
+    F: Fn(Cluster) -> W + Send + 'static,
+    W: Future<Output = ()> + Send,
+{
+    let shared = Weak::clone(shared);
+    tokio::spawn(async move {
+        let mut ticks = interval(period);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            ticks.tick().await;
+            let Some(shared) = shared.upgrade() else { return };
+            let cluster = Cluster { shared };
+            let Ok(stop) = cluster.node().map(|node| node.stop.clone()) else { return };
+            // All hosts do the same work on the same state, so a panic must end only this round.
+            let round = pin!(work(cluster));
+            // Work that continued would keep the port open, and this node could not start again.
+            tokio::select! {
+                biased;
+                () = stop.cancelled() => return,
+                _ = panics::contain_future(round) => {}
+            }
+        }
+    });
+}
+
+/// Write the agreed time to disk, to compare the clock with at the next start. The replicated state
+/// does not serve for that, because a wrong clock may have advanced its times.
+async fn save_time(cluster: &Cluster) {
+    let Ok(node) = cluster.node() else { return };
+    if !cluster.is_current() {
+        return;
+    }
+    let (data_dir, ms) = (node.data_dir.clone(), cluster.shared.view.time.now().ms());
+    let saved = tokio::task::spawn_blocking(move || data_dir.save_time(ms)).await;
+    if let Ok(Err(error)) = saved {
+        tracing::debug!(%error, "the time was not saved; an older one serves as well");
+    }
+}

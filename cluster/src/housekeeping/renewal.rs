@@ -1,0 +1,162 @@
+//! Renews this node's certificate long before it expires.
+//!
+//! The other hosts only check its key. The certificate proves to a joining host that this node
+//! belongs to the fleet of its token.
+
+use std::io;
+
+use rcgen::KeyPair;
+use rustls::pki_types::PrivateKeyDer;
+
+use crate::handle::Cluster;
+use crate::identity::Identity;
+use crate::identity::authority::{self, Authority, NODE_LIFE_MS, RENEW_BEFORE_MS};
+use crate::node::Node;
+
+/// Renew the certificate if it is time. Returns whether it was renewed.
+pub(crate) fn renew(cluster: &Cluster) -> bool {
+    let Ok(node) = cluster.node() else { return false };
+    let now_ms = (node.config.clock)();
+    let certified_ms = *node.certified_ms.lock();
+    let ends_ms = certified_ms.saturating_add(NODE_LIFE_MS);
+    if now_ms.saturating_add(RENEW_BEFORE_MS) < ends_ms {
+        return false;
+    }
+    let Some(ca) = node.keyring.authority(&node.keyring.certificate()) else {
+        tracing::warn!(
+            "this node's certificate cannot be renewed without the key of the fleet's CA"
+        );
+        return false;
+    };
+    match certify(node, &ca, now_ms) {
+        Ok(()) => {
+            tracing::info!("renewed this node's certificate");
+            true
+        }
+        Err(error) => {
+            tracing::warn!(%error, "the certificate was not renewed; it will be tried again");
+            false
+        }
+    }
+}
+
+/// Sign a certificate for this node, and use it from now on.
+pub(crate) fn certify(node: &Node, ca: &Authority, now_ms: u64) -> io::Result<()> {
+    // Locked until the files are written, because a new CA may arrive during a renewal.
+    let mut certified_ms = node.certified_ms.lock();
+    let key = KeyPair::from_pem(&node.data_dir.node_key_pem()?).map_err(io::Error::other)?;
+    let csr = authority::request(&key).map_err(io::Error::other)?;
+    let certificate = ca.sign(&csr, node.id(), now_ms).map_err(io::Error::other)?;
+    let authority = ca.certificate().clone();
+    let replaced =
+        node.credentials.replace(authority, certificate.clone(), PrivateKeyDer::from(key));
+    replaced.map_err(io::Error::other)?;
+    node.data_dir.set_certificate(&certificate)?;
+    node.data_dir.set_identity(&Identity { certified_ms: now_ms, ..node.identity.clone() })?;
+    *certified_ms = now_ms;
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::{Ipv4Addr, SocketAddr};
+    use std::path::Path;
+    use std::sync::Arc;
+    use std::sync::atomic::{AtomicU64, Ordering};
+    use std::time::Duration;
+
+    use quinn::{ClientConfig, Endpoint};
+    use rustls::pki_types::CertificateDer;
+
+    use super::*;
+    use crate::identity::DataDir;
+    use crate::node::ClusterConfig;
+    use crate::node::admission::Admission;
+    use crate::port::Port;
+    use crate::transport::{Credentials, Roster};
+
+    const DAY_MS: u64 = 86_400_000;
+
+    fn system_ms() -> u64 {
+        #[expect(clippy::disallowed_methods, reason = "rustls asks the system, too")]
+        let now = std::time::SystemTime::now();
+        u64::try_from(now.duration_since(std::time::UNIX_EPOCH).unwrap().as_millis()).unwrap()
+    }
+
+    fn config(dir: &Path, clock: &Arc<AtomicU64>, port: &Port) -> ClusterConfig {
+        let clock = Arc::clone(clock);
+        ClusterConfig {
+            dir: dir.to_owned(),
+            listen: port.address,
+            advertise: None,
+            resolver: crate::no_resolver(),
+            version: String::new(),
+            protocol_version: crate::CLUSTER_VERSION,
+            clock: Arc::new(move || clock.load(Ordering::Relaxed)),
+            segmentation_offload: true,
+            on_failure: Default::default(),
+            observer: Arc::new(|_| ()),
+        }
+    }
+
+    fn credentials(config: &ClusterConfig) -> Arc<Credentials> {
+        let identity = DataDir::new(config.dir.clone()).load().unwrap();
+        Credentials::new(identity.authority, identity.certificate, identity.key).unwrap()
+    }
+
+    /// The certificate that a server uses.
+    async fn shown(
+        by: SocketAddr,
+        name: &str,
+        to: &Arc<Credentials>,
+        roster: &Arc<Admission>,
+    ) -> CertificateDer<'static> {
+        let roster = Arc::clone(roster) as Arc<dyn Roster>;
+        let endpoint = Endpoint::client((Ipv4Addr::LOCALHOST, 0).into()).unwrap();
+        let client = ClientConfig::new(Arc::new(to.client(roster).unwrap()));
+        let connection = endpoint.connect_with(client, by, name).unwrap().await.unwrap();
+        let chain = connection.peer_identity().unwrap();
+        chain.downcast::<Vec<CertificateDer<'static>>>().unwrap()[0].clone()
+    }
+
+    #[tokio::test]
+    async fn an_expiring_certificate_is_renewed_once_and_used_at_once() {
+        let dir = tempfile::tempdir().unwrap();
+        let now_ms = system_ms();
+        let clock = Arc::new(AtomicU64::new(now_ms - 240 * DAY_MS));
+        let ports = [Port::reserve(), Port::reserve()];
+        let leading = config(&dir.path().join("mx1"), &clock, &ports[0]);
+        Cluster::init(&leading, "mx1").unwrap();
+        let leader = Cluster::start(leading.clone()).await.unwrap();
+        let following = config(&dir.path().join("mx2"), &clock, &ports[1]);
+        let token = leader.token("mx2", 60_000, "ops").await.unwrap();
+        Cluster::join(&following, "mx2", leading.listen, &token).await.unwrap();
+        let follower = Cluster::start(following.clone()).await.unwrap();
+        follower.wait_until_joined().await;
+        let found = tokio::time::timeout(Duration::from_secs(20), async {
+            while follower.status().await.unwrap().leader.as_deref() != Some("mx1") {
+                tokio::time::sleep(Duration::from_millis(50)).await;
+            }
+        });
+        found.await.unwrap();
+
+        for (cluster, config, name) in
+            [(&leader, &leading, "n1.raft.internal"), (&follower, &following, "n2.raft.internal")]
+        {
+            let caller = credentials(&leading);
+            let roster = &leader.node().unwrap().forwarder.network.admission;
+            clock.store(now_ms - 240 * DAY_MS, Ordering::Relaxed);
+            let old = shown(config.listen, name, &caller, roster).await;
+            assert!(!renew(cluster), "it is too early");
+            clock.store(now_ms + 6 * DAY_MS, Ordering::Relaxed);
+            assert!(renew(cluster));
+            assert!(!renew(cluster), "once is enough");
+            let new = shown(config.listen, name, &caller, roster).await;
+            assert_ne!(new, old);
+            let kept = DataDir::new(config.dir.clone()).load().unwrap();
+            assert_eq!((kept.certificate, kept.identity.certified_ms), (new, now_ms + 6 * DAY_MS));
+        }
+        follower.shutdown().await;
+        leader.shutdown().await;
+    }
+}

@@ -1,0 +1,63 @@
+//! When to take a snapshot of the replicated state, and how much log to keep.
+
+use std::time::Duration;
+
+use crate::handle::Cluster;
+use crate::node::Node;
+use crate::raft::LogId;
+
+/// A snapshot is taken after this many bytes of log, or after a share of the size of the last
+/// snapshot, so that a large state is not written again for a few changes.
+const LOG_BYTES_MIN: u64 = 16 << 20;
+const SNAPSHOT_SHARE: u64 = 4;
+/// A snapshot is taken this often if there is any new log at all.
+const AGE_MAX: Duration = Duration::from_secs(3600);
+/// The pause after a failed snapshot. On a full disk, each attempt uses up the remaining space.
+const RETRY: Duration = Duration::from_secs(30);
+
+/// Take a snapshot if one is due.
+pub(super) async fn save(cluster: &Cluster) {
+    let Ok(node) = cluster.node() else { return };
+    if cluster.shared.view.halt.is_set() {
+        return;
+    }
+    purge(node).await;
+    let saved = &cluster.shared.view.saved;
+    let bytes = saved.unsaved_bytes();
+    let bytes_max = LOG_BYTES_MIN.max(saved.file_bytes() / SNAPSHOT_SHARE);
+    let is_due = match saved.failure() {
+        Some(_) => saved.since_start() >= RETRY,
+        None => bytes >= bytes_max || (bytes > 0 && saved.since_start() >= AGE_MAX),
+    };
+    if is_due {
+        saved.start();
+        if let Err(error) = node.raft.trigger().snapshot().await {
+            tracing::warn!(%error, "no snapshot was taken");
+        }
+    }
+}
+
+/// Delete log entries that the snapshot before the newest one includes.
+///
+/// openraft keeps a number of entries. Large entries can be larger than the state that they lead
+/// to, and a new host would receive all of them instead of a snapshot.
+async fn purge(node: &Node) {
+    let (newest, purged) = {
+        let metrics = node.raft.metrics();
+        let metrics = metrics.borrow();
+        let index = |id: Option<LogId>| id.map_or(0, |id| id.index);
+        (index(metrics.snapshot), index(metrics.purged))
+    };
+    let before = {
+        let mut saved = node.saved.lock();
+        if newest > saved[1] {
+            *saved = [saved[1], newest];
+        }
+        saved[0]
+    };
+    if before > purged
+        && let Err(error) = node.raft.trigger().purge_log(before).await
+    {
+        tracing::warn!(%error, "old log entries were not deleted");
+    }
+}

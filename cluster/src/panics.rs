@@ -1,0 +1,75 @@
+//! Limits a panic to the work that caused it.
+//!
+//! A panic ends the node: half a node that goes on could answer 250 and deliver nothing. But all
+//! hosts get the same commands and the same mail, so they would end together. Work that can be
+//! abandoned therefore runs in [`contain`], and the program's panic hook asks [`is_contained`].
+
+use std::cell::Cell;
+use std::future::poll_fn;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::pin::Pin;
+use std::task::Poll;
+
+thread_local! {
+    static IS_CONTAINED: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Work has ended with a panic. The panic hook has logged its message, which may quote secrets.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("an internal error occurred (a panic); the log of the node has the details")]
+pub struct Panic;
+
+/// Whether a panic of this thread would be caught now.
+pub fn is_contained() -> bool {
+    IS_CONTAINED.get()
+}
+
+/// Run `work`, and catch its panic. The caller must then discard what `work` was changing.
+pub fn contain<T>(work: impl FnOnce() -> T) -> Result<T, Panic> {
+    with(true, || catch_unwind(AssertUnwindSafe(work))).map_err(|_| Panic)
+}
+
+/// [`contain`] for a future. It is borrowed, so that a large one is not stored twice.
+pub async fn contain_future<F: Future>(mut work: Pin<&mut F>) -> Result<F::Output, Panic> {
+    poll_fn(|context| match contain(|| work.as_mut().poll(context)) {
+        Ok(polled) => polled.map(Ok),
+        Err(panic) => Poll::Ready(Err(panic)),
+    })
+    .await
+}
+
+/// Run a part of contained work that must not be abandoned, so that its panic ends the node.
+pub fn uncontained<T>(work: impl FnOnce() -> T) -> T {
+    with(false, work)
+}
+
+fn with<T>(is_contained: bool, work: impl FnOnce() -> T) -> T {
+    let outer = IS_CONTAINED.replace(is_contained);
+    let result = work();
+    IS_CONTAINED.set(outer);
+    result
+}
+
+/// Panic if the variable `MXFLEET_FAILPOINT` is `NAME=TEXT`, and `subject` contains the text. This
+/// does nothing in a release build.
+pub fn failpoint(name: &str, subject: impl FnOnce() -> String) {
+    if cfg!(debug_assertions)
+        && let Ok(wanted) = std::env::var("MXFLEET_FAILPOINT")
+        && let Some((_, text)) = wanted.split_once('=').filter(|(point, _)| *point == name)
+    {
+        assert!(!subject().contains(text), "failpoint {name}");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_innermost_scope_decides_and_a_panic_leaves_none_behind() {
+        let scopes = contain(|| (is_contained(), uncontained(is_contained), is_contained()));
+        assert_eq!(scopes, Ok((true, false, true)));
+        assert_eq!(contain(|| panic!("a bug")), Err::<(), _>(Panic));
+        assert!(!is_contained());
+    }
+}

@@ -1,0 +1,145 @@
+//! Applies log entries, so that a command that panics leaves a good state behind.
+
+use openraft::EntryPayload;
+
+use crate::codec::CodecError;
+use crate::panics;
+use crate::raft::halt::HaltReason;
+use crate::raft::snapshot::FILE_BYTES_MAX;
+use crate::raft::view::View;
+use crate::raft::{Batch, Entry, LogId, Membership, Outcomes};
+use crate::state::{CommandError, Outcome, Request, State};
+
+/// What becomes of a command that cannot be applied because of a bug.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum OnFailure {
+    /// Raft stops. If other hosts can apply the command, skipping it would make the states differ.
+    #[default]
+    Halt,
+    /// It is refused, and changes nothing.
+    Skip,
+}
+
+/// The result of all entries so far.
+#[derive(Clone)]
+pub(super) struct Applied {
+    pub(super) state: State,
+    pub(super) last: Option<LogId>,
+    pub(super) membership: Membership,
+}
+
+impl Applied {
+    /// Apply entries until Raft is halted. Later ones have no outcomes. They are no error either,
+    /// because openraft would then refuse to start.
+    pub(super) fn apply(
+        &mut self,
+        entries: &[Entry],
+        view: &View,
+        rule: OnFailure,
+    ) -> Vec<Outcomes> {
+        // A copy of the state for each command would be slow, so that is only the second attempt.
+        let before = self.clone();
+        let quickly = |state: &mut State, index, batch: &Batch| {
+            let requests = read(batch, view).ok()?;
+            let all = || requests.iter().map(|request| apply(state, index, request)).collect();
+            panics::contain(all).ok()
+        };
+        let mut outcomes = self.apply_with(entries, view, quickly);
+        if outcomes.len() < entries.len() {
+            *self = before;
+            outcomes = self.apply_with(entries, view, |state, index, batch| {
+                carefully(state, index, batch, view, rule).map_err(|why| view.halt.set(why)).ok()
+            });
+        }
+        outcomes.resize(entries.len(), Outcomes::default());
+        outcomes
+    }
+
+    /// Apply entries up to the first one for which `commands` has no outcomes.
+    fn apply_with(
+        &mut self,
+        entries: &[Entry],
+        view: &View,
+        commands: impl Fn(&mut State, u64, &Batch) -> Option<Vec<Outcome>>,
+    ) -> Vec<Outcomes> {
+        let apply = |Entry { log_id, payload }: &Entry| {
+            let outcomes = match payload {
+                _ if view.halt.is_set() => return None,
+                EntryPayload::Blank => Vec::new(),
+                EntryPayload::Membership(membership) => {
+                    self.membership = Membership::new(Some(*log_id), membership.clone());
+                    Vec::new()
+                }
+                EntryPayload::Normal(batch) => commands(&mut self.state, log_id.index, batch)?,
+            };
+            self.state.skip_to(log_id.index);
+            self.last = Some(*log_id);
+            view.replica.applied(self.last, &self.state);
+            Some(Outcomes(outcomes))
+        };
+        entries.iter().map_while(apply).collect()
+    }
+}
+
+fn read(batch: &Batch, view: &View) -> Result<Vec<Request>, CodecError> {
+    let read = panics::contain(|| batch.read());
+    let (requests, bytes) = read.map_err(|panic| CodecError::Body(panic.to_string()))??;
+    // The size before compression, because it decides how long a replay takes.
+    view.saved.add_unsaved(bytes as u64);
+    Ok(requests)
+}
+
+fn apply(state: &mut State, index: u64, request: &Request) -> Outcome {
+    let outcome = state.apply(index, request);
+    panics::failpoint("apply", || request.command.summary().unwrap_or_default());
+    outcome
+}
+
+/// Apply each command of an entry to a copy first. After an error, `state` is unchanged.
+fn carefully(
+    state: &mut State,
+    index: u64,
+    batch: &Batch,
+    view: &View,
+    rule: OnFailure,
+) -> Result<Vec<Outcome>, HaltReason> {
+    let skip = |why: String| match rule {
+        OnFailure::Halt => Err(HaltReason::Entry { index, why }),
+        OnFailure::Skip => {
+            tracing::error!(index, "skipping a command that cannot be applied: {why}");
+            // A snapshot is due at once, so that no restart meets this entry again.
+            view.saved.add_unsaved(FILE_BYTES_MAX);
+            Ok(CommandError::conflict(format!("the command was skipped: {why}")))
+        }
+    };
+    let requests = match read(batch, view) {
+        Ok(requests) => requests,
+        Err(CodecError::Version(_) | CodecError::Format(_)) => {
+            let (what, remedy) = (format!("log entry {index}"), state.hosts().upgrade_advice());
+            return Err(HaltReason::TooOld { what, remedy });
+        }
+        Err(error) => return skip(error.to_string()).map(|_| Vec::new()),
+    };
+    let (mut good, mut outcomes) = (state.clone(), Vec::new());
+    for request in &requests {
+        let mut next = good.clone();
+        outcomes.push(match panics::contain(|| apply(&mut next, index, request)) {
+            Ok(outcome) => {
+                good = next;
+                outcome
+            }
+            Err(_) => Err(skip(format!("{} causes a panic", describe(request)))?),
+        });
+    }
+    *state = good;
+    Ok(outcomes)
+}
+
+/// The beginning of a command in the words of the audit log, which has no secrets.
+fn describe(request: &Request) -> String {
+    let actor = request.actor.escape_debug();
+    match panics::contain(|| request.command.summary()) {
+        Ok(Some(summary)) => format!("`{:.200}` of {actor}", summary.escape_debug().to_string()),
+        Ok(None) | Err(_) => format!("an automatic command of {actor}"),
+    }
+}

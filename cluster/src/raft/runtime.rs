@@ -1,0 +1,84 @@
+//! tokio as openraft's runtime, with one difference: a panic in a task of Raft halts Raft, and not
+//! the node.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use openraft::{AsyncRuntime, OptionalSend, TokioInstant, TokioRuntime};
+
+use crate::panics;
+use crate::raft::halt::{Halt, HaltReason};
+
+tokio::task_local! {
+    /// openraft passes no context to its runtime, so each task inherits this from its parent.
+    pub(crate) static HALT: Arc<Halt>;
+}
+
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct Runtime;
+
+impl AsyncRuntime for Runtime {
+    type JoinError = tokio::task::JoinError;
+    type JoinHandle<T: OptionalSend + 'static> = tokio::task::JoinHandle<T>;
+    type Sleep = tokio::time::Sleep;
+    type Instant = TokioInstant;
+    type TimeoutError = tokio::time::error::Elapsed;
+    type Timeout<R, T: Future<Output = R> + OptionalSend> = tokio::time::Timeout<T>;
+    #[cfg(not(test))]
+    type ThreadLocalRng = <TokioRuntime as AsyncRuntime>::ThreadLocalRng;
+    #[cfg(test)]
+    type ThreadLocalRng = crate::simulation::SeededRng;
+    type OneshotSender<T: OptionalSend> = <TokioRuntime as AsyncRuntime>::OneshotSender<T>;
+    type OneshotReceiver<T: OptionalSend> = tokio::sync::oneshot::Receiver<T>;
+    type OneshotReceiverError = tokio::sync::oneshot::error::RecvError;
+
+    fn spawn<T>(future: T) -> Self::JoinHandle<T::Output>
+    where
+        T: Future + OptionalSend + 'static,
+        T::Output: OptionalSend + 'static,
+    {
+        let Ok(halt) = HALT.try_with(Arc::clone) else { return tokio::spawn(future) };
+        let mut future = Box::pin(future);
+        tokio::spawn(HALT.scope(Arc::clone(&halt), async move {
+            panics::contain_future(future.as_mut()).await.unwrap_or_else(|panic| {
+                halt.set(HaltReason::Raft(panic.to_string()));
+                // This ends the task without the panic hook.
+                std::panic::resume_unwind(Box::new(panic))
+            })
+        }))
+    }
+
+    fn sleep(duration: Duration) -> Self::Sleep {
+        tokio::time::sleep(duration)
+    }
+
+    fn sleep_until(deadline: Self::Instant) -> Self::Sleep {
+        tokio::time::sleep_until(deadline)
+    }
+
+    fn timeout<R, F: Future<Output = R> + OptionalSend>(
+        duration: Duration,
+        future: F,
+    ) -> Self::Timeout<R, F> {
+        tokio::time::timeout(duration, future)
+    }
+
+    fn timeout_at<R, F: Future<Output = R> + OptionalSend>(
+        deadline: Self::Instant,
+        future: F,
+    ) -> Self::Timeout<R, F> {
+        tokio::time::timeout_at(deadline, future)
+    }
+
+    fn is_panic(join_error: &Self::JoinError) -> bool {
+        join_error.is_panic()
+    }
+
+    fn thread_rng() -> Self::ThreadLocalRng {
+        Default::default()
+    }
+
+    fn oneshot<T: OptionalSend>() -> (Self::OneshotSender<T>, Self::OneshotReceiver<T>) {
+        TokioRuntime::oneshot()
+    }
+}

@@ -1,0 +1,111 @@
+//! Each customer's budget of bytes for its domains, with their sender rules and recipient lists.
+//!
+//! Every host keeps these in memory and writes them into each snapshot. What else belongs to a
+//! customer has a small fixed size, or is learned and has shares of its own.
+
+use compact_str::CompactString;
+
+use super::Domain;
+use crate::codec;
+use crate::state::collections::Sharded;
+use crate::state::settings::customer::BUDGET_MIB;
+use crate::state::{CommandError, Settings};
+
+/// What a row takes in memory besides its encoded values.
+const ROW_BYTES: u64 = 256;
+/// The same for a sender rule.
+const RULE_BYTES: u64 = 64;
+/// The limit of all customers together, so that a snapshot stays small enough to be sent.
+const ALL_MIB_MAX: u64 = 2048;
+
+/// The bytes that customers use. Derived from the rows, the lists and the settings.
+#[derive(Debug, Clone)]
+pub(in crate::state) struct Budgets {
+    budget_mib: u64,
+    all: u64,
+    customers: Sharded<CompactString, u64>,
+    /// The size of each domain's recipient list.
+    lists: Sharded<CompactString, u64>,
+}
+
+impl Default for Budgets {
+    fn default() -> Self {
+        let (all, customers, lists) = Default::default();
+        Self { budget_mib: Settings::default().get(BUDGET_MIB), all, customers, lists }
+    }
+}
+
+impl Budgets {
+    pub(in crate::state) fn read_settings(&mut self, settings: &Settings) {
+        self.budget_mib = settings.get(BUDGET_MIB);
+    }
+
+    /// Check that a row may replace another one.
+    pub(super) fn check_row(&self, old: Option<&Domain>, new: &Domain) -> Result<(), CommandError> {
+        let freed = old.filter(|old| old.customer == new.customer).map_or(0, |old| self.size(old));
+        self.check(&new.customer, self.size(new).saturating_sub(freed))
+    }
+
+    /// Check that a domain may have a recipient list of this size.
+    pub(super) fn check_list(&self, row: &Domain, bytes: u64) -> Result<(), CommandError> {
+        self.check(&row.customer, bytes.saturating_sub(self.list(row)))
+    }
+
+    /// Only growth is refused, so a customer beyond a lowered budget can still clean up.
+    fn check(&self, customer: &str, growth: u64) -> Result<(), CommandError> {
+        let exceeds = |used: u64, mib: u64| growth > 0 && used + growth > mib << 20;
+        let what = "the domains, sender rules and recipient lists";
+        if exceeds(self.used(customer), self.budget_mib) {
+            return Err(CommandError::OverBudget(format!(
+                "{what} of customer {customer} would take more than {} MiB (setting \
+                 customer.budget_mib)",
+                self.budget_mib
+            )));
+        }
+        if exceeds(self.all, ALL_MIB_MAX) {
+            return Err(CommandError::OverBudget(format!(
+                "{what} of all customers would take more than {ALL_MIB_MAX} MiB"
+            )));
+        }
+        Ok(())
+    }
+
+    pub(super) fn add(&mut self, row: &Domain) {
+        self.charge(&row.customer, 0, self.size(row));
+    }
+
+    pub(super) fn remove(&mut self, row: &Domain) {
+        self.charge(&row.customer, self.size(row), 0);
+    }
+
+    pub(super) fn set_list(&mut self, row: &Domain, bytes: u64) {
+        self.charge(&row.customer, self.list(row), bytes);
+        set(&mut self.lists, &row.name, bytes);
+    }
+
+    fn charge(&mut self, customer: &str, old: u64, new: u64) {
+        self.all = self.all + new - old;
+        let used = self.used(customer) + new - old;
+        set(&mut self.customers, customer, used);
+    }
+
+    fn used(&self, customer: &str) -> u64 {
+        self.customers.get(customer).map_or(0, |row| row.value)
+    }
+
+    fn list(&self, row: &Domain) -> u64 {
+        self.lists.get(row.name.as_str()).map_or(0, |list| list.value)
+    }
+
+    fn size(&self, row: &Domain) -> u64 {
+        let encoded = codec::size(row).unwrap_or_default(); // texts and numbers always encode
+        ROW_BYTES + encoded as u64 + RULE_BYTES * row.senders.len() as u64 + self.list(row)
+    }
+}
+
+fn set(table: &mut Sharded<CompactString, u64>, key: &str, bytes: u64) {
+    match bytes {
+        0 => table.remove(key),
+        _ => table.put(key.into(), 0, bytes),
+    };
+}

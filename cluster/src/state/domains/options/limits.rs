@@ -1,0 +1,41 @@
+//! The limits of options that their types do not have.
+
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use super::OptionValue;
+use crate::state::route::SERVERS_MAX;
+use crate::state::settings::Key;
+use crate::state::{CommandError, TlsPolicy, is_host_name};
+
+/// No mail server takes more from one client.
+const CONNECTIONS: RangeInclusive<u32> = 1..=1000;
+/// Mail that waits for longer would fill the spool for nobody.
+const LIFETIME: RangeInclusive<Duration> = Duration::from_hours(1)..=Duration::from_hours(30 * 24);
+
+type Checked = Result<(), CommandError>;
+
+fn require(holds: bool, rule: &str) -> Checked {
+    if holds { Ok(()) } else { Err(CommandError::invalid(rule)) }
+}
+
+pub(super) fn pinned_names(tls: &TlsPolicy) -> Checked {
+    let TlsPolicy::Pinned(names) = tls else { return Ok(()) };
+    let holds = (1..=SERVERS_MAX).contains(&names.len()) && names.iter().all(|n| is_host_name(n));
+    require(holds, "the pinned names are 1 to 20 host names")
+}
+
+pub(super) fn connections(count: &Option<u32>) -> Checked {
+    let holds = count.is_none_or(|count| CONNECTIONS.contains(&count));
+    require(holds, "the maximum number of connections is 1 to 1000")
+}
+
+pub(super) fn lifetime(lifetime: &Option<Duration>) -> Checked {
+    let holds = lifetime.is_none_or(|lifetime| LIFETIME.contains(&lifetime));
+    require(holds, "the queue lifetime is 1 hour to 30 days")
+}
+
+/// The limits of the setting that the option overrides.
+pub(super) fn like<T, V: OptionValue>(key: Key<T>) -> impl Fn(&V) -> Checked {
+    move |value| value.text().map_or(Ok(()), |text| key.setting.check(&text))
+}

@@ -1,0 +1,173 @@
+//! The types of options, and their values as text.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use strum::{Display, VariantArray};
+
+use crate::duration::{millis, parse_duration_ms, render_duration};
+use crate::state::settings::{CopyRule, FilterFailure, FilterMode};
+use crate::state::{Extensions, TlsPolicy};
+
+/// The type of an option.
+///
+/// **Invariant:** `parse` reads `text` back as the same value, because that is what is stored.
+pub trait OptionValue: Sized {
+    /// Its type in JSON and TOML.
+    type Plain: ToString;
+
+    /// Read a value. The error describes the valid ones.
+    fn parse(text: &str) -> Result<Self, String>;
+
+    /// The value in JSON and TOML; `None` stands for the fleet's setting.
+    fn plain(&self) -> Option<Self::Plain>;
+
+    /// The same on a command line.
+    fn text(&self) -> Option<String> {
+        self.plain().map(|plain| plain.to_string())
+    }
+}
+
+/// How a recipient is verified before it is accepted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Display, VariantArray)]
+#[strum(serialize_all = "lowercase")]
+pub enum Verify {
+    /// It is not.
+    #[default]
+    Off,
+    /// By a callout to the domain's server, if it is up.
+    Callout,
+}
+
+/// Which recipients of a domain are accepted while its server is down.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Display, VariantArray)]
+#[strum(serialize_all = "lowercase")]
+pub enum OutageRecipients {
+    /// The same as at other times, and those that a callout would have rejected.
+    #[default]
+    All,
+    /// Known recipients, and `outage.unknown_per_hour` others.
+    Known,
+}
+
+/// What senders do if an MX host is not in the policy or has no valid certificate.
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, Display, VariantArray,
+)]
+#[strum(serialize_all = "lowercase")]
+pub enum MtaStsMode {
+    /// They deliver. In a policy, this is `none`.
+    #[default]
+    Off,
+    /// They deliver, and report it (RFC 8460).
+    Testing,
+    /// They do not deliver to that host.
+    Enforce,
+}
+
+/// The envelope sender of relayed mail.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Display, VariantArray)]
+#[strum(serialize_all = "lowercase")]
+pub enum ReturnPath {
+    /// The original one.
+    Plain,
+    /// A signed address of the fleet, so that bounces come back to it.
+    Verp,
+}
+
+/// A score of Rspamd, from 0.1 to 1000.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Score(u32);
+
+impl Score {
+    /// Ten times the score.
+    pub fn tenths(self) -> u32 {
+        self.0
+    }
+}
+
+fn is_not(text: &str, expected: &str) -> String {
+    format!("`{}` is not {expected}", text.escape_debug())
+}
+
+fn word<T: VariantArray + ToString + Copy>(text: &str) -> Result<T, String> {
+    T::VARIANTS.iter().copied().find(|word| word.to_string() == text).ok_or_else(|| {
+        let words: Vec<String> = T::VARIANTS.iter().map(T::to_string).collect();
+        is_not(text, &format!("`{}` or `default`", words.join("`, `")))
+    })
+}
+
+macro_rules! option_values {
+    ($($($type:ty),+ => $plain:ty, $parse:expr, $show:expr;)*) => {$($(
+        impl OptionValue for $type {
+            type Plain = $plain;
+
+            fn parse(text: &str) -> Result<Self, String> {
+                ($parse)(text)
+            }
+
+            fn plain(&self) -> Option<$plain> {
+                ($show)(self)
+            }
+        }
+    )+)*};
+}
+
+option_values! {
+    TlsPolicy, Extensions => String,
+        |text: &str| text.parse::<Self>().map_err(|error| error.to_string()),
+        |value: &Self| Some(value.to_string());
+    Verify, OutageRecipients, MtaStsMode, ReturnPath => String,
+        word,
+        |value: &Self| Some(value.to_string());
+    Option<CopyRule>, Option<FilterMode>, Option<FilterFailure> => String,
+        |text| word(text).map(Some),
+        |value: &Self| value.map(|word| word.to_string());
+    Option<u32> => u32, count, Self::clone;
+    Option<u64> => u64, count, Self::clone;
+    Option<Duration> => String,
+        duration,
+        |value: &Self| value.map(millis).map(render_duration);
+    Option<Score> => String,
+        score,
+        |value: &Self| value.map(|Score(tenths)| format!("{}.{}", tenths / 10, tenths % 10));
+}
+
+/// For this and the next two, 0 stands for the default.
+fn count<T: std::str::FromStr + Default + PartialEq>(text: &str) -> Result<Option<T>, String> {
+    let count: T = text.parse().map_err(|_| is_not(text, "a number"))?;
+    Ok((count != T::default()).then_some(count))
+}
+
+fn duration(text: &str) -> Result<Option<Duration>, String> {
+    let ms =
+        parse_duration_ms(text).ok_or_else(|| is_not(text, "a duration such as 90s, 4h or 5d"))?;
+    Ok((ms != 0).then(|| Duration::from_millis(ms)))
+}
+
+#[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "the range is checked")]
+fn score(text: &str) -> Result<Option<Score>, String> {
+    let score: Option<f64> = text.parse().ok().filter(|score| (0.0..=1000.0).contains(score));
+    let tenths = (score.ok_or("a score is between 0 and 1000")? * 10.0).round() as u32;
+    Ok((tenths != 0).then_some(Score(tenths)))
+}
+
+impl OptionValue for bool {
+    type Plain = Self;
+
+    fn parse(text: &str) -> Result<Self, String> {
+        match text {
+            "on" | "true" => Ok(true),
+            "off" | "false" => Ok(false),
+            _ => Err("it is `on` or `off`".to_owned()),
+        }
+    }
+
+    fn plain(&self) -> Option<Self> {
+        Some(*self)
+    }
+
+    fn text(&self) -> Option<String> {
+        Some(if *self { "on" } else { "off" }.to_owned())
+    }
+}

@@ -1,0 +1,136 @@
+//! Keeps a customer from taking another one's mail by adding a name.
+//!
+//! An exact name wins over a wildcard, and MX records only show that a domain uses the fleet, not
+//! whose it is. So a name that overlaps another customer's needs a stronger [`Claim`].
+
+use compact_str::CompactString;
+use serde::{Deserialize, Serialize};
+
+use super::lookup::parents;
+use super::{Domain, Domains, wildcard_parent};
+use crate::duration::DAY_MS;
+use crate::state::collections::Sharded;
+use crate::state::{CommandError, OwnerId, State};
+
+/// How long the MX records of a name that was given up may still lead here for its former owner.
+const RESERVED_MS: u64 = 90 * DAY_MS;
+
+/// Why a customer gets a name.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub enum Claim {
+    /// Provisioning asks for it, and so perhaps anybody. The name must neither overlap another
+    /// customer's, nor one that another customer has given up lately.
+    Order,
+    /// An admin asks for it. The name must not overlap another customer's.
+    #[default]
+    Admin,
+    /// An admin has allowed an overlap.
+    Override,
+    /// A TXT record in the domain names the customer.
+    TxtRecord,
+}
+
+/// The number of rows below each parent: of all owners, and of each one. Derived from the rows.
+#[derive(Debug, Clone, Default)]
+pub(super) struct RowsBelow(Sharded<CompactString, u32>);
+
+impl RowsBelow {
+    pub(super) fn count(&mut self, row: &Domain, step: i32) {
+        for key in parents(&row.name).flat_map(|parent| keys(parent, row.owner)) {
+            match self.get(&key).saturating_add_signed(step) {
+                0 => self.0.remove(key.as_str()),
+                count => self.0.put(key.into(), 0, count),
+            };
+        }
+    }
+
+    fn get(&self, key: &str) -> u32 {
+        self.0.get(key).map_or(0, |row| row.value)
+    }
+}
+
+fn keys(parent: &str, owner: OwnerId) -> [String; 2] {
+    [parent.to_owned(), format!("{parent} {owner}")]
+}
+
+impl Domains {
+    /// How a name would overlap those of other owners; `None` if it would not.
+    pub fn overlap(&self, name: &str, owner: OwnerId) -> Option<String> {
+        let parent = wildcard_parent(name);
+        let above = self.wildcard_over(parent.unwrap_or(name)).filter(|row| row.owner != owner);
+        if let Some(Domain { name: wildcard, customer, .. }) = above {
+            return Some(format!("{name} is below {wildcard} of customer {customer}"));
+        }
+        let [all, own] = keys(parent?, owner).map(|key| self.below.get(&key));
+        let itself = self.get(name).is_some_and(|row| row.owner != owner);
+        (all > own + u32::from(itself)).then(|| format!("{name} covers domains of other customers"))
+    }
+
+    /// Whether another owner has given up a name that overlaps this one since a time.
+    fn was_given_up(&self, name: &str, owner: OwnerId, since_ms: u64) -> bool {
+        let below = wildcard_parent(name).into_iter().flat_map(|parent| {
+            self.former.rows().filter(move |(other, _)| parents(other).any(|one| one == parent))
+        });
+        let all = self.former.over(name).into_iter().chain(below.flat_map(|(_, owners)| owners));
+        all.into_iter().any(|(former, at_ms)| former != owner && at_ms >= since_ms)
+    }
+}
+
+impl State {
+    /// Check that a customer may get a name that it does not have.
+    ///
+    /// # Errors
+    /// If that needs a stronger claim. The text names the TXT record.
+    pub fn check_claim(
+        &self,
+        name: &str,
+        customer: &str,
+        claim: Claim,
+    ) -> Result<(), CommandError> {
+        let (domains, owner) = (&self.domains, self.customers.owner(customer));
+        // To name a row and its next customer is no order of a free name.
+        let is_reserved = || {
+            domains.get(name).is_none()
+                && domains.was_given_up(name, owner, self.clock_ms.saturating_sub(RESERVED_MS))
+        };
+        let objection = match claim {
+            Claim::Override | Claim::TxtRecord => None,
+            Claim::Order if is_reserved() => {
+                Some(format!("another customer had mail for {name} within the last 90 days"))
+            }
+            Claim::Order | Claim::Admin => domains.overlap(name, owner),
+        };
+        let Some(objection) = objection else { return Ok(()) };
+        Err(CommandError::conflict(format!(
+            "{objection}. To prove that it belongs to {customer}, publish `{}`. An admin can also \
+             give it to {customer} with --allow-overlap (in a file: allow_overlap = true)",
+            Proof::new(name, customer)
+        )))
+    }
+}
+
+/// The TXT record that proves that a domain is a customer's.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Proof {
+    pub name: String,
+    /// It names the customer, so that a record that is left over does not count for the next one.
+    pub text: String,
+}
+
+impl Proof {
+    /// The owner of a domain controls its subdomains, so a wildcard has the name of its parent.
+    pub fn name_for(domain: &str) -> String {
+        format!("_mxfleet.{}", wildcard_parent(domain).unwrap_or(domain))
+    }
+
+    pub fn new(domain: &str, customer: &str) -> Self {
+        Self { name: Self::name_for(domain), text: format!("customer={customer}") }
+    }
+}
+
+/// As a line of a zone file.
+impl std::fmt::Display for Proof {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}. IN TXT \"{}\"", self.name, self.text)
+    }
+}

@@ -1,0 +1,82 @@
+//! The row of a domain.
+
+use serde::{Deserialize, Serialize};
+
+use super::{Claim, DomainOptions, MtaStsMode, SenderRules, senders, wildcard_parent};
+use crate::state::{CommandError, OwnerId, Route, is_host_name};
+
+/// A domain of a customer.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Domain {
+    /// Lowercase A-label without a trailing dot. With `*.` before it, it matches all subdomains.
+    pub name: String,
+    /// The ID of its customer.
+    pub customer: String,
+    /// Where its mail goes.
+    pub route: Route,
+    pub options: DomainOptions,
+    /// Senders and clients that are allowed or blocked.
+    pub senders: SenderRules,
+    /// That of its customer; the state machine sets it. With the name, it identifies a period of
+    /// ownership.
+    pub owner: OwnerId,
+    /// Why the customer got the name.
+    pub claim: Claim,
+    /// Whether an admin has handed over the mail that was queued for earlier owners.
+    pub inherits_mail: bool,
+}
+
+impl Domain {
+    /// A domain whose options have their defaults.
+    pub fn new(name: &str, customer: &str, route: Route) -> Self {
+        let (options, senders, owner, claim, inherits_mail) = Default::default();
+        let (name, customer) = (name.to_owned(), customer.to_owned());
+        Self { name, customer, route, options, senders, owner, claim, inherits_mail }
+    }
+
+    /// Give it to a customer. What the former one has entered does not go with it.
+    pub fn transfer(&mut self, customer: &str, claim: Claim) {
+        if self.customer != customer {
+            customer.clone_into(&mut self.customer);
+            (self.claim, self.inherits_mail) = (claim, false);
+            self.senders.clear();
+        }
+    }
+
+    /// Whether it receives mail that was queued for its name and this owner.
+    pub fn takes_mail_of(&self, owner: Option<OwnerId>) -> bool {
+        owner == Some(self.owner) || self.inherits_mail
+    }
+
+    /// Whether its own values are valid. The fleet may still refuse it because of other rows.
+    pub fn check(&self) -> Result<(), CommandError> {
+        let name = &self.name;
+        let parent = wildcard_parent(name);
+        if !is_host_name(parent.unwrap_or(name)) || name.bytes().any(|b| b.is_ascii_uppercase()) {
+            return Err(CommandError::invalid(format!(
+                "{} is not a domain name in lowercase A-label form",
+                name.escape_debug()
+            )));
+        }
+        if parent.is_some_and(|parent| !parent.contains('.')) {
+            return Err(CommandError::invalid(format!(
+                "{name} would match a whole top-level domain; a wildcard has the form \
+                 *.acme.example"
+            )));
+        }
+        if self.alias_of().is_some_and(|target| wildcard_parent(target).is_some()) {
+            return Err(CommandError::invalid(format!("{name} cannot be an alias of a wildcard")));
+        }
+        if !self.route.is_valid() {
+            return Err(CommandError::invalid(format!("the route of {name} is not valid")));
+        }
+        if parent.is_some() && self.options.mta_sts != MtaStsMode::Off {
+            return Err(CommandError::invalid(format!(
+                "{name} cannot have an MTA-STS policy, because a policy is for exactly one domain; \
+                 add the subdomains that need one with `mxfleet domain add`"
+            )));
+        }
+        self.options.check()?;
+        senders::check(&self.senders)
+    }
+}

@@ -1,0 +1,91 @@
+//! Which customers were notified of which incidents.
+//!
+//! A notification is recorded after it was queued. If the leader stops in between, the next one
+//! sends it again with the same Message-ID.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+const DAY_MS: u64 = 24 * 3_600_000;
+/// The minimum time between two notifications about new incidents: a customer's domains often share
+/// a server, and hosts notice its fault in one domain after the other.
+const PAUSE_MS: u64 = 3_600_000;
+/// Notifications about new incidents within a day. A server that fails again and again needs no
+/// more.
+const IN_DAY_MAX: usize = 4;
+
+/// The notifications that a customer received about incidents.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct IncidentNotifications {
+    /// Domains with an incident that the customer was notified of.
+    pub domains: BTreeSet<String>,
+    /// When notifications about new incidents were sent, within the last day.
+    pub sent_ms: Vec<u64>,
+}
+
+impl IncidentNotifications {
+    /// Whether the customer may be notified of new incidents now.
+    pub fn may_notify(&self, now_ms: u64) -> bool {
+        let within = |period_ms: u64| {
+            self.sent_ms.iter().filter(|at_ms| now_ms < at_ms.saturating_add(period_ms)).count()
+        };
+        within(PAUSE_MS) == 0 && within(DAY_MS) < IN_DAY_MAX
+    }
+}
+
+/// Notifications by the customer's ID.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Notifications(Arc<BTreeMap<String, IncidentNotifications>>);
+
+impl Notifications {
+    pub(super) fn get(&self, customer: &str) -> Option<&IncidentNotifications> {
+        self.0.get(customer)
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&str, &IncidentNotifications)> {
+        self.0.iter().map(|(customer, row)| (customer.as_str(), row))
+    }
+
+    /// The customer was notified that incidents have started or ended.
+    pub(super) fn record(
+        &mut self,
+        customer: &str,
+        started: &[String],
+        ended: &[String],
+        now_ms: u64,
+    ) {
+        let row = Arc::make_mut(&mut self.0).entry(customer.to_owned()).or_default();
+        row.domains.extend(started.iter().cloned());
+        row.domains.retain(|domain| !ended.contains(domain));
+        if !started.is_empty() {
+            row.sent_ms.retain(|at_ms| now_ms < at_ms.saturating_add(DAY_MS));
+            row.sent_ms.push(now_ms);
+        }
+    }
+
+    pub(super) fn sweep(&mut self, now_ms: u64) {
+        let is_needed = |row: &IncidentNotifications| {
+            let is_recent = |at_ms: &u64| now_ms < at_ms.saturating_add(DAY_MS);
+            !row.domains.is_empty() || row.sent_ms.iter().any(is_recent)
+        };
+        if !self.0.values().all(is_needed) {
+            Arc::make_mut(&mut self.0).retain(|_, row| is_needed(row));
+        }
+    }
+
+    pub(super) fn forget(&mut self, customer: &str) {
+        if self.0.contains_key(customer) {
+            Arc::make_mut(&mut self.0).remove(customer);
+        }
+    }
+
+    pub(super) fn rows(&self) -> impl Iterator<Item = (String, IncidentNotifications)> {
+        self.0.iter().map(|(customer, row)| (customer.clone(), row.clone()))
+    }
+
+    pub(super) fn restore(&mut self, rows: Vec<(String, IncidentNotifications)>) {
+        Arc::make_mut(&mut self.0).extend(rows);
+    }
+}

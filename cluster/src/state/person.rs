@@ -1,0 +1,138 @@
+//! All spellings of one person's address, for `mxfleet forget`.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+use unicode_normalization::UnicodeNormalization as _;
+
+use super::settings::recipient;
+use super::{State, wildcard_parent};
+
+/// Delimiters that are also common within names: `mary-ann` need not be `mary`.
+const AMBIGUOUS: &str = "-._";
+/// What stands around an address in a reply or a header field.
+const BORDERS: &str = "<>()[],;:";
+
+/// A mailbox in any case, with or without quotes, with any extension, and in any alias domain.
+///
+/// Its maker lists the Unicode forms, since the state machine cannot depend on a Unicode version.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Person {
+    locals: BTreeSet<String>,
+    /// Names and wildcards.
+    domains: BTreeSet<String>,
+    delimiters: String,
+}
+
+impl State {
+    /// The one spelling that all addresses of a person have in common.
+    pub fn mailbox_of(&self, address: &str) -> String {
+        let (local, domain) = split(address, &self.person_delimiters());
+        let domain = idna::domain_to_ascii(&domain).unwrap_or(domain);
+        let target = self.row_of(&domain).and_then(|row| row.alias_of());
+        format!("{}@{}", local.nfc(), target.unwrap_or(&domain))
+    }
+
+    /// The person with this address.
+    pub fn person(&self, address: &str) -> Person {
+        let (local, domain) = split(&self.mailbox_of(address), "");
+        let names = self.domains.aliases_of(&domain).into_iter().chain([domain.as_str()]);
+        Person {
+            domains: names
+                .flat_map(|name| [name.to_owned(), idna::domain_to_unicode(name).0])
+                .collect(),
+            locals: [local.nfd().collect(), local].into(),
+            delimiters: self.person_delimiters(),
+        }
+    }
+
+    /// Senders use the plus sign whatever our setting is.
+    fn person_delimiters(&self) -> String {
+        self.settings.get(recipient::DELIMITER).replace(|c| AMBIGUOUS.contains(c), "") + "+"
+    }
+}
+
+impl Person {
+    /// Whether this is one of the person's addresses.
+    pub fn has(&self, address: &str) -> bool {
+        let (local, domain) = split(address, &self.delimiters);
+        let matches = |name: &String| match wildcard_parent(name) {
+            Some(parent) => domain.strip_suffix(parent).is_some_and(|rest| rest.ends_with('.')),
+            None => *name == domain,
+        };
+        self.locals.contains(&local) && self.domains.iter().any(matches)
+    }
+
+    /// Whether a text contains one, perhaps as the end of a word, as a Message-ID may.
+    pub fn is_named_in(&self, text: &str) -> bool {
+        Self::addresses_in(text).any(|word| {
+            let word = plain(word);
+            let starts = self.locals.iter().flat_map(|local| word.match_indices(local.as_str()));
+            starts.filter_map(|(at, _)| word.get(at..)).any(|end| self.has(end))
+        })
+    }
+
+    /// A quick test for much text: `false` only if it contains none.
+    pub fn may_be_in(&self, text: &str) -> bool {
+        let text = plain(text);
+        self.locals.iter().any(|local| text.contains(local.as_str()))
+    }
+
+    /// The words of a text that may be addresses.
+    pub fn addresses_in(text: &str) -> impl Iterator<Item = &str> {
+        let words = text.split(|c: char| c.is_whitespace() || BORDERS.contains(c));
+        words
+            .filter(|word| word.contains('@'))
+            .map(|word| word.trim_end_matches(|c: char| !c.is_alphanumeric()))
+    }
+
+    pub(super) fn domains(&self) -> impl Iterator<Item = &str> {
+        self.domains.iter().map(String::as_str)
+    }
+}
+
+/// In lower case and without quoting.
+fn plain(text: &str) -> String {
+    let text = text.replace(['"', '\\'], "");
+    if text.is_ascii() {
+        text.to_ascii_lowercase()
+    } else {
+        text.chars().flat_map(char::to_lowercase).collect()
+    }
+}
+
+/// The local part without its extension, and the domain.
+fn split(address: &str, delimiters: &str) -> (String, String) {
+    let address = plain(address);
+    let (local, domain) = address.rsplit_once('@').unwrap_or((&address, ""));
+    let mailbox = local.split(|c| delimiters.contains(c)).next().filter(|start| !start.is_empty());
+    (mailbox.unwrap_or(local).to_owned(), domain.trim_end_matches('.').to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn any_spelling_finds_all_others_and_nobody_else() {
+        let state = State::default();
+        let spellings = [
+            "j\u{f6}rg@b\u{fc}cher.test",
+            "J\u{d6}RG+news@XN--BCHER-KVA.test",
+            "\"jo\u{308}r\\g\"@xn--bcher-kva.test",
+        ];
+        for given in spellings {
+            let person = state.person(given);
+            for other in spellings {
+                let reply = format!("550 '{other}'... unknown");
+                assert!(
+                    person.has(other) && person.is_named_in(&reply) && person.may_be_in(&reply)
+                );
+                assert_eq!(state.mailbox_of(given), state.mailbox_of(other));
+            }
+            for other in ["j\u{f6}rg-ann@b\u{fc}cher.test", "j\u{f6}rg@x.b\u{fc}cher.test"] {
+                assert!(!person.has(other) && !person.is_named_in(other), "{other}");
+            }
+        }
+    }
+}

@@ -1,0 +1,175 @@
+//! What the fleet must agree on so that the trace outlives its host: who keeps the records of each
+//! host, which hosts have left, and which addresses were erased. The records are not here.
+
+mod commands;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+pub use commands::TraceLogCommand;
+
+use super::collections::in_pieces;
+use super::{Host, HostId, HostState, State, settings};
+
+/// Records are deleted by days, so they may be this much older than `trace.retention`.
+const DAY_MS: u64 = 86_400_000;
+
+/// The time during which a host served, and so wrote records.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Tenure {
+    /// The ID of the host.
+    pub id: HostId,
+    /// Its name. A later host may have the same.
+    pub name: String,
+    /// When it joined: milliseconds since 1970, UTC.
+    pub joined_ms: u64,
+    /// When it was retired or removed, in the same unit; `None` while it serves.
+    pub left_ms: Option<u64>,
+    /// Whether it left with an empty queue.
+    pub is_drained: bool,
+}
+
+impl Tenure {
+    fn of(host: &Host) -> Self {
+        let (left_ms, is_drained) = match host.state {
+            HostState::Retired { at_ms, empty, .. } => (Some(at_ms), empty),
+            HostState::InService | HostState::Draining(_) => (None, false),
+        };
+        let (id, name, joined_ms) = (host.id, host.name.clone(), host.joined_ms);
+        Self { id, name, joined_ms, left_ms, is_drained }
+    }
+}
+
+/// An address that was erased. A host that was down finds it by the hash.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Erasure {
+    hash: [u8; 32],
+    at_ms: u64,
+}
+
+/// The tables.
+#[derive(Debug, Clone, Default)]
+pub(super) struct TraceLog {
+    /// Removed hosts whose records have not expired, with the time of the removal.
+    removed: Arc<BTreeMap<HostId, (Tenure, u64)>>,
+    /// What drained hosts wait for before their records are on others.
+    handovers: Arc<BTreeMap<HostId, String>>,
+    /// By their numbers, which begin with 1.
+    erasures: Arc<BTreeMap<u64, Erasure>>,
+    last_erasure: u64,
+}
+
+/// A part of a snapshot. There is none while the tables are unused.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum TraceLogPart {
+    Removed(Vec<(Tenure, u64)>),
+    Handovers(Vec<(HostId, String)>),
+    Erasures(Vec<(u64, Erasure)>),
+    LastErasure(u64),
+}
+
+impl TraceLog {
+    pub(super) fn parts(&self) -> impl Iterator<Item = TraceLogPart> {
+        let handovers = self.handovers.iter().map(|(id, what)| (*id, what.clone()));
+        let erasures = self.erasures.iter().map(|(number, erasure)| (*number, *erasure));
+        in_pieces(self.removed.values().cloned())
+            .map(TraceLogPart::Removed)
+            .chain(in_pieces(handovers).map(TraceLogPart::Handovers))
+            .chain(in_pieces(erasures).map(TraceLogPart::Erasures))
+            .chain((self.last_erasure > 0).then_some(TraceLogPart::LastErasure(self.last_erasure)))
+    }
+
+    pub(super) fn restore(&mut self, part: TraceLogPart) {
+        match part {
+            TraceLogPart::Removed(rows) => {
+                Arc::make_mut(&mut self.removed).extend(rows.into_iter().map(|r| (r.0.id, r)));
+            }
+            TraceLogPart::Handovers(rows) => Arc::make_mut(&mut self.handovers).extend(rows),
+            TraceLogPart::Erasures(rows) => Arc::make_mut(&mut self.erasures).extend(rows),
+            TraceLogPart::LastErasure(number) => self.last_erasure = number,
+        }
+    }
+}
+
+/// Queries about the places of the trace.
+#[derive(Debug, Clone, Copy)]
+pub struct TraceLogView<'a> {
+    state: &'a State,
+}
+
+impl<'a> TraceLogView<'a> {
+    /// All hosts that may have records: the members, and those that were removed recently.
+    pub fn tenures(self) -> impl Iterator<Item = Tenure> + 'a {
+        let removed = self.state.trace_log.removed.values().map(|(tenure, _)| tenure.clone());
+        removed.chain(self.state.hosts.iter().map(Tenure::of))
+    }
+
+    /// The other hosts that must have the records of `origin`, so that two hosts in service have
+    /// them: the next ones after it, in different failure zones if possible.
+    pub fn replicas(self, origin: HostId) -> Vec<HostId> {
+        let state = self.state;
+        let serves = |host: &&Host| host.is_in_service() && state.losses.epoch(host.id).is_none();
+        let mut chosen: Vec<&Host> = state.hosts.get(origin).filter(serves).into_iter().collect();
+        while chosen.len() < 2 {
+            let others = state.hosts.iter().filter(serves);
+            let next = others.filter(|host| chosen.iter().all(|one| one.id != host.id));
+            let next = next.min_by_key(|host| {
+                let is_near = host.zone.is_some() && chosen.iter().any(|one| one.zone == host.zone);
+                (is_near, host.id < origin, host.id)
+            });
+            let Some(next) = next else { break };
+            chosen.push(next);
+        }
+        chosen.iter().map(|host| host.id).filter(|id| *id != origin).collect()
+    }
+
+    /// What a drained host waits for before other hosts have its records.
+    pub fn handover(self, host: HostId) -> Option<&'a str> {
+        self.state.trace_log.handovers.get(&host).map(String::as_str)
+    }
+
+    /// The number of the last erasure; 0 if there was none.
+    pub fn last_erasure(self) -> u64 {
+        self.state.trace_log.last_erasure
+    }
+
+    /// The hashes of the addresses that were erased after the erasure with this number.
+    pub fn erased_after(self, number: u64) -> impl Iterator<Item = [u8; 32]> + 'a {
+        let later = self.state.trace_log.erasures.range(number.saturating_add(1)..);
+        later.map(|(_, erasure)| erasure.hash)
+    }
+}
+
+impl State {
+    /// The places of the trace.
+    pub fn trace_log(&self) -> TraceLogView<'_> {
+        TraceLogView { state: self }
+    }
+
+    /// Remember the hosts that are about to be removed.
+    pub(super) fn remember_hosts(&mut self, is_removed: impl Fn(HostId) -> bool) {
+        for host in self.hosts.iter().filter(|host| is_removed(host.id)) {
+            let mut tenure = Tenure::of(host);
+            tenure.left_ms.get_or_insert(self.clock_ms);
+            Arc::make_mut(&mut self.trace_log.removed).insert(host.id, (tenure, self.clock_ms));
+            Arc::make_mut(&mut self.trace_log.handovers).remove(&host.id);
+        }
+    }
+
+    /// Delete what concerns only records that have expired.
+    pub(super) fn sweep_trace_log(&mut self) {
+        let kept_ms = self.settings.ms(settings::trace::RETENTION) + DAY_MS;
+        let first_ms = self.request_ms.saturating_sub(kept_ms);
+        let TraceLog { removed, erasures, .. } = &mut self.trace_log;
+        if removed.values().any(|(_, at_ms)| *at_ms < first_ms) {
+            Arc::make_mut(removed).retain(|_, (_, at_ms)| *at_ms >= first_ms);
+        }
+        while erasures.first_key_value().is_some_and(|(_, first)| first.at_ms < first_ms) {
+            Arc::make_mut(erasures).pop_first();
+        }
+    }
+}

@@ -1,0 +1,354 @@
+//! What the operators of the web console and the HTTP API may do.
+//!
+//! The admin socket of a node has no such limits: only the node's user and root can open it.
+
+use std::time::Duration;
+
+use mxfleet_cluster::settings::{self, SettingKind};
+use mxfleet_cluster::{CustomerStatus, OperatorRole, domain_of};
+use serde_json::Value;
+use tokio::time::timeout;
+
+use super::answer::to_json;
+use super::audit::Event;
+use super::blacklist::BlacklistCall;
+use super::call::Call;
+use super::cluster::ClusterCall;
+use super::credential::Credential;
+use super::customers::{self, CustomerCall};
+use super::domains::{DomainCall, DomainFilter};
+use super::hosts::HostCall;
+use super::migrations::MigrationCall;
+use super::names::{CertificateCall, NameCall};
+use super::notices::NoticeCall;
+use super::notifications::NotificationCall;
+use super::operators::OperatorCall;
+use super::permission::Permission;
+use super::protocol::{ApiError, CallOptions, ErrorKind};
+use super::queue::{QueueCall, QueuesCall};
+use super::quotas::Account;
+use super::senders::SenderCall;
+use super::settings::SettingsCall;
+use super::stats::StatsCall;
+use super::trace;
+use super::turns::Turn;
+use super::{Admin, Answer, domain_name};
+
+/// How long a call that only reads may take. A search waits less than that for silent hosts.
+const READ_TIMEOUT: Duration = Duration::from_secs(45);
+
+/// What a call needs.
+pub fn needed(call: &Call) -> Permission {
+    use Permission::{Admin, Assist, Audit, Inspect, Provision, Read, Socket, Support};
+    match call {
+        Call::Customer(call) => match call {
+            CustomerCall::List(_) | CustomerCall::Show { .. } => Read,
+            CustomerCall::Link { .. } => Assist,
+            CustomerCall::Add(_)
+            | CustomerCall::Set(_)
+            | CustomerCall::Suspend { .. }
+            | CustomerCall::Resume { .. }
+            | CustomerCall::Remove { .. } => Provision,
+        },
+        Call::Domain(call) => domain(call),
+        Call::Top | Call::Stats(_) => Read,
+        Call::Trace(_) | Call::Explain(_) => Inspect,
+        Call::Queues(QueuesCall { call, .. }) | Call::Queue(call) => queue(call),
+        Call::Blacklist(call) => blacklist(call),
+        Call::Sender(SenderCall::List { .. }) => Inspect,
+        Call::Sender(_) => Admin,
+        Call::Probe(_) => Support,
+        Call::Host(call) => match call {
+            HostCall::List | HostCall::Show { .. } | HostCall::OkToStop { .. } => Read,
+            HostCall::Set { .. }
+            | HostCall::Drain { .. }
+            | HostCall::Resume { .. }
+            | HostCall::Retire { .. } => Admin,
+        },
+        Call::Name(call) => name(call),
+        Call::Migration(call) => match call {
+            MigrationCall::Status { .. } => Read,
+            MigrationCall::Plan { .. }
+            | MigrationCall::Announce
+            | MigrationCall::Remind
+            | MigrationCall::Finish { .. }
+            | MigrationCall::Cancel => Admin,
+        },
+        Call::Survey(call) if call.progress => Read,
+        Call::Survey(_) => Admin,
+        Call::Notification(call) => notification(call),
+        Call::Notice(call) => match call {
+            NoticeCall::List => Read,
+            NoticeCall::Open { .. } | NoticeCall::Update { .. } | NoticeCall::Resolve { .. } => {
+                Admin
+            }
+        },
+        Call::Settings(call) => match call {
+            SettingsCall::List | SettingsCall::Get { .. } => Inspect,
+            SettingsCall::Set { name, .. } => setting(name),
+        },
+        Call::Forget(_) => Admin,
+        // A file can have any setting.
+        Call::Desired(_) => Socket,
+        Call::Operator(call) => match call {
+            OperatorCall::List => Audit,
+            OperatorCall::Add { .. }
+            | OperatorCall::Link { .. }
+            | OperatorCall::Token { .. }
+            | OperatorCall::Logout { .. }
+            | OperatorCall::Remove { .. } => Socket,
+        },
+        Call::Cluster(call) => match call {
+            ClusterCall::Status | ClusterCall::Members => Read,
+            ClusterCall::Audit(_) => Audit,
+            ClusterCall::Token { .. }
+            | ClusterCall::Remove { .. }
+            | ClusterCall::Prefer { .. }
+            | ClusterCall::Finalize
+            | ClusterCall::RotateCa
+            | ClusterCall::Backup { .. } => Socket,
+        },
+    }
+}
+
+/// A server that a setting names gets mail, login links or control of DNS. So the kind of the value
+/// decides, and a new setting cannot be forgotten. This includes the return to the default.
+fn setting(name: &str) -> Permission {
+    // The call reports an unknown name.
+    let Some(setting) = settings::find(name) else { return Permission::Admin };
+    match setting.kind {
+        SettingKind::Servers { .. }
+        | SettingKind::Route
+        | SettingKind::Url
+        | SettingKind::WebSite
+        | SettingKind::LocalServer
+        | SettingKind::Sockets { .. }
+        | SettingKind::DnsLists { .. } => Permission::Socket,
+        SettingKind::Duration { .. }
+        | SettingKind::DurationOrOff { .. }
+        | SettingKind::Count { .. }
+        | SettingKind::Choice(_)
+        | SettingKind::Rate { .. }
+        | SettingKind::DomainName
+        | SettingKind::Delimiters
+        | SettingKind::MailAddresses { .. }
+        | SettingKind::Line { .. } => Permission::Admin,
+    }
+}
+
+fn queue(call: &QueueCall) -> Permission {
+    use Permission::{Admin, Inspect, Read, Support};
+    match call {
+        QueueCall::Summary => Read,
+        QueueCall::List { .. } | QueueCall::Show { .. } => Inspect,
+        QueueCall::Retry(_) => Support,
+        // All mail to a domain could wait unnoticed.
+        QueueCall::Hold(selection) if selection.ids.is_empty() => Admin,
+        QueueCall::Hold(_) | QueueCall::Release(_) => Support,
+        QueueCall::Delete { .. } | QueueCall::Bounce { .. } => Admin,
+    }
+}
+
+fn blacklist(call: &BlacklistCall) -> Permission {
+    use Permission::{Admin, Inspect, Support};
+    match call {
+        BlacklistCall::List { .. } | BlacklistCall::Show { .. } | BlacklistCall::Stats => Inspect,
+        BlacklistCall::Remove { .. }
+        | BlacklistCall::Allow { .. }
+        | BlacklistCall::Disallow { .. } => Support,
+        BlacklistCall::Freeze { .. } | BlacklistCall::Unfreeze { .. } => Admin,
+    }
+}
+
+fn notification(call: &NotificationCall) -> Permission {
+    match call {
+        // A template is a program, even if it is only tried.
+        NotificationCall::Preview(notification) if notification.template.is_some() => {
+            Permission::Admin
+        }
+        NotificationCall::List | NotificationCall::Show { .. } | NotificationCall::Preview(_) => {
+            Permission::Inspect
+        }
+        NotificationCall::Set { .. }
+        | NotificationCall::Reset { .. }
+        | NotificationCall::Test { .. } => Permission::Admin,
+    }
+}
+
+fn name(call: &NameCall) -> Permission {
+    match call {
+        NameCall::List { .. }
+        | NameCall::Show { .. }
+        | NameCall::Zone
+        | NameCall::Cert(CertificateCall::List) => Permission::Read,
+        NameCall::Add { .. }
+        | NameCall::Point { .. }
+        | NameCall::Retire { .. }
+        | NameCall::Remove { .. }
+        | NameCall::Rebalance { .. }
+        | NameCall::Cert(CertificateCall::Add { .. } | CertificateCall::Remove { .. }) => {
+            Permission::Admin
+        }
+    }
+}
+
+fn domain(call: &DomainCall) -> Permission {
+    match call {
+        DomainCall::List(_)
+        | DomainCall::Show { .. }
+        | DomainCall::Onboarding { test: None, .. } => Permission::Read,
+        DomainCall::Recipients { add, remove, entries: None, .. }
+            if add.is_empty() && remove.is_empty() =>
+        {
+            Permission::Read
+        }
+        // Mail to a recipient that is no longer listed is rejected for good.
+        DomainCall::Recipients { entries, remove, .. }
+            if entries.is_some() || !remove.is_empty() =>
+        {
+            Permission::Provision
+        }
+        DomainCall::Recipients { .. } | DomainCall::Onboarding { .. } => Permission::Assist,
+        DomainCall::HandOver { .. } => Permission::Admin,
+        // Maintenance stops the delivery to a whole domain, for days.
+        DomainCall::Maintenance { .. }
+        | DomainCall::Add(_)
+        | DomainCall::Set(_)
+        | DomainCall::Remove { .. } => Permission::Provision,
+    }
+}
+
+impl Admin {
+    /// Answer a call of an operator, as far as its role and its quota allow.
+    /// The audit log gets what is forbidden.
+    pub async fn answer_to(
+        &self,
+        credential: &Credential,
+        call: Call,
+        options: &CallOptions,
+    ) -> Answer<Value> {
+        let what = describe(&call);
+        let answer = self.answer_within_role(credential, call, options).await;
+        if let Err(ApiError { kind, error, .. }) = &answer
+            && *kind == ErrorKind::Forbidden
+        {
+            self.record(&options.actor, Event::Denied { what, why: error.clone() });
+        }
+        answer
+    }
+
+    async fn change_turn(&self, customer: &str) -> Answer<Turn> {
+        let turn = self.quotas.change_turns.take(Some(self.view().customers().owner(customer)));
+        let turn = timeout(READ_TIMEOUT, turn).await.ok().and_then(Result::ok);
+        turn.ok_or_else(|| {
+            ApiError::unavailable("nothing was changed: too many changes are waiting")
+        })
+    }
+
+    async fn answer_within_role(
+        &self,
+        credential: &Credential,
+        call: Call,
+        options: &CallOptions,
+    ) -> Answer<Value> {
+        let needed = needed(&call);
+        // These changes do not pass Raft, which would stop those of a host that was just cut off.
+        if needed.is_change() && matches!(call, Call::Queues(_) | Call::Queue(_)) {
+            self.current().await?;
+        }
+        let operator = self.authorize(credential, needed).await?;
+        let account = Account::from(&operator);
+        if needed.is_change() {
+            self.quotas.change(&account)?;
+        } else if matches!(call, Call::Trace(_)) {
+            self.quotas.search(&account)?;
+        }
+        let options =
+            &CallOptions { is_restricted: operator.role != OperatorRole::Admin, ..options.clone() };
+        let answer = async {
+            match (&operator.role, call) {
+                (OperatorRole::Customer(id), call) => {
+                    let _turn = match needed.is_change() {
+                        true => Some(self.change_turn(id).await?),
+                        false => None,
+                    };
+                    // The customer may have been removed while it waited.
+                    self.authorize(credential, needed).await?;
+                    answer_to_customer(self, id, call, options).await
+                }
+                (_, Call::Customer(CustomerCall::Link { id })) => {
+                    to_json(&customers::link(self, id, Some(&operator.name), options).await?)
+                }
+                (_, call) => self.answer(call, options).await,
+            }
+        };
+        // A change must not be abandoned between its steps.
+        if needed.is_change() {
+            return answer.await;
+        }
+        timeout(READ_TIMEOUT, answer)
+            .await
+            .map_err(|_| ApiError::unavailable("this took too long"))?
+    }
+}
+
+/// A call and the row that it names. Its other values may be secret or personal.
+fn describe(call: &Call) -> String {
+    let fields = to_json(call).unwrap_or_default();
+    let words =
+        ["call", "verb", "name", "id", "domain", "customer"].map(|key| fields[key].as_str());
+    words.into_iter().flatten().collect::<Vec<_>>().join(" ")
+}
+
+/// A customer reaches its own domains and their recipients only. What is not listed here is
+/// forbidden.
+async fn answer_to_customer(
+    admin: &Admin,
+    customer: &str,
+    call: Call,
+    options: &CallOptions,
+) -> Answer<Value> {
+    let state = admin.view();
+    let owns = |domain: &str| {
+        let row = domain_name(domain).ok().and_then(|name| state.domains().get(&name));
+        row.is_some_and(|row| row.customer == customer)
+    };
+    let is_own = match &call {
+        Call::Trace(call) => {
+            let found =
+                trace::search(&admin.trace, call, Some(state.customers().owner(customer))).await?;
+            admin.audit.traced(&options.actor, call, &found);
+            return to_json(&found);
+        }
+        Call::Stats(call) if call.customer.as_ref().is_some_and(|id| id != customer) => false,
+        Call::Stats(call) => {
+            let own = StatsCall { customer: Some(customer.to_owned()), ..call.clone() };
+            return admin.answer(Call::Stats(own), options).await;
+        }
+        Call::Domain(DomainCall::List(filter)) => {
+            let own = DomainFilter { customer: Some(customer.to_owned()), ..filter.clone() };
+            return admin.answer(Call::Domain(DomainCall::List(own)), options).await;
+        }
+        Call::Customer(CustomerCall::Show { id }) => id == customer,
+        Call::Domain(
+            DomainCall::Show { name }
+            | DomainCall::Recipients { name, .. }
+            | DomainCall::Maintenance { name, .. },
+        ) => owns(name),
+        Call::Blacklist(BlacklistCall::Show { address } | BlacklistCall::Remove { address }) => {
+            let domain = domain_name(domain_of(address)).ok();
+            domain.and_then(|name| state.row_of(&name)).is_some_and(|row| row.customer == customer)
+        }
+        _ => return Err(ApiError::forbidden("the role of this token does not allow it")),
+    };
+    if !is_own {
+        let why = "this does not belong to the customer of the token";
+        admin.record(&options.actor, Event::Denied { what: describe(&call), why: why.to_owned() });
+        return Err(ApiError::not_found(why));
+    }
+    let status = state.customers().get(customer).map(|row| row.status);
+    if status != Some(CustomerStatus::Active) && needed(&call).is_change() {
+        return Err(ApiError::conflict("the customer is suspended and cannot make changes"));
+    }
+    admin.answer(call, options).await
+}

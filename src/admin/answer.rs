@@ -1,0 +1,78 @@
+//! Which function answers each call, and with which type.
+//!
+//! Each subject has a table, [`answers!`]. A call without a row does not compile, and neither does
+//! a row whose function returns another type. The OpenAPI description is made of the same rows,
+//! and a debug build checks each client against them.
+
+use serde::Serialize;
+use serde_json::Value;
+
+use super::protocol::ApiError;
+
+/// The result of a call.
+pub type Answer<T> = Result<T, ApiError>;
+
+/// The table of an enum of calls. The first line names the enum, and what the answers need. A row
+/// is `Variant { fields } => Type = answer;`. A last row `..Variant(call) => module(call, ...);`
+/// leaves a nested enum to the table of that module.
+macro_rules! answers {
+    (
+        $call:ident($($argument:ident: $kind:ty),*);
+        $(
+            $verb:ident $({ $($fields:tt)* })? $(($($items:tt)*))? $(if $guard:expr)?
+                => $answer:ty = $body:expr;
+        )*
+        $(..$subject:ident($nested:pat) => $($table:ident)::+($inner:ident $(, $more:expr)*);)*
+    ) => {
+        #[allow(unreachable_pub, reason = "only some tables are exported")]
+        pub async fn answer(
+            call: $call,
+            $($argument: $kind),*
+        ) -> crate::Answer<serde_json::Value> {
+            match call {
+                $($call::$verb $({ $($fields)* })? $(($($items)*))? $(if $guard)? => {
+                    let answer: $answer = $body;
+                    crate::answer::to_json(&answer)
+                })*
+                $($call::$subject($nested) => $($table)::+::answer($inner $(, $more)*).await,)*
+            }
+        }
+
+        #[allow(unused_variables, reason = "the patterns are those of `answer`")]
+        #[allow(unreachable_pub, reason = "only some tables are exported")]
+        pub(crate) fn answer_type(call: &$call) -> std::any::TypeId {
+            match call {
+                $($call::$verb $({ $($fields)* })? $(($($items)*))? $(if $guard)? => {
+                    std::any::TypeId::of::<$answer>()
+                })*
+                $($call::$subject($nested) => $($table)::+::answer_type($inner),)*
+            }
+        }
+
+        /// Add the schemas of the answers to all calls that begin with these words.
+        #[allow(unreachable_pub, reason = "only some tables are exported")]
+        pub fn add_schemas(
+            words: &[&str],
+            generator: &mut schemars::SchemaGenerator,
+            schemas: &mut Vec<schemars::Schema>,
+        ) {
+            use crate::answer::begins_with;
+            $(if begins_with(words, stringify!($verb)) {
+                schemas.push(generator.subschema_for::<$answer>());
+            })*
+            $(if begins_with(words, stringify!($subject)) {
+                $($table)::+::add_schemas(words.get(1..).unwrap_or_default(), generator, schemas);
+            })*
+        }
+    };
+}
+pub(super) use answers;
+
+pub(super) fn to_json(answer: &impl Serialize) -> Answer<Value> {
+    serde_json::to_value(answer).map_err(|error| ApiError::unavailable(error.to_string()))
+}
+
+/// Whether the first word, such as `ok-to-stop`, names this variant. No word names all.
+pub(super) fn begins_with(words: &[&str], variant: &str) -> bool {
+    words.first().is_none_or(|word| word.replace('-', "").eq_ignore_ascii_case(variant))
+}

@@ -1,0 +1,52 @@
+//! Searches for mail, as the audit log describes them.
+
+use std::collections::BTreeSet;
+
+use mxfleet_cluster::{domain_of, some_of};
+
+use super::Recorder;
+use crate::trace::{FleetTrace, TraceCall};
+
+/// Characters of one value. A long one must not push the others out of the record.
+const VALUE_CHARS_MAX: usize = 100;
+
+impl Recorder {
+    /// Record a search of the trace, with the domains whose mail it has shown.
+    pub fn traced(&self, actor: &str, call: &TraceCall, found: &FleetTrace) {
+        let of_rows = found.rows.iter().filter_map(|found| found.row.to.as_deref());
+        let of_message = found.histories.iter().flat_map(|host| &host.row.history.recipients);
+        let recipients = of_rows.chain(of_message.map(|to| to.address.as_str()));
+        let domains: BTreeSet<&str> = recipients.map(domain_of).collect();
+        let domains: Vec<&str> = domains.into_iter().filter(|name| !name.is_empty()).collect();
+        let found = match domains.as_slice() {
+            [] => String::new(),
+            domains => format!(" (mail to {})", some_of(domains)),
+        };
+        self.search(actor, &command(call), &found);
+    }
+}
+
+/// A search as a command line.
+fn command(call: &TraceCall) -> String {
+    let status: BTreeSet<&str> = call.status.iter().map(|status| status.as_str()).collect();
+    let status = Some(Vec::from_iter(status).join(",")).filter(|status| !status.is_empty());
+    let client = call.client.map(|client| client.to_string());
+    let mut text = if call.follow { "trace --follow" } else { "trace" }.to_owned();
+    for (option, value) in [
+        (" ", &call.id),
+        (" --to ", &call.to),
+        (" --from ", &call.from),
+        (" --message-id ", &call.message_id),
+        (" --client ", &client),
+        (" --status ", &status),
+        (" --since ", &call.since),
+        (" --until ", &call.until),
+        (" --host ", &call.host),
+    ] {
+        if let Some(value) = value {
+            text += option;
+            text.extend(value.trim().chars().take(VALUE_CHARS_MAX));
+        }
+    }
+    text
+}

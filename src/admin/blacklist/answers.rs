@@ -1,0 +1,173 @@
+//! Answers to calls about the blacklist.
+
+use mxfleet_base::smtp::Address;
+use mxfleet_base::system::clock::wall_ms;
+use mxfleet_cluster::{
+    BlacklistCommand, Exemption, FrozenDomain, RejectionNote, State, address_of_key, domain_of,
+};
+use mxfleet_delivery::route::resolve;
+
+use super::super::answer::answers;
+use super::super::protocol::{ApiError, CallOptions, Changed};
+use super::super::time::render;
+use super::super::{Admin, domain_name, run_blocking};
+use super::{
+    AllowedRecipientRow, AllowedRow, BlacklistCall, BlacklistEntryRow, BlacklistRow,
+    BlacklistStats, CalloutRow, FrozenRow, RejectionRow,
+};
+
+answers! {
+    BlacklistCall(admin: &Admin, options: &CallOptions);
+    List { domain, limit, allowed: false } => Vec<BlacklistRow> = {
+        let (state, domain) = (admin.view(), domain.as_deref().map(domain_name).transpose()?);
+        run_blocking(move || list(&state, domain.as_deref(), limit)).await?
+    };
+    List { domain, limit, allowed: true } => Vec<AllowedRecipientRow> = {
+        let domain = domain.as_deref().map(domain_name).transpose()?;
+        allowed_recipients(&admin.view(), domain.as_deref(), limit)
+    };
+    Show { address } => BlacklistEntryRow = entry_row(&admin.view(), &key(admin, &address)?);
+    Stats => BlacklistStats = {
+        let (state, unreported) = (admin.view(), admin.blacklist.pending());
+        run_blocking(move || stats(&state, unreported)).await?
+    };
+    Remove { address } => Changed = {
+        let address = key(admin, &address)?;
+        check_served(&admin.view(), domain_of(&address))?;
+        admin.change(BlacklistCommand::Remove { address }, options).await?
+    };
+    Allow { address, reason, until_ms } => Changed = {
+        let address = key(admin, &address)?;
+        check_served(&admin.view(), domain_of(&address))?;
+        if until_ms.is_some_and(|until_ms| until_ms <= wall_ms()) {
+            return Err(ApiError::invalid("--until must be a time in the future"));
+        }
+        admin.change(BlacklistCommand::Allow { address, reason, until_ms }, options).await?
+    };
+    Disallow { address } => Changed =
+        admin.change(BlacklistCommand::Disallow { address: key(admin, &address)? }, options).await?;
+    Freeze { domain } => Changed = {
+        let domain = domain_name(&domain)?;
+        check_served(&admin.view(), &domain)?;
+        admin.change(BlacklistCommand::Freeze { domain }, options).await?
+    };
+    Unfreeze { domain } => Changed =
+        admin.change(BlacklistCommand::Unfreeze { domain: domain_name(&domain)? }, options).await?;
+}
+
+/// In any other domain the change would have no effect.
+fn check_served(state: &State, domain: &str) -> Result<(), ApiError> {
+    match state.domains().get(domain) {
+        Some(_) => Ok(()),
+        None => Err(ApiError::not_found(format!(
+            "{domain} is not a customer's domain; `mxfleet domain list` shows all domains"
+        ))),
+    }
+}
+
+fn key(admin: &Admin, text: &str) -> Result<String, ApiError> {
+    let address = Address::parse(text, true);
+    address
+        .map(|address| resolve(&admin.view(), address).key())
+        .map_err(|why| ApiError::invalid(format!("{}: {why}", text.escape_debug())))
+}
+
+fn entry_row(state: &State, key: &str) -> BlacklistEntryRow {
+    let (now_ms, address) = (wall_ms(), address_of_key(key).into_owned());
+    let listed = state.blacklist().is_listed(key, now_ms);
+    let last_check = last_callout(state, key);
+    let Some(entry) = state.blacklist().entry(key, now_ms) else {
+        return BlacklistEntryRow {
+            address,
+            listed,
+            until: None,
+            rejections: Vec::new(),
+            trusted_until: None,
+            allowed: None,
+            last_check,
+        };
+    };
+    // Replies are kept only for the latest rejections.
+    let without_reply = entry.rejections_ms.len().saturating_sub(entry.notes.len());
+    let notes = std::iter::repeat_n(None, without_reply).chain(entry.notes.iter().map(Some));
+    let node_name =
+        |id| state.hosts().get(id).map_or_else(|| id.to_string(), |host| host.name.clone());
+    let row = |(at_ms, note): (&u64, Option<&RejectionNote>)| RejectionRow {
+        at: render(*at_ms),
+        node: note.map(|note| node_name(note.node)),
+        reply: note.map(|note| note.reply.clone()),
+    };
+    BlacklistEntryRow {
+        listed,
+        until: entry.listed_until_ms.filter(|_| listed).map(render),
+        rejections: entry.rejections_ms.iter().zip(notes).map(row).collect(),
+        trusted_until: entry.trusted_until_ms.filter(|until| now_ms < *until).map(render),
+        allowed: entry.exemption.as_ref().map(allowed_row),
+        last_check,
+        address,
+    }
+}
+
+/// The last callout for the recipient with this key.
+pub(crate) fn last_callout(state: &State, address: &str) -> Option<CalloutRow> {
+    state.recipients().last_answer(address).map(|answer| CalloutRow {
+        at: render(answer.at_ms),
+        accepted: answer.is_known,
+        reply: answer.reply.as_ref().to_owned(),
+    })
+}
+
+fn allowed_row(exemption: &Exemption) -> AllowedRow {
+    AllowedRow { reason: exemption.reason.clone(), until: exemption.until_ms.map(render) }
+}
+
+fn allowed_recipients(
+    state: &State,
+    domain: Option<&str>,
+    limit: usize,
+) -> Vec<AllowedRecipientRow> {
+    let is_in_domain = |address: &str| domain.is_none_or(|domain| domain_of(address) == domain);
+    let allowed = state.blacklist().allowed(wall_ms()).filter(|(address, _)| is_in_domain(address));
+    let row = |(address, exemption): (&str, &Exemption)| AllowedRecipientRow {
+        address: address_of_key(address).into_owned(),
+        allowed: allowed_row(exemption),
+    };
+    allowed.take(limit).map(row).collect()
+}
+
+fn list(state: &State, domain: Option<&str>, limit: usize) -> Vec<BlacklistRow> {
+    let is_in_domain = |address: &str| domain.is_none_or(|domain| domain_of(address) == domain);
+    let listed = state.blacklist().listed(wall_ms()).filter(|(address, _)| is_in_domain(address));
+    let mut rows: Vec<_> = listed.collect();
+    rows.sort_unstable();
+    rows.truncate(limit);
+    let row = |(address, until): (&str, u64)| BlacklistRow {
+        address: address_of_key(address).into_owned(),
+        until: render(until),
+    };
+    rows.into_iter().map(row).collect()
+}
+
+fn stats(state: &State, unreported: usize) -> BlacklistStats {
+    let (now_ms, counts) = (wall_ms(), state.blacklist().counts());
+    BlacklistStats {
+        tracked: counts.tracked,
+        listed: state.blacklist().listed(now_ms).count(),
+        trusted: counts.trusted,
+        allowed: state.blacklist().allowed(now_ms).count(),
+        frozen_domains: state.blacklist().frozen(now_ms).map(frozen_row).collect(),
+        unreported,
+    }
+}
+
+fn frozen_row(frozen: FrozenDomain<'_>) -> FrozenRow {
+    FrozenRow {
+        domain: frozen.domain.to_owned(),
+        since: render(frozen.since_ms),
+        until: frozen.until_ms.map(render),
+        reason: match frozen.signs {
+            0 => "frozen by an operator".to_owned(),
+            count => format!("its server rejected {count} recipients that it had accepted before"),
+        },
+    }
+}

@@ -1,0 +1,170 @@
+//! The calls of the admin API.
+//!
+//! A call is a JSON object, posted to `/api/v1/admin/call` on the node's admin socket:
+//!
+//! ```json
+//! {"call": "customer_add", "id": "acme", "contacts": ["ops@acme.test"]}
+//! ```
+//!
+//! The command line parses its arguments into the same types. So an operation has one definition,
+//! whose comments are also its help text, and the compiler demands an answer and an output for it.
+
+use clap::Subcommand;
+use serde::de::value::MapDeserializer;
+use serde::de::{Error as _, MapAccess, Visitor};
+use serde::{Deserialize, Deserializer, Serialize};
+
+use super::blacklist::BlacklistCall;
+use super::cluster::ClusterCall;
+use super::customers::CustomerCall;
+use super::desired::DesiredCall;
+use super::domains::DomainCall;
+use super::explain::ExplainCall;
+use super::forget::ForgetCall;
+use super::hosts::HostCall;
+use super::migrations::MigrationCall;
+use super::names::NameCall;
+use super::notices::NoticeCall;
+use super::notifications::NotificationCall;
+use super::operators::OperatorCall;
+use super::probe::ProbeCall;
+use super::queue::{QueueCall, QueuesCall};
+use super::senders::SenderCall;
+use super::settings::SettingsCall;
+use super::stats::StatsCall;
+use super::survey::SurveyCall;
+use super::trace::TraceCall;
+
+/// What an operator can ask of a node.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Subcommand)]
+#[serde(tag = "call", rename_all = "snake_case")]
+pub enum Call {
+    /// Customers: organizations whose domains the fleet relays for
+    #[command(subcommand)]
+    Customer(CustomerCall),
+    /// Domains: where their mail goes, and which recipients they have
+    #[command(subcommand)]
+    Domain(DomainCall),
+    /// Find out what happened to mail, on all hosts
+    Trace(TraceCall),
+    /// Watch the rates, queues and failing servers of all hosts until interrupted
+    Top,
+    /// Show how much mail was accepted, rejected, delivered and queued, by hour or by day
+    Stats(StatsCall),
+    /// Queued mail on all hosts
+    #[command(name = "queue")]
+    Queues(QueuesCall),
+    /// The queue of the node that receives the call.
+    #[command(skip)]
+    Queue(QueueCall),
+    /// Blacklist: recipients that are rejected because their server keeps rejecting them
+    #[command(subcommand)]
+    Blacklist(BlacklistCall),
+    /// Senders and clients that are blocked or allowed for all domains
+    #[command(subcommand)]
+    Sender(SenderCall),
+    /// Explain a decision of this host
+    #[command(subcommand)]
+    Explain(ExplainCall),
+    /// Test the mail servers of a customer's domain from every host, without sending mail
+    Probe(ProbeCall),
+    /// Hosts: their addresses, and taking them in and out of service
+    #[command(subcommand)]
+    Host(HostCall),
+    /// MX names: the hostnames in customers' MX records, and the hosts they point to
+    #[command(subcommand)]
+    Name(NameCall),
+    /// Migrations: changes of MX names that customers must follow in their DNS
+    #[command(subcommand)]
+    Migration(MigrationCall),
+    /// Look up the MX records of all domains, and assign customers the MX names that they use
+    Survey(SurveyCall),
+    /// Notifications to customers: previews, tests and templates
+    #[command(subcommand)]
+    Notification(NotificationCall),
+    /// Notices about outages and planned work on the status page
+    #[command(subcommand)]
+    Notice(NoticeCall),
+    /// Operators of the web console and the HTTP API
+    #[command(subcommand)]
+    Operator(OperatorCall),
+    /// Settings that the whole fleet shares
+    #[command(subcommand)]
+    Settings(SettingsCall),
+    /// Erase the stored records about a mail address on every host
+    Forget(ForgetCall),
+    /// The fleet. The command line adds commands for a stopped node.
+    #[command(skip)]
+    Cluster(ClusterCall),
+    /// The calls that `export` and `apply` make.
+    #[command(skip)]
+    Desired(DesiredCall),
+}
+
+/// A call as it is posted: `customer_add` is short for the call `customer` with the verb `add`.
+#[derive(Debug)]
+pub struct PostedCall(pub Call);
+
+impl<'de> Deserialize<'de> for PostedCall {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let fields = deserializer.deserialize_map(Fields)?.into_iter();
+        Call::deserialize(MapDeserializer::new(fields)).map(Self).map_err(D::Error::custom)
+    }
+}
+
+/// Reads an object's fields in order, with duplicates, which the call's own type rejects.
+struct Fields;
+
+impl<'de> Visitor<'de> for Fields {
+    type Value = Vec<(String, serde_json::Value)>;
+
+    fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("an object with the field `call`")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
+        let mut fields = Vec::new();
+        while let Some((key, value)) = map.next_entry::<String, serde_json::Value>()? {
+            match value.as_str().and_then(|call| call.split_once('_')) {
+                Some((subject, verb)) if key == "call" => {
+                    fields.push((key, subject.into()));
+                    fields.push(("verb".to_owned(), verb.into()));
+                }
+                _ => fields.push((key, value)),
+            }
+        }
+        Ok(fields)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn read(text: &str) -> Result<Call, String> {
+        let posted = serde_json::from_str::<PostedCall>(text);
+        posted.map(|PostedCall(call)| call).map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn a_call_and_its_verb_may_be_one_word() {
+        let show = Call::Host(HostCall::Show { name: "mx1".to_owned() });
+        assert_eq!(read(r#"{"call":"host","verb":"show","name":"mx1"}"#), Ok(show.clone()));
+        assert_eq!(read(r#"{"call":"host_show","name":"mx1"}"#), Ok(show.clone()));
+        assert_eq!(read(&serde_json::to_string(&show).unwrap()), Ok(show));
+    }
+
+    #[test]
+    fn an_error_names_what_is_wrong() {
+        for (text, expected) in [
+            (r#"{"call":"nobody_show"}"#, "unknown variant `nobody`"),
+            (r#"{"call":"host_paint"}"#, "unknown variant `paint`"),
+            (r#"{"call":"host_show"}"#, "missing field `name`"),
+            (r#"{"call":"host_show","name":"a","name":"b"}"#, "duplicate field `name`"),
+            ("[]", "an object with the field `call`"),
+        ] {
+            let error = read(text).unwrap_err();
+            assert!(error.contains(expected), "{text}: {error}");
+        }
+    }
+}

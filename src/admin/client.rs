@@ -1,0 +1,121 @@
+//! The client of the admin API.
+
+use std::path::PathBuf;
+
+use anyhow::{Context as _, bail};
+use http_body_util::{BodyExt as _, Full, Limited};
+use hyper::body::Bytes;
+use hyper::{Request, StatusCode};
+use mxfleet_base::system::http_client;
+use serde::de::DeserializeOwned;
+use tokio::net::UnixStream;
+
+use super::call::Call;
+use super::dispatch::check_answer_type;
+use super::protocol::{
+    ACTOR_HEADER, ApiError, BODY_BYTES_MAX, CALL_PATH, CallOptions, EXPECTED_VERSION_HEADER,
+    REQUEST_ID_HEADER,
+};
+
+/// The socket of a node that was installed from a package.
+const DEFAULT_SOCKET: &str = "/var/lib/mxfleet/admin.sock";
+
+/// Sends calls to the admin socket of a node.
+#[derive(Debug, Clone)]
+pub struct AdminClient {
+    socket: PathBuf,
+    options: CallOptions,
+}
+
+/// Why a call has no answer.
+#[derive(Debug, thiserror::Error)]
+pub enum ClientError {
+    /// The node refused the call.
+    #[error(transparent)]
+    Api(#[from] ApiError),
+    /// There is no connection.
+    #[error("no node answers at {socket}")]
+    Connect {
+        socket: PathBuf,
+        /// The error of the system.
+        source: std::io::Error,
+    },
+    /// The connection broke, or the response is not one of the admin API.
+    #[error("cannot read the node's response: {0}")]
+    Response(String),
+}
+
+impl AdminClient {
+    /// A client for this socket; without one, for the node that is installed on this host.
+    pub fn new(socket: Option<PathBuf>, options: CallOptions) -> anyhow::Result<Self> {
+        let default = || Some(PathBuf::from(DEFAULT_SOCKET)).filter(|path| path.exists());
+        let socket = socket.or_else(default).context(
+            "which node? Set --admin or MXFLEET_ADMIN to its admin socket (`mxfleet dev` prints \
+             the paths)",
+        )?;
+        Ok(Self { socket, options })
+    }
+
+    /// The request ID that was chosen for the next change.
+    pub fn request_id(&self) -> Option<u128> {
+        self.options.request_id
+    }
+
+    /// Send a call and wait for the answer.
+    pub fn call<T: DeserializeOwned + 'static>(&self, call: &Call) -> anyhow::Result<T> {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        Ok(runtime.block_on(self.call_async(call))?)
+    }
+
+    /// The same inside of a runtime.
+    pub async fn call_async<T: DeserializeOwned + 'static>(
+        &self,
+        call: &Call,
+    ) -> Result<T, ClientError> {
+        check_answer_type::<T>(call);
+        let stream = UnixStream::connect(&self.socket)
+            .await
+            .map_err(|source| ClientError::Connect { socket: self.socket.clone(), source })?;
+        let body = serde_json::to_vec(call).map_err(|e| broken(&e))?;
+        let (status, bytes) =
+            post(stream, body, &self.options).await.map_err(|e| broken(&format!("{e:#}")))?;
+        if status.is_success() {
+            return serde_json::from_slice(&bytes).map_err(|e| broken(&e));
+        }
+        match serde_json::from_slice::<ApiError>(&bytes) {
+            Ok(error) => Err(error.into()),
+            Err(_) => Err(broken(&format!("{status}: {}", String::from_utf8_lossy(&bytes)))),
+        }
+    }
+}
+
+async fn post(
+    stream: UnixStream,
+    body: Vec<u8>,
+    options: &CallOptions,
+) -> anyhow::Result<(StatusCode, Bytes)> {
+    let mut request = Request::post(CALL_PATH)
+        .header("host", "mxfleet")
+        .header("content-type", "application/json");
+    if !options.actor.is_empty() {
+        request = request.header(ACTOR_HEADER, &options.actor);
+    }
+    if let Some(id) = options.request_id {
+        request = request.header(REQUEST_ID_HEADER, format!("{id:032x}"));
+    }
+    if let Some(version) = options.expected_version {
+        request = request.header(EXPECTED_VERSION_HEADER, version);
+    }
+    let request = request.body(Full::new(Bytes::from(body)))?;
+    let (response, _connection) = http_client::send(stream, request).await?;
+    let status = response.status();
+    let body = Limited::new(response.into_body(), BODY_BYTES_MAX).collect().await;
+    match body {
+        Ok(body) => Ok((status, body.to_bytes())),
+        Err(error) => bail!("{error}"),
+    }
+}
+
+fn broken(error: &impl ToString) -> ClientError {
+    ClientError::Response(error.to_string())
+}

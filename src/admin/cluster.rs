@@ -1,0 +1,152 @@
+//! Calls about the fleet: its members, join tokens, the audit log, backups.
+
+use std::path::PathBuf;
+
+use clap::Subcommand;
+use mxfleet_cluster::{Member, Status, parse_duration_ms};
+use mxfleet_reports::bounce::verp;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::answer::answers;
+use super::audit::{self, AuditCall, AuditRow};
+use super::availability::members;
+use super::protocol::{ApiError, CallOptions, Changed};
+use super::{Admin, changed, hosts};
+
+/// The longest validity of a join token.
+const TOKEN_LIFE_MS_MAX: u64 = 3_600_000;
+
+/// Calls about the fleet.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema, Subcommand)]
+#[serde(tag = "verb", rename_all = "snake_case")]
+pub enum ClusterCall {
+    /// Show the leader, the members and their replication lag
+    Status,
+    /// List the members
+    Members,
+    /// Create a join token, which lets one host join the fleet once
+    #[command(after_help = "Example: mxfleet cluster token mx4 > token")]
+    Token {
+        /// Name of the new host, as in its configuration file
+        name: String,
+        /// How long the token is valid, at most 1h
+        #[arg(long = "life", value_name = "DURATION", default_value = "1h")]
+        #[arg(value_parser = token_life)]
+        life_ms: u64,
+    },
+    /// Remove a retired host from the fleet permanently
+    #[command(
+        after_help = "`mxfleet host drain` empties a host and retires it. A removed host can \
+        only return as a new one."
+    )]
+    Remove {
+        /// Name of the host
+        name: String,
+        /// Remove a host that is lost. Other hosts take over its MX names, and deliver the mail in
+        /// its queue that they have copies of
+        #[arg(long)]
+        #[serde(default)]
+        force: bool,
+        /// Remove a host that was stolen or broken into, even if it still runs, and revoke all
+        /// tokens, login links and sessions. Run this on another host
+        #[arg(long)]
+        #[serde(default)]
+        compromised: bool,
+    },
+    /// Make a host a Raft voter, in place of another voter if necessary
+    Prefer {
+        /// Name of the host
+        name: String,
+    },
+    /// Finish an upgrade: enable the new version's features, and give up the way back
+    #[command(
+        after_help = "Run this when all hosts have run the new version for long enough that \
+        you trust it. Until then, any host can return to the previous version."
+    )]
+    Finalize,
+    /// Show the audit log: changes, logins and searches for mail, newest first
+    Audit(AuditCall),
+    /// Replace the fleet's certificate authority, for example after the theft of a disk or backup
+    #[command(after_help = "Remove a stolen host first (`mxfleet cluster remove --compromised`). \
+        Certificates of the old authority and unused join tokens become invalid, and return paths \
+        get a new key. Hosts that are down receive the new authority when they return. Create a \
+        new backup afterwards.")]
+    RotateCa,
+    /// Write a backup of customers, domains, settings, MX names and the fleet's keys to a new file
+    Backup {
+        /// Path of the new file on this host; the user mxfleet must be able to write it
+        #[arg(value_name = "FILE", value_parser = absolute_path)]
+        path: PathBuf,
+        /// Write the backup even if this host cannot reach the leader and may lack recent changes
+        #[arg(long)]
+        #[serde(default)]
+        allow_stale: bool,
+    },
+}
+
+/// A join token. It is a secret.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct TokenRow {
+    /// The host that it is for.
+    pub name: String,
+    pub token: String,
+    /// How long it is valid.
+    pub life_seconds: u64,
+}
+
+/// A backup was written.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct BackupRow {
+    /// The maximum age of the state in it; 0 if it was current.
+    pub stale_ms: u64,
+}
+
+answers! {
+    ClusterCall(admin: &Admin, options: &CallOptions);
+    Status => Status =
+        admin.cluster.status().await.map_err(|error| ApiError::unavailable(error.to_string()))?;
+    Members => Vec<Member> = members(admin).await?;
+    Token { name, life_ms } => TokenRow = {
+        let token = admin.cluster.token(&name, life_ms, &options.actor).await?.to_string();
+        TokenRow { name, token, life_seconds: life_ms / 1000 }
+    };
+    Remove { name, compromised: true, .. } => Changed =
+        hosts::remove_compromised(admin, name, options).await?;
+    Remove { name, force, compromised: false } => Changed = {
+        hosts::check_removal(admin, &name, force).await?;
+        if force {
+            hosts::move_names_of_lost(admin, &name, options).await?;
+        }
+        admin.cluster.remove(&name, force, &options.actor).await.map(|_| changed(1))?
+    };
+    Prefer { name } => Changed =
+        admin.cluster.prefer_voter(&name, &options.actor).await.map(|_| changed(1))?;
+    Finalize => Changed = {
+        let raised = admin.cluster.finalize(&options.actor).await?;
+        changed(raised.is_some().into())
+    };
+    Audit(call) => Vec<AuditRow> = audit::rows(admin, call).await?;
+    RotateCa => Changed = {
+        admin.cluster.rotate_ca(&options.actor).await?;
+        let failed = verp::replace(&admin.cluster).await.err();
+        changed(1).warn(failed.map(|error| {
+            format!("the key that signs return paths was not replaced: {error}; repeat the command")
+        }))
+    };
+    Backup { path, allow_stale } => BackupRow =
+        BackupRow { stale_ms: admin.cluster.backup(&path, allow_stale).await? };
+}
+
+fn token_life(text: &str) -> Result<u64, String> {
+    match parse_duration_ms(text) {
+        Some(life) if life <= TOKEN_LIFE_MS_MAX => Ok(life),
+        Some(_) => Err("a token is valid for at most 1h".to_owned()),
+        None => Err("use a duration such as `30m` or `1h`".to_owned()),
+    }
+}
+
+/// The node may run in another folder than the command.
+fn absolute_path(text: &str) -> std::io::Result<PathBuf> {
+    std::path::absolute(text)
+}

@@ -1,0 +1,133 @@
+//! How operators prove who they are. It is checked again for each call, so that a removed operator
+//! is locked out at once.
+
+use std::net::IpAddr;
+use std::time::{Duration, Instant};
+
+use mxfleet_base::system::clock::wall_ms;
+use mxfleet_base::system::secret::Secret;
+use mxfleet_cluster::{Operator, OperatorCommand, OperatorRole, State};
+
+use super::audit::Event;
+use super::permission::{Permission, User, no_quorum};
+use super::protocol::{ApiError, ErrorKind};
+use super::{Admin, Answer};
+
+/// How long an unknown secret waits for the newest state: another host may just have created it.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
+/// The precision of the last use of a token, so that calls do not each cause a Raft entry.
+const USE_PRECISION_MS: u64 = 10 * 60_000;
+
+/// What a request presents. A secret is represented by its SHA-256.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Credential {
+    /// A token of the HTTP API.
+    Token([u8; 32]),
+    /// A login link of the console.
+    Link([u8; 32]),
+    /// The cookie of a session.
+    Session([u8; 32]),
+    /// The name that a trusted proxy has confirmed.
+    Identity(String),
+}
+
+/// The hash of a secret. A malformed one gets a hash that nothing has, and fails like any other.
+pub fn hash_of(text: &str) -> [u8; 32] {
+    text.parse::<Secret>().map_or([u8::MAX; 32], |secret| secret.hash())
+}
+
+impl Credential {
+    fn operator(&self, state: &State) -> Option<Operator> {
+        let (operators, now_ms) = (state.operators(), wall_ms());
+        let found = match self {
+            Self::Token(hash) => return operators.find(hash, now_ms).cloned(),
+            Self::Link(hash) => operators.of_link(hash, now_ms),
+            Self::Session(hash) => operators.of_session(hash, now_ms),
+            Self::Identity(name) => operators.get(name),
+        };
+        found.filter(|operator| Permission::Read.is_granted_to(&operator.role)).cloned()
+    }
+
+    fn user(&self) -> User {
+        match self {
+            Self::Token(_) => User::Program,
+            Self::Link(_) | Self::Session(_) | Self::Identity(_) => User::Person,
+        }
+    }
+
+    /// Why it has no operator.
+    fn fault(&self) -> &'static str {
+        match self {
+            Self::Token(_) => "the token is unknown or has expired",
+            Self::Link(_) => "the login link is unknown, used or expired",
+            Self::Session(_) => "the session is unknown or has ended",
+            Self::Identity(_) => "the identity from the proxy is not an operator of the console",
+        }
+    }
+
+    fn refusal(&self) -> ApiError {
+        ApiError::new(self.fault(), ErrorKind::Unauthorized)
+    }
+}
+
+impl Admin {
+    /// The operator behind a request from `client`. A failure is counted and recorded.
+    pub async fn identify(&self, credential: &Credential, client: IpAddr) -> Answer<Operator> {
+        let operator = match credential.operator(&self.view()) {
+            Some(operator) => operator,
+            None => self.look_again(credential, client).await?,
+        };
+        if let Credential::Token(token) = credential {
+            self.report_use(&operator, *token);
+        }
+        Ok(operator)
+    }
+
+    async fn look_again(&self, credential: &Credential, client: IpAddr) -> Answer<Operator> {
+        let refusal = match self.quotas.failure(client, credential.user() == User::Program) {
+            Err(too_many) => too_many,
+            Ok(()) => {
+                let cluster = &self.cluster;
+                let is_current = cluster.catch_up(LOOKUP_TIMEOUT).await || cluster.is_current();
+                if let Some(operator) = credential.operator(&self.view()) {
+                    return Ok(operator);
+                }
+                if is_current { credential.refusal() } else { no_quorum() }
+            }
+        };
+        self.record(&self.node, Event::FailedLogin { client, reason: credential.fault() });
+        Err(refusal)
+    }
+
+    /// The operator, according to a state that is recent enough for `needed`. Fails unless its role
+    /// has that permission; what a customer may do depends on the call, so the caller checks it.
+    pub async fn authorize(&self, credential: &Credential, needed: Permission) -> Answer<Operator> {
+        if needed == Permission::Socket {
+            return Err(ApiError::forbidden("only the command line on a host can do this"));
+        }
+        needed.await_state(credential.user(), &self.cluster).await?;
+        let operator = credential.operator(&self.view()).ok_or_else(|| credential.refusal())?;
+        let role = &operator.role;
+        if !needed.is_granted_to(role) && !matches!(role, OperatorRole::Customer(_)) {
+            return Err(ApiError::forbidden(format!("the role {role} does not allow this")));
+        }
+        Ok(operator)
+    }
+
+    /// The call does not wait for this. A report that fails is repeated with a later call.
+    fn report_use(&self, operator: &Operator, token: [u8; 32]) {
+        let (state, now_ms) = (self.view(), wall_ms());
+        let used_ms = state.operators().token_used_ms(&operator.name);
+        let is_due = used_ms.is_none_or(|at_ms| now_ms.abs_diff(at_ms) >= USE_PRECISION_MS);
+        if !is_due || self.quotas.reports.take(token, Instant::now()).is_err() {
+            return;
+        }
+        let (cluster, node) = (self.cluster.clone(), self.node.clone());
+        tokio::spawn(async move {
+            let used = OperatorCommand::TokenUsed { token };
+            if let Err(error) = cluster.change(&node, now_ms, used).await {
+                tracing::debug!(%error, "cannot record the use of a token");
+            }
+        });
+    }
+}

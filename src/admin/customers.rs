@@ -1,0 +1,302 @@
+//! Calls about customers.
+
+use std::collections::BTreeMap;
+
+use clap::{Args, Subcommand};
+use mxfleet_base::system::clock::wall_ms;
+use mxfleet_cluster::{Customer, CustomerCommand, CustomerStatus, State, random_id};
+use mxfleet_service::customers::portal::{PortalError, path, url};
+use mxfleet_service::mx::mta_sts;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::answer::answers;
+use super::names::canonical;
+use super::page::Page;
+use super::protocol::{ApiError, CallOptions, Changed};
+use super::steps::{Fault, Plan, ROW, Step, refused};
+use super::time::render;
+use super::{Admin, Answer, run_blocking, with_contact_warning};
+
+/// Calls about customers.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema, Subcommand)]
+#[serde(tag = "verb", rename_all = "snake_case")]
+pub enum CustomerCall {
+    /// Add a customer
+    #[command(after_help = "Example: mxfleet customer add acme --contact ops@acme.test")]
+    #[command(mut_arg("contacts", |arg| arg.required(true)))]
+    Add(CustomerArgs),
+    /// List customers
+    List(CustomerFilter),
+    /// Show one customer
+    Show {
+        /// ID of the customer
+        id: String,
+    },
+    /// Change a customer's name, contacts or MX names
+    Set(CustomerArgs),
+    /// Reject new mail for the customer's domains temporarily (450). Queued mail is still delivered
+    Suspend {
+        /// ID of the customer
+        id: String,
+    },
+    /// Accept mail for the customer's domains again
+    Resume {
+        /// ID of the customer
+        id: String,
+    },
+    /// Create a login link to the customer page and print it
+    #[command(after_help = "Anyone who has the link can see the customer's domains, queued mail \
+        and blacklisted recipients, and can remove recipients from the blacklist. The setting \
+        customer.link_lifetime determines how long the link is valid. A link that is made in \
+        the console or with the HTTP API has only the rights of its operator.\n\n\
+        Once site.url is set, customers can request links by mail at /customer on the status \
+        page.\n\n\
+        Example: mxfleet customer link acme")]
+    Link {
+        /// ID of the customer
+        id: String,
+    },
+    /// Remove a customer that has no domains
+    Remove {
+        /// ID of the customer
+        id: String,
+    },
+}
+
+/// A customer to add or to change.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema, Args)]
+pub struct CustomerArgs {
+    /// Permanent ID of the customer: lowercase letters, digits and hyphens
+    pub id: String,
+    /// Its new values.
+    #[command(flatten)]
+    #[serde(flatten)]
+    pub values: CustomerValues,
+    /// Ignored, so that the answer of `show` can be sent back
+    #[arg(skip)]
+    pub version: Option<u64>,
+}
+
+/// Values of a customer. One that is absent stays as it is.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema, Args)]
+pub struct CustomerValues {
+    /// Name of the customer in emails and on pages; by default the ID
+    #[arg(long)]
+    pub name: Option<String>,
+    /// Address that receives mail about the service; may be repeated. Replaces all contacts
+    #[arg(long = "contact", value_name = "ADDRESS")]
+    pub contacts: Option<Vec<String>>,
+    /// Whether mail is accepted for its domains
+    #[arg(skip)]
+    pub status: Option<CustomerStatus>,
+    /// MX names for the customer's MX records, in order of preference; by default the fleet chooses
+    #[arg(long, value_name = "NAME,...", value_delimiter = ',')]
+    pub names: Option<Vec<String>>,
+}
+
+impl CustomerValues {
+    /// The names of the fields, in the order in which people see them.
+    pub const FIELDS: &[&str] = &["name", "contacts", "status", "names"];
+
+    /// The values that differ from their defaults. MX names are left out: the fleet changes them
+    /// in migrations, which an older file must not undo.
+    pub(super) fn of(Customer { id, name, contacts, status }: &Customer) -> Self {
+        Self {
+            name: (name != id).then(|| name.clone()),
+            contacts: (!contacts.is_empty()).then(|| contacts.clone()),
+            status: Some(*status).filter(|status| *status != CustomerStatus::default()),
+            names: None,
+        }
+    }
+}
+
+/// Which customers are listed.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema, Args)]
+pub struct CustomerFilter {
+    /// Only customers whose ID or name contains this text
+    #[arg(long, value_name = "TEXT")]
+    pub contains: Option<String>,
+    /// The part of the list.
+    #[command(flatten)]
+    #[serde(flatten)]
+    pub page: Page,
+}
+
+/// A customer. It can be sent back to `customer/set`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct CustomerRow {
+    /// Its ID.
+    pub id: String,
+    /// Its display name.
+    pub name: String,
+    pub status: CustomerStatus,
+    /// Contact addresses.
+    pub contacts: Vec<String>,
+    /// The MX names for its MX records, in order of preference.
+    pub names: Vec<String>,
+    /// The log index of the last change.
+    pub version: u64,
+}
+
+/// A login link to a customer page. It is returned only once.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct LinkRow {
+    /// ID of the customer.
+    pub customer: String,
+    /// The URL; only its path if `site.url` is not set.
+    pub link: String,
+    /// When it expires.
+    pub ends: String,
+}
+
+answers! {
+    CustomerCall(admin: &Admin, options: &CallOptions);
+    List(filter) => Vec<CustomerRow> = {
+        let state = admin.view();
+        run_blocking(move || list(&state, &filter)).await??
+    };
+    Show { id } => CustomerRow = {
+        let state = admin.view();
+        let row = state.customers().get(&id).map(|row| customer_row(&state, row));
+        row.ok_or_else(|| ApiError::no_such("customer", &id, "customer list"))?
+    };
+    Link { id } => LinkRow = link(admin, id, None, options).await?;
+    Add(CustomerArgs { id, values, .. }) => Changed = {
+        let state = admin.view();
+        let steps = plan_new(&id, &values).map_err(Fault::joined)?;
+        let added = admin.take_steps(steps, state.customers().version(&id), options).await;
+        let added = added.map_err(|error| error.blaming(|_| faults(&state, Some(&id), &values)))?;
+        with_contact_warning(admin, &id, added)
+    };
+    Set(CustomerArgs { id, values, .. }) => Changed = {
+        let state = admin.current().await?;
+        let steps = plan_change(&state, &id, &values).map_err(Fault::joined)?;
+        let changed = admin.take_steps(steps, state.customers().version(&id), options).await;
+        let changed = changed.map_err(|error| error.blaming(|_| faults(&state, None, &values)))?;
+        let changed = changed.warn(values.names.as_ref().and_then(|_| names_wait(admin, &id)));
+        if values.contacts.is_some() { with_contact_warning(admin, &id, changed) } else { changed }
+    };
+    Suspend { id } => Changed = {
+        let status = CustomerStatus::Suspended;
+        admin.change(CustomerCommand::SetStatus { id, status }, options).await?
+    };
+    Resume { id } => Changed = {
+        let status = CustomerStatus::Active;
+        admin.change(CustomerCommand::SetStatus { id, status }, options).await?
+    };
+    Remove { id } => Changed = admin.change(CustomerCommand::Remove { id }, options).await?;
+}
+
+/// Why a customer must not put its names into its MX records yet.
+fn names_wait(admin: &Admin, id: &str) -> Option<String> {
+    let state = admin.view();
+    let what = mta_sts::waits_for(&state, state.mta_sts().wait_of_customer(id, wall_ms())?);
+    Some(format!("before {id} changes its MX records, it must wait for {what}"))
+}
+
+/// A valid customer that does not exist, to try out values.
+pub(super) fn stand_in() -> Customer {
+    let (id, status) = (format!("{:x}", random_id()), CustomerStatus::Active);
+    Customer { id, name: String::new(), contacts: Vec::new(), status }
+}
+
+/// The fields of a customer that the fleet would refuse, with its reasons.
+pub fn faults(
+    state: &State,
+    new_id: Option<&str>,
+    values: &CustomerValues,
+) -> BTreeMap<String, String> {
+    let rows = [
+        new_id.map(|id| ("id", Customer { id: id.to_owned(), ..stand_in() })),
+        values.name.clone().map(|name| ("name", Customer { name, ..stand_in() })),
+        values.contacts.clone().map(|contacts| ("contacts", Customer { contacts, ..stand_in() })),
+    ];
+    refused(
+        state,
+        rows.into_iter().flatten().map(|(field, row)| (field, CustomerCommand::Add(row))),
+    )
+}
+
+/// The steps that add a customer.
+pub(super) fn plan_new(id: &str, values: &CustomerValues) -> Plan {
+    let add = CustomerCommand::Add(Customer {
+        id: id.to_owned(),
+        name: values.name.clone().unwrap_or_else(|| id.to_owned()),
+        contacts: values.contacts.clone().unwrap_or_default(),
+        status: values.status.unwrap_or_default(),
+    });
+    let names = values.names.as_deref().filter(|names| !names.is_empty());
+    let names = names.map(|names| assign(id, names)).transpose()?;
+    Ok([Step::new(ROW, add)].into_iter().chain(names.map(|set| Step::new("names", set))).collect())
+}
+
+/// The steps that change a customer.
+pub(super) fn plan_change(state: &State, id: &str, values: &CustomerValues) -> Plan {
+    state.customers().require(id).map_err(|refusal| vec![Fault::new(ROW, refusal)])?;
+    let CustomerValues { name, contacts, status, names } = values.clone();
+    // Setting contacts ends the customer's login links, so the same ones are left out.
+    let set = |name, contacts| CustomerCommand::Set { id: id.to_owned(), name, contacts };
+    let contacts = contacts.filter(|new| !state.is_in_effect(&set(None, Some(new.clone())).into()));
+    let commands = [
+        (ROW, Some(set(name, contacts))),
+        ("status", status.map(|status| CustomerCommand::SetStatus { id: id.to_owned(), status })),
+        ("names", names.map(|names| assign(id, &names)).transpose()?),
+    ];
+    Ok(commands
+        .into_iter()
+        .filter_map(|(field, set)| Step::if_needed(state, field, set?))
+        .collect())
+}
+
+fn assign(id: &str, names: &[String]) -> Result<CustomerCommand, Vec<Fault>> {
+    let names = names.iter().map(|name| canonical(name)).collect::<Result<_, _>>();
+    let names = names.map_err(|error| vec![Fault::new("names", error)])?;
+    Ok(CustomerCommand::AssignNames { id: id.to_owned(), names })
+}
+
+fn list(state: &State, filter: &CustomerFilter) -> Answer<Vec<CustomerRow>> {
+    let part = filter.contains.as_deref().unwrap_or_default().to_lowercase();
+    let is_wanted =
+        |row: &Customer| row.id.contains(&part) || row.name.to_lowercase().contains(&part);
+    let find = |after: &str, count| state.customers().page(after, count, is_wanted).collect();
+    let rows: Vec<&Customer> = filter.page.rows(find)?;
+    Ok(rows.into_iter().map(|row| customer_row(state, row)).collect())
+}
+
+pub(super) fn customer_row(state: &State, customer: &Customer) -> CustomerRow {
+    CustomerRow {
+        id: customer.id.clone(),
+        name: customer.name.clone(),
+        status: customer.status,
+        contacts: customer.contacts.clone(),
+        names: state.names().of_customer(&customer.id).to_vec(),
+        version: state.customers().version(&customer.id),
+    }
+}
+
+/// `operator`: the link has the rights of this operator, and ends with it.
+pub(super) async fn link(
+    admin: &Admin,
+    customer: String,
+    operator: Option<&str>,
+    options: &CallOptions,
+) -> Answer<LinkRow> {
+    let secret = admin.portal.links.issue(&customer, operator, &options.actor).await?;
+    let state = admin.view();
+    let (_, ends_ms) = state
+        .links()
+        .customer(&secret.hash(), wall_ms())
+        .ok_or_else(|| ApiError::unavailable("the link expired immediately; try again"))?;
+    let link = url(&state, &secret).unwrap_or_else(|| path(&secret));
+    Ok(LinkRow { customer, link, ends: render(ends_ms) })
+}
+
+impl From<PortalError> for ApiError {
+    fn from(error: PortalError) -> Self {
+        match error {
+            PortalError::Refused(refusal) => refusal.into(),
+            error => Self::unavailable(error.to_string()),
+        }
+    }
+}

@@ -1,0 +1,308 @@
+//! Tries rows on a copy of the state: finds their steps, differences and problems. Pure.
+
+use std::collections::{BTreeMap, HashSet};
+use std::sync::Arc;
+
+use mxfleet_cluster::settings::{find, without_secrets};
+use mxfleet_cluster::{
+    Claim, CustomerCommand, DomainCommand, NotificationCommand, SenderCommand, SenderRule,
+    SettingCommand, State, sender_pattern, some_of,
+};
+use mxfleet_delivery::route::{FleetIdentity, HostIdentity};
+use serde::Serialize;
+use serde_json::{Map, Value, json};
+
+use super::super::customers::{self, CustomerValues, customer_row};
+use super::super::domain_name;
+use super::super::domains::{self, DEFAULTS, DomainArgs, DomainValues};
+use super::super::notifications;
+use super::super::own::Own;
+use super::super::protocol::ApiError;
+use super::super::steps::{Fault, Plan, ROW, Step, try_out};
+use super::{Checked, Difference, Key, Mode, Problem, Row, Table};
+
+/// A copy of the state in which the rows that were checked so far have taken effect.
+pub(super) struct Draft {
+    pub(super) state: State,
+    own: Arc<HostIdentity>,
+    mentioned: HashSet<Key>,
+    /// When the check began: milliseconds since 1970, UTC.
+    now_ms: u64,
+    /// Aliases that have moved to another customer with their target before their own row was
+    /// checked, each with its former customer.
+    moved: BTreeMap<String, String>,
+}
+
+/// The values of a row in a state.
+enum Values {
+    Domain(Box<DomainValues>),
+    Other(Map<String, Value>),
+}
+
+impl Draft {
+    pub(super) fn new(state: &State, own: Arc<HostIdentity>, now_ms: u64) -> Self {
+        Self {
+            state: state.clone(),
+            own,
+            mentioned: HashSet::new(),
+            now_ms,
+            moved: BTreeMap::new(),
+        }
+    }
+
+    /// A row that the state refuses is tried again after the others, as long as that helps. So the
+    /// order does not matter for settings that limit each other, or for aliases and their targets.
+    pub(super) fn check(&mut self, rows: &[Row], mode: Mode) -> (Checked, Vec<Step>) {
+        let (mut checked, mut all_steps, mut waiting) =
+            (Checked::default(), Vec::new(), Vec::new());
+        for (at, row) in rows.iter().enumerate() {
+            let key = canonical(row);
+            if self.mentioned.insert(key.clone()) {
+                waiting.push((at, row, key, Vec::new()));
+            } else {
+                let text = format!("{} is in the file twice", key.name);
+                checked.problems.push(Problem { row: at, field: ROW.to_owned(), text });
+            }
+        }
+        let mut count = usize::MAX;
+        while waiting.len() < count {
+            count = waiting.len();
+            waiting.retain_mut(|(at, row, key, faults)| {
+                match self.try_row(*at, row, key, mode) {
+                    Ok(found) => {
+                        let (difference, steps) = found.unzip();
+                        checked.differences.extend(difference);
+                        all_steps.extend(steps.into_iter().flatten());
+                        faults.clear();
+                    }
+                    Err(found) => *faults = found,
+                }
+                !faults.is_empty()
+            });
+        }
+        for (at, row, key, faults) in waiting {
+            self.moved.remove(&key.name);
+            // Otherwise each of its domains would have a problem, too.
+            if let Row::Customer { .. } = row {
+                let bare = customers::plan_new(&key.name, &CustomerValues::default());
+                try_out(&mut self.state, &bare.unwrap_or_default());
+            }
+            checked.problems.extend(faults.into_iter().map(|Fault { field, error }| Problem {
+                row: at,
+                field: field.to_owned(),
+                text: error.error,
+            }));
+        }
+        (checked, all_steps)
+    }
+
+    /// `None` if the row is in effect.
+    fn try_row(
+        &mut self,
+        at: usize,
+        row: &Row,
+        key: &Key,
+        mode: Mode,
+    ) -> Result<Option<(Difference, Vec<Step>)>, Vec<Fault>> {
+        let steps = self.plan(row, &key.name, mode)?;
+        let former = self.moved.get(&key.name).cloned();
+        if steps.is_empty() && former.is_none() {
+            return Ok(None);
+        }
+        let mut before = values(&self.state, key);
+        if let (Some(Values::Domain(before)), Some(customer)) = (&mut before, former) {
+            before.customer = Own::given(customer);
+        }
+        let owner = self.state.domains().get(&key.name).map(|row| row.customer.clone());
+        // A single step changes nothing if it is refused.
+        let saved = (steps.len() > 1).then(|| self.state.clone());
+        let faults = try_out(&mut self.state, &steps);
+        if !faults.is_empty() {
+            if let Some(saved) = saved {
+                self.state = saved;
+            }
+            return Err(faults);
+        }
+        self.note_moved(&key.name, owner);
+        let after = values(&self.state, key);
+        let [before, after] = [(&before, &after), (&after, &before)]
+            .map(|(these, others)| these.as_ref().map(|these| these.unlike(others.as_ref())));
+        Ok(Some((Difference { row: at, before, after }, steps)))
+    }
+
+    /// The row of this name has taken effect. `former` was its customer, if it is a domain.
+    fn note_moved(&mut self, name: &str, former: Option<String>) {
+        self.moved.remove(name);
+        let domains = self.state.domains();
+        let has_left =
+            |former: &String| domains.get(name).is_some_and(|row| row.customer != *former);
+        let Some(former) = former.filter(has_left) else { return };
+        let aliases = domains.aliases_of(name).into_iter();
+        self.moved.extend(aliases.map(|alias| (alias.to_owned(), former.clone())));
+    }
+
+    /// What the file does not mention must stay, so it must name each alias that moves.
+    pub(super) fn check_moved(&self) -> Result<(), ApiError> {
+        let aliases: Vec<&str> = self.moved.keys().map(String::as_str).collect();
+        if aliases.is_empty() {
+            return Ok(());
+        }
+        Err(ApiError::conflict(format!(
+            "nothing was changed: a domain can move to another customer only with its aliases; \
+             add {} to the file",
+            some_of(&aliases)
+        )))
+    }
+
+    fn plan(&self, row: &Row, name: &str, mode: Mode) -> Plan {
+        let state = &self.state;
+        match row {
+            Row::Setting { value, .. } => {
+                let set = SettingCommand::Set { name: name.to_owned(), value: Some(value.clone()) };
+                Ok(Step::if_needed(state, ROW, set).into_iter().collect())
+            }
+            Row::Sender { is_allowed, .. } => {
+                let invalid = |why: String| vec![Fault::new(ROW, ApiError::invalid(why))];
+                let pattern = sender_pattern(name).map_err(|why| invalid(why.to_string()))?;
+                let rule = Some(if *is_allowed { SenderRule::Allow } else { SenderRule::Block });
+                let differs = state.senders().get(&pattern) != rule;
+                let change = SenderCommand::Change { rules: vec![(pattern, rule)] };
+                Ok(differs.then(|| Step::new(ROW, change)).into_iter().collect())
+            }
+            Row::Notification { template, .. } => {
+                let set = notifications::set_named(name, template);
+                let set = set.map_err(|error| vec![Fault::new("template", error)])?;
+                Ok(Step::if_needed(state, ROW, set).into_iter().collect())
+            }
+            Row::Customer { id, values } => match state.customers().get(id) {
+                Some(_) => customers::plan_change(state, id, values),
+                None => customers::plan_new(id, values),
+            },
+            Row::Domain { values, lines, .. } => {
+                let us = FleetIdentity { own: &self.own, fleet: state };
+                let args = domain_args(name, values, lines.clone(), mode);
+                let claim = if values.allow_overlap == Own::given(true) {
+                    Claim::Override
+                } else {
+                    Claim::Admin
+                };
+                domains::plan(us, state.domains().get(name), &args, claim, self.now_ms)
+            }
+            Row::Absent(key) if values(state, key).is_none() => Ok(Vec::new()),
+            Row::Absent(Key { table, name }) => Ok(vec![match table {
+                Table::Sender => {
+                    Step::new(ROW, SenderCommand::Change { rules: vec![(name.clone(), None)] })
+                }
+                Table::Notification => {
+                    Step::new(ROW, NotificationCommand::Set { name: name.clone(), template: None })
+                }
+                Table::Customer => Step::new(ROW, CustomerCommand::Remove { id: name.clone() }),
+                Table::Domain => Step::new(ROW, DomainCommand::Remove { name: name.clone() }),
+                Table::Setting => {
+                    return Err(vec![Fault::new(
+                        ROW,
+                        ApiError::invalid("a setting always exists"),
+                    )]);
+                }
+            }]),
+        }
+    }
+
+    pub(super) fn unmentioned(&self) -> Vec<Row> {
+        let senders = self.state.senders().iter().map(|(pattern, _)| (Table::Sender, pattern));
+        // Aliases must be removed before their targets.
+        let (aliases, others): (Vec<_>, Vec<_>) =
+            self.state.domains().iter().partition(|row| row.alias_of().is_some());
+        let domains =
+            aliases.into_iter().chain(others).map(|row| (Table::Domain, row.name.as_str()));
+        let customers = self.state.customers().iter().map(|row| (Table::Customer, row.id.as_str()));
+        let notifications =
+            self.state.notifications().iter().map(|(name, _)| (Table::Notification, name));
+        let all = senders.chain(notifications).chain(domains).chain(customers);
+        let keys = all.map(|(table, name)| Key { table, name: name.to_owned() });
+        keys.filter(|key| !self.mentioned.contains(key)).map(Row::Absent).collect()
+    }
+}
+
+/// The key as the tables have it. Planning reports an invalid name.
+fn canonical(row: &Row) -> Key {
+    let Key { table, name } = row.key();
+    match table {
+        Table::Domain => Key { table, name: domain_name(&name).unwrap_or(name) },
+        Table::Sender => Key { table, name: sender_pattern(&name).unwrap_or(name) },
+        Table::Setting | Table::Notification | Table::Customer => Key { table, name },
+    }
+}
+
+fn domain_args(
+    name: &str,
+    values: &DomainValues,
+    lines: Option<Vec<String>>,
+    mode: Mode,
+) -> DomainArgs {
+    let mut args =
+        DomainArgs { name: name.to_owned(), values: values.clone(), ..DomainArgs::default() };
+    // An empty list in the file itself is meant; an empty file is more often a failed export.
+    args.list.allow_empty = lines.is_none() || mode.force;
+    args.list.force = mode.force;
+    args.list.entries = lines;
+    // Customers add rules on their page, which the file does not know.
+    if !mode.prune {
+        let take = |all: &mut Option<Own<_>>| all.take().and_then(|all| all.0).unwrap_or_default();
+        args.senders.allow_senders = take(&mut args.values.allowed_senders);
+        args.senders.block_senders = take(&mut args.values.blocked_senders);
+    }
+    args
+}
+
+/// `None` if there is no such row.
+fn values(state: &State, Key { table, name }: &Key) -> Option<Values> {
+    Some(match table {
+        Table::Setting => {
+            let value = without_secrets(name, state.settings().text(find(name)?));
+            Values::Other(fields(&json!({ "value": value })))
+        }
+        Table::Sender => {
+            let rule = match state.senders().get(name)? {
+                SenderRule::Allow => "allowed",
+                SenderRule::Block => "blocked",
+            };
+            Values::Other(fields(&json!({ "value": rule })))
+        }
+        Table::Notification => {
+            Values::Other(fields(&json!({ "template": state.notifications().get(name)? })))
+        }
+        Table::Customer => {
+            let mut all = fields(&customer_row(state, state.customers().get(name)?));
+            all.retain(|field, _| CustomerValues::FIELDS.contains(&field.as_str()));
+            Values::Other(all)
+        }
+        Table::Domain => {
+            Values::Domain(Box::new(DomainValues::with_list(state, state.domains().get(name)?)))
+        }
+    })
+}
+
+impl Values {
+    /// The fields that differ from the others, or from the defaults.
+    fn unlike(&self, others: Option<&Self>) -> Map<String, Value> {
+        match (self, others) {
+            (Self::Domain(these), Some(Self::Domain(others))) => fields(&these.unlike(others)),
+            (Self::Domain(these), _) => fields(&these.unlike(&DEFAULTS)),
+            (Self::Other(these), Some(Self::Other(others))) => {
+                let differing =
+                    these.iter().filter(|(name, value)| others.get(*name) != Some(value));
+                differing.map(|(name, value)| (name.clone(), value.clone())).collect()
+            }
+            (Self::Other(these), _) => these.clone(),
+        }
+    }
+}
+
+fn fields(row: &impl Serialize) -> Map<String, Value> {
+    // Rows are objects of texts and numbers, which always serialize.
+    match serde_json::to_value(row) {
+        Ok(Value::Object(fields)) => fields,
+        Ok(_) | Err(_) => Map::new(),
+    }
+}

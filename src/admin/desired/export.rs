@@ -1,0 +1,81 @@
+//! The rows that describe a state. They have only the values that differ from their defaults.
+
+use mxfleet_cluster::settings::{SETTINGS, Setting, without_secrets};
+use mxfleet_cluster::{SenderRule, State};
+
+use super::super::customers::CustomerValues;
+use super::super::domains::{DEFAULTS, DomainValues};
+use super::super::own::own;
+use super::{Key, Row, Table};
+
+/// A page ends at this many rows, or after this many recipients and senders.
+const ROWS_MAX: usize = 2000;
+const ENTRIES_MAX: usize = 50_000;
+
+/// The rows that follow `after`, all of one table.
+pub(super) fn page(state: &State, after: Option<&Key>) -> Vec<Row> {
+    let tables =
+        [Table::Setting, Table::Sender, Table::Notification, Table::Customer, Table::Domain]
+            .into_iter();
+    let mut pages =
+        tables.filter(|table| after.is_none_or(|key| key.table <= *table)).map(|table| {
+            let after = after.filter(|key| key.table == table).map_or("", |key| &key.name);
+            rows(state, table, after)
+        });
+    pages.find(|rows| !rows.is_empty()).unwrap_or_default()
+}
+
+fn rows(state: &State, table: Table, after: &str) -> Vec<Row> {
+    match table {
+        Table::Setting => own_settings(state)
+            .filter(|(setting, value)| setting.name > after && !has_secret(setting, value))
+            .map(|(setting, value)| Row::Setting { name: setting.name.into(), value: value.into() })
+            .collect(),
+        Table::Sender => {
+            let rules = state.senders().iter().filter(|(pattern, _)| *pattern > after);
+            let row = |(pattern, rule): (&str, SenderRule)| Row::Sender {
+                pattern: pattern.to_owned(),
+                is_allowed: rule == SenderRule::Allow,
+            };
+            rules.take(10 * ROWS_MAX).map(row).collect()
+        }
+        Table::Notification => {
+            let notifications = state.notifications().iter().filter(|(name, _)| *name > after);
+            notifications
+                .map(|(name, text)| Row::Notification { name: name.into(), template: text.into() })
+                .collect()
+        }
+        Table::Customer => {
+            let customers = state.customers().page(after, ROWS_MAX, |_| true);
+            customers
+                .map(|row| Row::Customer { id: row.id.clone(), values: CustomerValues::of(row) })
+                .collect()
+        }
+        Table::Domain => {
+            let (mut rows, mut entries) = (Vec::new(), 0);
+            for domain in state.domains().page(after, ROWS_MAX, |_| true) {
+                let values = Box::new(DomainValues::with_list(state, domain).unlike(&DEFAULTS));
+                entries += own(&values.recipients).map_or(0, Vec::len) + domain.senders.len();
+                rows.push(Row::Domain { name: domain.name.clone(), values, lines: None });
+                if entries >= ENTRIES_MAX {
+                    break;
+                }
+            }
+            rows
+        }
+    }
+}
+
+pub(super) fn secret_settings(state: &State) -> Vec<String> {
+    let secret = own_settings(state).filter(|(setting, value)| has_secret(setting, value));
+    secret.map(|(setting, _)| setting.name.to_owned()).collect()
+}
+
+fn own_settings(state: &State) -> impl Iterator<Item = (&'static Setting, &str)> {
+    let all = SETTINGS.iter().map(|setting| (*setting, state.settings().text(setting)));
+    all.filter(|(setting, value)| *value != setting.default)
+}
+
+fn has_secret(setting: &Setting, value: &str) -> bool {
+    without_secrets(setting.name, value) != value
+}

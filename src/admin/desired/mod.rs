@@ -1,0 +1,200 @@
+//! The desired state: settings, sender rules, templates, customers and domains.
+//!
+//! `export` and `apply` work in parts, so that no call takes much memory. `apply` first tries all
+//! rows on a draft, a copy of the state, with the very commands that it would propose. Then it
+//! sends the rows that differ again, and they take effect.
+
+mod check;
+mod drafts;
+mod export;
+
+use std::sync::Arc;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+
+use self::check::Draft;
+pub use self::drafts::Drafts;
+use super::answer::answers;
+use super::customers::CustomerValues;
+use super::domains::{DomainValues, stranded_mail};
+use super::protocol::{ApiError, CallOptions, Changed};
+use super::steps::Step;
+use super::{Admin, Answer, changed, domain_name, run_blocking};
+
+/// Calls about the desired state. `draft` is the ID that `Begin` returns.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(tag = "verb", rename_all = "snake_case")]
+pub enum DesiredCall {
+    /// Make a draft of the present state.
+    Begin,
+    /// The next rows of a draft; none after the last.
+    Export { draft: u64, after: Option<Key> },
+    /// Try rows on a draft.
+    Check { draft: u64, rows: Vec<Row>, mode: Mode },
+    /// Rows that remove what was not checked, in an order in which that is possible.
+    Unmentioned { draft: u64 },
+    /// Delete a draft.
+    End { draft: u64 },
+    /// Let rows take effect.
+    Apply { rows: Vec<Row>, mode: Mode },
+}
+
+/// What `apply` may do.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Mode {
+    /// Lists of senders replace the rules, instead of adding to them.
+    pub prune: bool,
+    /// Recipient lists may shrink by much.
+    pub force: bool,
+}
+
+/// The tables of the desired state. A row may need rows of those before it.
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
+)]
+#[serde(rename_all = "snake_case")]
+pub enum Table {
+    Setting,
+    Sender,
+    Notification,
+    Customer,
+    Domain,
+}
+
+/// Identifies a row.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
+pub struct Key {
+    pub table: Table,
+    pub name: String,
+}
+
+/// What an operator wants a row to be.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum Row {
+    Setting {
+        name: String,
+        value: String,
+    },
+    /// A rule for the whole fleet.
+    Sender {
+        pattern: String,
+        is_allowed: bool,
+    },
+    /// A template in place of the built-in one.
+    Notification {
+        name: String,
+        template: String,
+    },
+    Customer {
+        id: String,
+        values: CustomerValues,
+    },
+    /// `lines` are those of a file with its recipients.
+    Domain {
+        name: String,
+        values: Box<DomainValues>,
+        lines: Option<Vec<String>>,
+    },
+    /// The row must not exist.
+    Absent(Key),
+}
+
+impl Row {
+    /// Its table and name, as the operator wrote it.
+    pub fn key(&self) -> Key {
+        let (table, name) = match self {
+            Self::Setting { name, .. } => (Table::Setting, name),
+            Self::Sender { pattern, .. } => (Table::Sender, pattern),
+            Self::Notification { name, .. } => (Table::Notification, name),
+            Self::Customer { id, .. } => (Table::Customer, id),
+            Self::Domain { name, .. } => (Table::Domain, name),
+            Self::Absent(key) => return key.clone(),
+        };
+        Key { table, name: name.clone() }
+    }
+}
+
+/// A new draft.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Begun {
+    pub draft: u64,
+    /// Whether it has everything that the fleet has committed.
+    pub is_current: bool,
+    /// Settings that are not exported, because they contain secrets.
+    pub secret_settings: Vec<String>,
+}
+
+/// The result of trying rows. `row` is an index in those of the call.
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
+pub struct Checked {
+    /// In an order in which they can take effect.
+    pub differences: Vec<Difference>,
+    pub problems: Vec<Problem>,
+}
+
+/// How a row would change. Fields that are not in both are the same.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct Difference {
+    pub row: usize,
+    /// `None` if it is added.
+    pub before: Option<Map<String, Value>>,
+    /// `None` if it is removed.
+    pub after: Option<Map<String, Value>>,
+}
+
+/// Why a row cannot take effect.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Problem {
+    pub row: usize,
+    /// Empty if it concerns the whole row.
+    pub field: String,
+    pub text: String,
+}
+
+answers! {
+    DesiredCall(admin: &Admin, options: &CallOptions);
+    Begin => Begun = {
+        let (is_current, state) = (admin.current().await.is_ok(), admin.view());
+        let secret_settings = export::secret_settings(&state);
+        let draft = admin.drafts.add(Draft::new(&state, Arc::clone(&admin.own), admin.now().ms()));
+        Begun { draft, is_current, secret_settings }
+    };
+    Export { draft, after } => Vec<Row> =
+        admin.drafts.work_on(draft, move |draft| export::page(&draft.state, after.as_ref())).await?;
+    Check { draft, rows, mode } => Checked =
+        admin.drafts.work_on(draft, move |draft| draft.check(&rows, mode).0).await?;
+    Unmentioned { draft } => Vec<Row> =
+        admin.drafts.work_on(draft, |draft| draft.unmentioned()).await?;
+    End { draft } => () = {
+        let moved = admin.drafts.work_on(draft, |draft| draft.check_moved()).await?;
+        admin.drafts.remove(draft).await?;
+        moved?
+    };
+    Apply { rows, mode } => Changed =
+        apply(admin, rows, mode, &options.actor).await?;
+}
+
+/// The rows are planned again, since others may have changed the state meanwhile.
+async fn apply(admin: &Admin, rows: Vec<Row>, mode: Mode, actor: &str) -> Answer<Changed> {
+    let mut draft = Draft::new(&admin.view(), Arc::clone(&admin.own), admin.now().ms());
+    let ((checked, steps), rows) = run_blocking(move || (draft.check(&rows, mode), rows)).await?;
+    if let Some(problem) = checked.problems.first() {
+        let name = rows.get(problem.row).map(|row| row.key().name).unwrap_or_default();
+        let why = format!("the fleet was changed in the meantime: {name}: {}", problem.text);
+        return Err(ApiError::conflict(why));
+    }
+    let warnings = Step::warnings(&steps);
+    admin.take_in_batches(steps, actor).await?;
+    let mut answer = changed(checked.differences.len() as u64);
+    for row in &rows {
+        if let Row::Setting { name, value } = row {
+            answer.warning = answer.warning.or(admin.filters.problem(name, value).await);
+        }
+    }
+    let domains = rows.iter().map(Row::key).filter(|key| key.table == Table::Domain);
+    let names: Vec<_> = domains.filter_map(|key| domain_name(&key.name).ok()).collect();
+    Ok(answer.warn(warnings).warn(stranded_mail(admin, &names).await))
+}

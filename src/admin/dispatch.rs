@@ -1,0 +1,69 @@
+//! The table of all calls, which leads to those of the subjects.
+
+use std::any::{TypeId, type_name};
+
+use super::answer::answers;
+use super::call::Call;
+use super::forget::ForgetRow;
+use super::probe::ProbeRow;
+use super::protocol::CallOptions;
+use super::queue::QueuesCall;
+use super::queue::fleet::Hosts;
+use super::stats::{self, FleetStats};
+use super::survey::SurveyReport;
+use super::top::FleetLoad;
+use super::trace::FleetTrace;
+use super::{
+    Admin, blacklist, cluster, customers, desired, domains, explain, forget, hosts, migrations,
+    names, notices, notifications, operators, probe, queue, senders, settings, survey, top, trace,
+};
+
+answers! {
+    Call(admin: &Admin, options: &CallOptions);
+    Forget(call) => ForgetRow = forget::forget(admin, &call, options).await?;
+    Probe(call) => Vec<ProbeRow> = probe::probe(admin, &call).await?;
+    Stats(call) => FleetStats = stats::answer(admin, call).await?;
+    Survey(call) => SurveyReport = survey::answer(admin, &call).await?;
+    Top => FleetLoad = top::load(admin).await;
+    Trace(call) => FleetTrace = {
+        let found = trace::search(&admin.trace, &call, None).await?;
+        admin.audit.traced(&options.actor, &call, &found);
+        found
+    };
+    ..Blacklist(call) => blacklist::answers(call, admin, options);
+    ..Cluster(call) => cluster(call, admin, options);
+    ..Customer(call) => customers(call, admin, options);
+    ..Desired(call) => desired(call, admin, options);
+    ..Domain(call) => domains(call, admin, options);
+    ..Explain(call) => explain(call, admin);
+    ..Host(call) => hosts(call, admin, options);
+    ..Notification(call) => notifications(call, admin, options);
+    ..Migration(call) => migrations(call, admin, options);
+    ..Name(call) => names(call, admin, options);
+    ..Notice(call) => notices(call, admin, options);
+    ..Operator(call) => operators(call, admin, options);
+    ..Queue(call) => queue::local(call, &admin.deliveries, &admin.copies, &options.actor);
+    ..Queues(QueuesCall { host, call }) =>
+        queue::fleet(call, &Hosts { admin, host: host.as_deref(), actor: &options.actor });
+    ..Sender(call) => senders(call, admin, options);
+    ..Settings(call) => settings(call, admin, options);
+}
+
+/// In a debug build, check that a client reads the answer to a call as the type of its row. JSON
+/// would hide a mistake for as long as the fields happen to fit, or a list is empty.
+pub fn check_answer_type<T: 'static>(call: &Call) {
+    let is_right = answer_type(call) == TypeId::of::<T>();
+    debug_assert!(is_right, "the answer to {call:?} is not {}", type_name::<T>());
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    #[cfg(debug_assertions)]
+    #[should_panic(expected = "the answer to Top is not")]
+    fn a_client_that_expects_another_type_fails_even_if_the_json_would_fit() {
+        check_answer_type::<serde_json::Value>(&Call::Top);
+    }
+}

@@ -1,0 +1,80 @@
+//! Incidents of a domain's servers, and how its mail waits meanwhile.
+
+use mxfleet_cluster::{Cause, Incident, IncidentCommand, MaintenanceWindow, ProblemKind};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::super::protocol::{ApiError, CallOptions, Changed};
+use super::super::time::render;
+use super::super::{Admin, Answer};
+
+/// An incident.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct IncidentRow {
+    pub problem: ProblemKind,
+    pub cause: Cause,
+    /// When it began.
+    pub since: String,
+    /// The server's last reply, or why it cannot be reached.
+    pub reply: String,
+    /// The hosts that have the problem.
+    pub failing_hosts: Vec<String>,
+    /// The hosts that can deliver.
+    pub working_hosts: Vec<String>,
+}
+
+/// Maintenance of a customer's servers.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct MaintenanceRow {
+    /// Its start.
+    pub starts: String,
+    /// Its end.
+    pub ends: String,
+}
+
+impl IncidentRow {
+    pub(super) fn new(incident: &Incident<'_>) -> Self {
+        let names = |hosts: &[&str]| hosts.iter().map(ToString::to_string).collect();
+        Self {
+            problem: incident.kind,
+            cause: incident.cause,
+            since: render(incident.since_ms),
+            reply: incident.reply.to_owned(),
+            failing_hosts: names(&incident.failing),
+            working_hosts: names(&incident.working),
+        }
+    }
+}
+
+impl MaintenanceRow {
+    pub(super) fn new(window: MaintenanceWindow) -> Self {
+        Self { starts: render(window.starts_ms), ends: render(window.ends_ms) }
+    }
+}
+
+/// Announce maintenance, or end it and deliver the mail.
+pub(super) async fn set_maintenance(
+    admin: &Admin,
+    domain: &str,
+    starts_ms: Option<u64>,
+    ends_ms: Option<u64>,
+    is_over: bool,
+    options: &CallOptions,
+) -> Answer<Changed> {
+    if !is_over && ends_ms.is_none() {
+        return Err(ApiError::invalid(
+            "set either `over`, or `ends_ms` and optionally `starts_ms`",
+        ));
+    }
+    let starts_ms = starts_ms.unwrap_or_else(|| admin.now().ms());
+    let window =
+        ends_ms.filter(|_| !is_over).map(|ends_ms| MaintenanceWindow { starts_ms, ends_ms });
+    let command = IncidentCommand::SetMaintenance { domains: vec![domain.to_owned()], window };
+    let changed = admin.change(command, options).await?;
+    if window.is_none()
+        && let Some(row) = admin.view().domains().get(domain)
+    {
+        admin.portal.deliver_now(&row.customer).await;
+    }
+    Ok(changed)
+}

@@ -1,0 +1,378 @@
+//! Calls about customers' domains.
+
+mod aliases;
+mod incidents;
+mod onboarding;
+mod ownership;
+mod parse;
+mod plan;
+mod recipients;
+mod rows;
+mod values;
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use clap::{Args, Subcommand};
+use mxfleet_cluster::{Claim, CustomerCommand, Domain, DomainCommand, State};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+pub use self::incidents::{IncidentRow, MaintenanceRow};
+pub use self::onboarding::OnboardingRow;
+pub use self::ownership::OwnershipRow;
+pub(super) use self::ownership::stranded_mail;
+pub(super) use self::plan::plan;
+pub use self::recipients::RecipientListRow;
+use self::rows::domain_row;
+pub use self::rows::{DomainRow, Observed, WorkaroundRow};
+pub use self::values::{DEFAULTS, DomainValues};
+use mxfleet_base::smtp::Destination;
+use mxfleet_delivery::client::Hop;
+use mxfleet_delivery::route::FleetIdentity;
+
+use super::answer::answers;
+use super::customers::stand_in;
+use super::own::{Own, own};
+use super::page::Page;
+use super::protocol::{ApiError, CallOptions, Changed};
+use super::steps::{Fault, Step, try_out};
+use super::time::parse;
+use super::{Admin, Answer, domain_name, run_blocking, with_contact_warning};
+
+/// Calls about domains.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema, Subcommand)]
+#[serde(tag = "verb", rename_all = "snake_case")]
+pub enum DomainCall {
+    /// Add a domain
+    #[command(mut_arg("customer", |arg| arg.required_unless_present("alias_of")))]
+    #[command(mut_arg("route", |arg| arg.required_unless_present("alias_of")))]
+    #[command(after_help = "Examples:\n  \
+        mxfleet domain add acme.test --customer acme --route mail.acme.test:25\n  \
+        mxfleet domain add acme.test --customer acme --route mx --tls require\n  \
+        mxfleet domain add '*.acme.test' --customer acme --route mail.acme.test:25\n  \
+        mxfleet domain add other.test --alias-of acme.test")]
+    Add(Box<DomainArgs>),
+    /// List domains
+    List(DomainFilter),
+    /// Show one domain
+    Show {
+        /// The domain
+        name: String,
+    },
+    /// Change a domain
+    #[command(after_help = "Examples:\n  \
+        mxfleet domain set acme.test --recipients users.txt\n  \
+        mxfleet domain set acme.test --verify callout")]
+    Set(Box<DomainArgs>),
+    /// Schedule maintenance of a domain's servers: its mail stays queued, and no alerts are sent
+    #[command(after_help = "Examples:\n  \
+        mxfleet domain maintenance acme.test --ends 4h\n  \
+        mxfleet domain maintenance acme.test --starts 7d --ends 8d\n  \
+        mxfleet domain maintenance acme.test --over")]
+    Maintenance {
+        /// The domain
+        name: String,
+        /// Start; now by default
+        #[arg(long = "starts", value_name = "TIME", value_parser = parse)]
+        starts_ms: Option<u64>,
+        /// End
+        #[arg(long = "ends", value_name = "TIME", value_parser = parse)]
+        #[arg(required_unless_present = "over")]
+        ends_ms: Option<u64>,
+        /// End or cancel the maintenance, and deliver now
+        #[arg(long, conflicts_with_all = ["starts_ms", "ends_ms"])]
+        #[serde(default)]
+        over: bool,
+    },
+    /// Show the valid recipients of a domain, or add and remove some
+    #[command(after_help = "Examples:\n  \
+        mxfleet domain recipients acme.test\n  \
+        mxfleet domain recipients acme.test --add jane --add 'sales-*' --remove bob\n\n\
+        `mxfleet domain set NAME --recipients FILE` replaces the whole list.")]
+    Recipients {
+        /// The domain
+        name: String,
+        /// Recipient to add: `jane`, `jane@acme.test` or a pattern; may be repeated
+        #[arg(long, value_name = "RECIPIENT")]
+        #[serde(default)]
+        add: Vec<String>,
+        /// Recipient or pattern to remove; may be repeated
+        #[arg(long, value_name = "RECIPIENT")]
+        #[serde(default)]
+        remove: Vec<String>,
+        /// The whole list, one recipient a line.
+        #[arg(skip)]
+        entries: Option<Vec<String>>,
+        /// Accept `entries` that drop more than 10% of the old list, or a pattern in use.
+        #[arg(skip)]
+        #[serde(default)]
+        force: bool,
+    },
+    /// Show how the domain's mail servers must be configured to accept our mail, and test them
+    ///
+    /// Mail servers see the addresses of this fleet instead of the sender's, and reject legitimate
+    /// mail until they trust them. This lists the addresses, with steps for common servers. Give
+    /// the text to the customer, who also finds it on the page /help/delivery.
+    #[command(after_help = "Examples:\n  \
+        mxfleet domain onboarding acme.test\n  \
+        mxfleet domain onboarding acme.test --server postfix\n  \
+        mxfleet domain onboarding acme.test --test jane")]
+    Onboarding {
+        /// The domain
+        name: String,
+        /// Show only the steps for this server, such as `postfix` or `microsoft-365`
+        #[arg(long, value_name = "SERVER")]
+        #[serde(default)]
+        server: Option<String>,
+        /// Send a test message to this recipient, from a sender whose SPF record allows no server,
+        /// and show the reply. Ask the customer first. Without a value: postmaster
+        #[arg(long, value_name = "RECIPIENT", num_args = 0..=1)]
+        #[arg(default_missing_value = "postmaster")]
+        #[serde(default)]
+        test: Option<String>,
+    },
+    /// Deliver the mail that was queued for earlier owners of a domain to its present customer
+    ///
+    /// Such mail waits until queue.lifetime is over, and `mxfleet queue summary` shows it as
+    /// DOMAIN#NUMBER. Hand it over only if both customers are the same organization. The records of
+    /// earlier mail stay with their owner.
+    HandOver {
+        /// The domain
+        name: String,
+    },
+    /// Remove a domain, so that mail to it is rejected
+    #[command(after_help = "Deliver or delete queued mail first (`mxfleet queue list --domain \
+        NAME`). Otherwise it is bounced after queue.lifetime.")]
+    Remove {
+        /// The domain
+        name: String,
+        /// Do not ask for confirmation
+        #[arg(long)]
+        #[serde(skip)]
+        yes: bool,
+    },
+}
+
+/// Which domains are listed.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema, Args)]
+pub struct DomainFilter {
+    /// Only the domains of this customer
+    #[arg(long, value_name = "ID")]
+    pub customer: Option<String>,
+    /// Only domains whose name contains this text
+    #[arg(long, value_name = "TEXT")]
+    pub contains: Option<String>,
+    /// The part of the list.
+    #[command(flatten)]
+    #[serde(flatten)]
+    pub page: Page,
+}
+
+/// A domain to add or to change.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema, Args)]
+pub struct DomainArgs {
+    /// The domain; `*.acme.test` stands for all subdomains of acme.test
+    pub name: String,
+    /// Its new values.
+    #[command(flatten)]
+    #[serde(flatten)]
+    pub values: DomainValues,
+    /// Changes of its sender rules.
+    #[command(flatten)]
+    #[serde(flatten)]
+    pub senders: SenderChanges,
+    /// A new recipient list.
+    #[command(flatten)]
+    #[serde(flatten)]
+    pub list: RecipientFile,
+    /// Remove the recipient list, so that mail to any recipient is accepted again
+    #[arg(long, conflicts_with = "recipients", help_heading = "Recipients")]
+    #[serde(default)]
+    pub no_recipients: bool,
+    /// Ignored, so that the answer of `show` can be sent back.
+    #[arg(skip)]
+    #[serde(flatten)]
+    pub observed: Observed,
+}
+
+/// Changes of single sender rules. The others stay.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema, Args)]
+#[serde(default)]
+pub struct SenderChanges {
+    /// Never treat mail from this address, domain or network as spam; may be repeated. An
+    /// address or domain must pass SPF
+    #[arg(long = "allow-sender", value_name = "SENDER", help_heading = "Spam")]
+    pub allow_senders: Vec<String>,
+    /// Reject mail from this address, domain or network; may be repeated
+    #[arg(long = "block-sender", value_name = "SENDER", help_heading = "Spam")]
+    pub block_senders: Vec<String>,
+    /// Remove the rule for this sender; may be repeated
+    #[arg(long = "forget-sender", value_name = "SENDER", help_heading = "Spam")]
+    pub forget_senders: Vec<String>,
+}
+
+/// A list of valid recipients.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema, Args)]
+#[serde(default)]
+pub struct RecipientFile {
+    /// File with all valid recipients. Mail to others is rejected, except to postmaster
+    ///
+    /// One recipient per line: `jane`, `jane@acme.test` or a pattern such as `sales-*`. Lines that
+    /// begin with # are ignored. Tables of Postfix, CSV and LDIF are read too, also with several
+    /// domains. `-` is standard input.
+    #[arg(long = "recipients", id = "recipients", value_name = "FILE")]
+    #[arg(help_heading = "Recipients")]
+    #[serde(skip)]
+    pub file: Option<PathBuf>,
+    /// The lines of the file.
+    #[arg(skip)]
+    pub entries: Option<Vec<String>>,
+    /// Accept an empty file, so that all mail is rejected, except to postmaster
+    #[arg(long, requires = "recipients", help_heading = "Recipients")]
+    pub allow_empty: bool,
+    /// Accept a recipient list that drops more than 10% of the old one, or a pattern in use
+    #[arg(long, requires = "recipients", help_heading = "Recipients")]
+    pub force: bool,
+}
+
+answers! {
+DomainCall(admin: &Admin, options: &CallOptions);
+List(filter) => Vec<DomainRow> = {
+    let (state, now) = (admin.view(), admin.now());
+    run_blocking(move || rows::list(&state, &filter, now)).await??
+};
+Show { name } => DomainRow = show(admin, &domain_name(&name)?).await?;
+Add(args) => Changed = add(admin, *args, options).await?;
+Set(args) => Changed = set(admin, *args, options).await?;
+Remove { name, .. } => Changed = {
+    let name = domain_name(&name)?;
+    let removed = admin.change(DomainCommand::Remove { name: name.clone() }, options).await?;
+    removed.warn(stranded_mail(admin, &[name]).await)
+};
+HandOver { name } => Changed =
+    admin.change(DomainCommand::HandOver { name: domain_name(&name)? }, options).await?;
+Maintenance { name, starts_ms, ends_ms, over } => Changed = {
+    let name = domain_name(&name)?;
+    incidents::set_maintenance(admin, &name, starts_ms, ends_ms, over, options).await?
+};
+Recipients { name, add, remove, entries: None, .. } if add.is_empty() && remove.is_empty() =>
+    Vec<String> = recipients::listed(&admin.view(), &domain_name(&name)?)?;
+Recipients { name, add, remove, entries: None, .. } => Changed = {
+    let domain = domain_name(&name)?;
+    recipients::listed(&admin.view(), &domain)?;
+    admin.change(recipients::change(domain, &add, &remove)?, options).await?
+};
+Recipients { name, add, remove, entries: entries @ Some(_), force } => Changed = {
+    if !add.is_empty() || !remove.is_empty() {
+        return Err(ApiError::invalid(
+            "nothing was changed: `entries` replaces the whole list; send `add` and `remove` \
+             without it",
+        ));
+    }
+    let list = RecipientFile { entries, force, ..RecipientFile::default() };
+    set(admin, DomainArgs { name, list, ..DomainArgs::default() }, options).await?
+};
+Onboarding { name, server, test } => OnboardingRow =
+    onboarding::answer(admin, &name, server.as_deref(), test.as_deref()).await?;
+}
+
+/// The steps for a domain that is `old` now, or new. Reading a long recipient list takes seconds,
+/// for which a thread of the runtime would neither relay mail nor answer the leader.
+async fn steps(
+    admin: &Admin,
+    state: Arc<State>,
+    old: Option<Domain>,
+    args: &Arc<DomainArgs>,
+    options: &CallOptions,
+) -> Answer<Vec<Step>> {
+    let claim = ownership::claim(admin, &state, args, options).await?;
+    let (own, now_ms) = (Arc::clone(&admin.own), admin.now().ms());
+    let args = Arc::clone(args);
+    run_blocking(move || {
+        let us = FleetIdentity { own: &own, fleet: &state };
+        plan(us, old.as_ref(), &args, claim, now_ms).map_err(Fault::joined)
+    })
+    .await?
+}
+
+async fn add(admin: &Admin, args: DomainArgs, options: &CallOptions) -> Answer<Changed> {
+    let args = &Arc::new(args);
+    let steps = match steps(admin, admin.view(), None, args, options).await {
+        Ok(steps) => steps,
+        // Its customer may just have been added on another host.
+        Err(_) => steps(admin, admin.current().await?, None, args, options).await?,
+    };
+    let version = admin.view().domains().version(&domain_name(&args.name)?);
+    let added = admin.take_steps(steps, version, options).await?;
+    let added =
+        with_contact_warning(admin, own(&args.values.customer).map_or("", String::as_str), added);
+    Ok(with_warnings(admin, &domain_name(&args.name)?, args, added).await)
+}
+
+/// Check the first domain of a customer that is not added yet, so that both are added or neither.
+pub fn check_first(admin: &Admin, mut args: DomainArgs) -> Answer<()> {
+    let (mut copy, customer) = (State::clone(&admin.view()), stand_in());
+    args.values.customer = Own::given(customer.id.clone());
+    copy.try_out(&CustomerCommand::Add(customer).into())?;
+    let us = FleetIdentity { own: &admin.own, fleet: &copy };
+    let steps = plan(us, None, &args, Claim::Admin, admin.now().ms()).map_err(Fault::joined)?;
+    let faults = try_out(&mut copy, &steps);
+    if faults.is_empty() { Ok(()) } else { Err(Fault::joined(faults)) }
+}
+
+async fn set(admin: &Admin, args: DomainArgs, options: &CallOptions) -> Answer<Changed> {
+    let args = &Arc::new(args);
+    let (name, state) = (domain_name(&args.name)?, admin.current().await?);
+    let old = state.domains().get(&name).ok_or_else(|| no_such_domain(&name))?;
+    aliases::check_not_moved(&state, old, &args.values)?;
+    let version = state.domains().version(&name);
+    let steps = steps(admin, Arc::clone(&state), Some(old.clone()), args, options).await?;
+    let changed = admin.take_steps(steps, version, options).await?;
+    let changed = changed.warn(ownership::deleted(&state, &admin.view(), old));
+    Ok(with_warnings(admin, &name, args, changed).await)
+}
+
+async fn with_warnings(admin: &Admin, name: &str, args: &DomainArgs, changed: Changed) -> Changed {
+    let state = admin.view();
+    let mut changed = aliases::with_warning(&state, name, changed);
+    if changed.changed > 0 {
+        changed = changed.warn(stranded_mail(admin, &[name.to_owned()]).await);
+    }
+    match state.domains().get(name).filter(|_| args.values.mta_sts.is_some() && changed.changed > 0)
+    {
+        Some(row) => changed.warn(admin.mta_sts.warnings(admin.probes.local(), &state, row).await),
+        None => changed,
+    }
+}
+
+async fn show(admin: &Admin, name: &str) -> Answer<DomainRow> {
+    let state = admin.view();
+    let domain = state.domains().get(name).ok_or_else(|| no_such_domain(name))?;
+    let row = domain_row(&state, domain, admin.now());
+    let ownership = OwnershipRow::look_up(&admin.router, domain);
+    let mta_sts = admin.mta_sts.check(admin.probes.local(), &state, domain);
+    let (workarounds, ownership, mta_sts_check) =
+        tokio::join!(workarounds(admin, name), ownership, mta_sts);
+    let observed =
+        Observed { workarounds, ownership: Some(ownership), mta_sts_check, ..row.observed };
+    Ok(DomainRow { name: row.name, values: DomainValues::with_list(&state, domain), observed })
+}
+
+async fn workarounds(admin: &Admin, domain: &str) -> Vec<WorkaroundRow> {
+    let destination = Destination::of(&admin.view(), domain);
+    // Without a route there is nothing to show.
+    let hops = admin.router.hops(&destination).await.unwrap_or_default();
+    admin.client.health().recall().await;
+    let row = |hop: &Hop| {
+        let (known, left) = admin.client.known(hop)?;
+        let (server, workaround) = (hop.relay(), known.to_string());
+        Some(WorkaroundRow { server, workaround, expires_in_seconds: left.as_secs() })
+    };
+    hops.iter().filter_map(row).collect()
+}
+
+/// The error for a domain that belongs to no customer.
+pub(super) fn no_such_domain(name: &str) -> ApiError {
+    ApiError::no_such("domain", name, "domain list")
+}

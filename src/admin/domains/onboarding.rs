@@ -1,0 +1,112 @@
+//! The call that shows customers how their servers accept our mail, and tests whether they do.
+
+use mxfleet_base::smtp::Address;
+use mxfleet_base::system::clock::wall_ms;
+use mxfleet_cluster::{Domain, Route, State};
+use mxfleet_service::customers::onboarding::{DeliveryHosts, Guide, guides, likely_first, solving};
+use mxfleet_service::probe::{NotTested, Requester, TestResult, tested_domain};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use tokio::task::JoinSet;
+
+use super::super::protocol::ApiError;
+use super::super::{Admin, Answer, domain_name};
+use super::no_such_domain;
+
+/// What the administrators of a domain need to allow our mail.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct OnboardingRow {
+    pub domain: String,
+    /// The addresses to allow.
+    #[serde(flatten)]
+    pub hosts: DeliveryHosts,
+    /// Steps for common servers; after a test, those that solve its problem.
+    pub guides: Vec<Guide>,
+    /// Problems that the operators should solve.
+    pub warnings: Vec<String>,
+    /// The result of the test message.
+    pub test: Option<TestResult>,
+}
+
+pub(super) async fn answer(
+    admin: &Admin,
+    name: &str,
+    server: Option<&str>,
+    test: Option<&str>,
+) -> Answer<OnboardingRow> {
+    let (domain, state) = (domain_name(name)?, admin.view());
+    let row = state.domains().get(&domain).ok_or_else(|| no_such_domain(&domain))?;
+    let hosts = DeliveryHosts::of(&state, wall_ms());
+    let mut guides = guides_for(state.domains().target(row), &hosts, server)?;
+    let test = match test {
+        Some(recipient) => Some(send(admin, recipient, &domain).await?),
+        None => None,
+    };
+    if let Some(test) = &test {
+        guides = test.obstacle.map(|obstacle| solving(guides, obstacle)).unwrap_or_default();
+    }
+    let warnings = if test.is_none() { warnings(admin, &state).await } else { Vec::new() };
+    Ok(OnboardingRow { domain, hosts, guides, warnings, test })
+}
+
+/// All guides, or the one for `server`, or the one that the names of the domain's servers reveal.
+fn guides_for(
+    row: &Domain,
+    hosts: &DeliveryHosts,
+    server: Option<&str>,
+) -> Result<Vec<Guide>, ApiError> {
+    let mut all = guides(&hosts.addresses, &row.name, row.route == Route::Mx);
+    if let Some(server) = server {
+        let ids: Vec<String> = all.iter().map(|guide| guide.id.clone()).collect();
+        all.retain(|guide| guide.id == server);
+        if all.is_empty() {
+            let (server, ids) = (server.escape_debug(), ids.join(", "));
+            return Err(ApiError::invalid(format!("there is no guide for {server}, only {ids}")));
+        }
+    } else if let Route::Servers(servers) = &row.route
+        && likely_first(&mut all, servers.iter().map(|server| server.host.as_str()))
+    {
+        all.truncate(1);
+    }
+    Ok(all)
+}
+
+async fn send(admin: &Admin, recipient: &str, domain: &str) -> Result<TestResult, ApiError> {
+    let invalid = || {
+        ApiError::invalid(format!("{} is not a recipient of {domain}", recipient.escape_debug()))
+    };
+    let address = match recipient.contains('@') {
+        true => Address::parse(recipient, true),
+        false => Address::parse(&format!("{recipient}@{}", tested_domain(domain)), true),
+    };
+    let address = address.map_err(|_| invalid())?;
+    if admin.view().row_of(address.domain()).is_none_or(|row| row.name != domain) {
+        return Err(invalid());
+    }
+    let sent = admin.probes.local().send_test_message(&address, Requester::Operator).await;
+    sent.map_err(|NotTested(why)| ApiError::conflict(why))
+}
+
+/// Names and addresses that customers' servers may distrust.
+async fn warnings(admin: &Admin, state: &State) -> Vec<String> {
+    let mut checks = JoinSet::new();
+    for (place, (host, addresses)) in state.hosts().delivering().enumerate() {
+        for ip in addresses {
+            let (prober, hostname) = (admin.probes.local().clone(), host.outbound.hostname.clone());
+            checks.spawn(async move { (place, ip, prober.name_problem(&hostname, ip).await) });
+        }
+    }
+    let mut found = mxfleet_cluster::results_of(checks).await;
+    found.sort();
+    let mut warnings: Vec<String> = found.into_iter().filter_map(|(_, _, why)| why).collect();
+    for host in state.hosts().iter().filter(|host| host.is_in_service()) {
+        if host.delivery_addresses().is_empty() {
+            let name = &host.name;
+            warnings.push(format!(
+                "the address that {name} delivers from is not known; set it with `mxfleet host set \
+                 {name} --outbound ADDRESS`"
+            ));
+        }
+    }
+    warnings
+}

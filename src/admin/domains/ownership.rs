@@ -1,0 +1,136 @@
+//! Whose a domain is: its verification, the claim to a name, and the mail of earlier owners.
+
+use std::collections::{BTreeSet, HashMap};
+use std::time::Duration;
+
+use mxfleet_cluster::{Claim, Domain, Proof, State, some_of};
+use mxfleet_delivery::route::{Ownership, Router};
+use mxfleet_fleet::stats::StatsQuery;
+use mxfleet_reports::stats::Scope;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use tokio::time::timeout;
+
+use super::DomainArgs;
+use crate::own::own;
+use crate::protocol::{ApiError, CallOptions};
+use crate::{Admin, Answer, domain_name};
+
+/// How long a person waits for name servers.
+const TIMEOUT: Duration = Duration::from_secs(4);
+/// How long a change waits for the queues of other hosts, to warn about them.
+const QUEUES_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Whether bounces and notifications to a domain use its route.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct OwnershipRow {
+    /// Absent if DNS does not answer.
+    pub verified: Option<bool>,
+    /// The explanation, for people.
+    pub text: String,
+    /// The TXT record that verifies the domain, as a line of a zone file.
+    pub record: String,
+}
+
+impl OwnershipRow {
+    /// Look it up in DNS.
+    pub async fn look_up(router: &Router, domain: &Domain) -> Self {
+        let found = match timeout(TIMEOUT, router.ownership(domain)).await {
+            Ok(found) => found.map_err(|error| error.to_string()),
+            Err(_) => Err("the name servers do not answer".to_owned()),
+        };
+        let verified = found.as_ref().ok().map(|found| *found != Ownership::Unverified);
+        let text = match found {
+            Ok(Ownership::Mx) => "The domain uses this service, as its MX records show.".to_owned(),
+            Ok(Ownership::Txt) => "The domain is verified by its TXT record.".to_owned(),
+            Ok(Ownership::Assumed) => "The domain needs no verification.".to_owned(),
+            Ok(Ownership::Unverified) => {
+                let text = "The domain is not verified, so bounces and notifications to it go to \
+                            its MX hosts. To verify it, point an MX record to us, or publish this \
+                            record:";
+                text.to_owned()
+            }
+            Err(why) => format!(
+                "It is unknown whether the domain is verified: {why}. It needs an MX record that \
+                 points to us, or this record:"
+            ),
+        };
+        Self { verified, text, record: Proof::new(&domain.name, &domain.customer).to_string() }
+    }
+
+    /// The record, if the domain may need it.
+    pub fn missing_record(&self) -> Option<&str> {
+        (self.verified != Some(true)).then_some(&self.record)
+    }
+}
+
+/// The claim with which this call gives a name to a customer. DNS is asked only if that is needed.
+pub(super) async fn claim(
+    admin: &Admin,
+    state: &State,
+    args: &DomainArgs,
+    options: &CallOptions,
+) -> Answer<Claim> {
+    let usual = if options.is_restricted { Claim::Order } else { Claim::Admin };
+    let customer_of = |name: &str| Some(&state.domains().get(&domain_name(name).ok()?)?.customer);
+    let customer = own(&args.values.customer).or_else(|| customer_of(own(&args.values.alias_of)?));
+    // The plan reports what is missing or invalid.
+    let (Ok(name), Some(customer)) = (domain_name(&args.name), customer) else { return Ok(usual) };
+    // A repeated request must become the same command.
+    if let Some(row) = state.domains().get(&name).filter(|row| row.customer == *customer) {
+        return Ok(row.claim);
+    }
+    if own(&args.values.allow_overlap) == Some(&true) {
+        let forbidden = || ApiError::forbidden("only an admin can allow an overlap");
+        return (!options.is_restricted).then_some(Claim::Override).ok_or_else(forbidden);
+    }
+    if state.check_claim(&name, customer, usual).is_ok() {
+        return Ok(usual);
+    }
+    // Without an answer, the fleet refuses the name and asks for the record.
+    let found = timeout(TIMEOUT, admin.router.is_published(&Proof::new(&name, customer))).await;
+    Ok(if found == Ok(Ok(true)) { Claim::TxtRecord } else { usual })
+}
+
+/// A warning if a domain has lost values by moving to another customer.
+pub(super) fn deleted(before: &State, after: &State, old: &Domain) -> Option<String> {
+    let new = after.domains().get(&old.name).filter(|new| new.owner != old.owner)?;
+    let [had_list, has_list] = [before, after].map(|at| at.recipients().list(&old.name).is_some());
+    ((had_list && !has_list) || new.senders.len() < old.senders.len()).then(|| {
+        format!("the recipient list and sender rules of customer {} were deleted", old.customer)
+    })
+}
+
+/// Warnings if mail is queued for former owners of these names, and no row takes it.
+pub(crate) async fn stranded_mail(admin: &Admin, names: &[String]) -> Vec<String> {
+    let (state, mut scopes) = (admin.view(), HashMap::new());
+    for name in names {
+        let former = state.domains().former_owners(name);
+        let stranded = former.filter(|owner| state.row_of_queue(name, Some(*owner)).is_none());
+        scopes.extend(stranded.map(|owner| (Scope::of(owner, Some(name)), name.as_str())));
+    }
+    let (mut warnings, mut found, mut recipients) = (Vec::new(), BTreeSet::new(), 0);
+    if scopes.is_empty() {
+        return warnings;
+    }
+    let mut replies = admin.stats.ask(&StatsQuery::Sample, QUEUES_TIMEOUT).receiver;
+    while let Some(reply) = replies.recv().await {
+        if reply.answer.is_err() {
+            warnings.push(format!("{} does not answer, and may have queued mail", reply.node));
+        }
+        let queued = reply.answer.into_iter().flat_map(|answer| answer.queued);
+        for (name, count) in queued.filter_map(|(of, count)| Some((*scopes.get(&of)?, count))) {
+            found.insert(name);
+            recipients += count;
+        }
+    }
+    warnings.extend((recipients > 0).then(|| {
+        format!(
+            "mail is still queued for the former owner of {} (recipients: {recipients}). It fails \
+             after queue.lifetime, unless that customer gets the domain back, or an admin gives \
+             it to the next one with `mxfleet domain hand-over`",
+            some_of(&Vec::from_iter(found))
+        )
+    }));
+    warnings
+}

@@ -1,0 +1,205 @@
+//! Plans the steps that give a domain the values that an operator wants. Pure.
+
+use mxfleet_cluster::{
+    Claim, Domain, DomainChange, DomainCommand, RecipientsCommand, Route, SenderRule, State,
+    sender_pattern,
+};
+use mxfleet_delivery::route::FleetIdentity;
+
+use super::super::own::{Own, own};
+use super::super::protocol::ApiError;
+use super::super::steps::{Fault, Plan, ROW, Step};
+use super::super::{Answer, domain_name};
+use super::{DomainArgs, DomainValues, no_such_domain, parse, recipients};
+
+/// A domain while it gets its values, one after the other, so that all faults are found.
+struct Draft {
+    domain: Domain,
+    faults: Vec<Fault>,
+}
+
+/// The steps for a domain that is `old` now, or new.
+pub(in super::super) fn plan(
+    us: FleetIdentity<'_>,
+    old: Option<&Domain>,
+    args: &DomainArgs,
+    claim: Claim,
+    now_ms: u64,
+) -> Plan {
+    let (state, values) = (us.fleet, &args.values);
+    let mut draft = match old {
+        Some(old) => Draft { domain: old.clone(), faults: Vec::new() },
+        None => Draft::new(us, &args.name, values)
+            .map_err(|error| vec![Fault::new(ROW, error.about("name"))])?,
+    };
+    draft.set("customer", &values.customer, |domain, id| {
+        let id = id.ok_or_else(|| ApiError::invalid("a domain needs a customer"))?;
+        domain.transfer(&state.customers().require(id)?.id, claim);
+        Ok(())
+    });
+    draft.set_route(us, old, values);
+    for (name, text) in values.options() {
+        draft.change(name, |domain| Ok(domain.options.set(name, &text)?));
+    }
+    draft.set_senders(args);
+    let Draft { domain, mut faults } = draft;
+    let is_new_period = old.is_none_or(|old| old.customer != domain.customer);
+    let list = list(state, is_new_period, &domain, args, now_ms).unwrap_or_else(|error| {
+        faults.push(Fault::new("recipients", error));
+        None
+    });
+    if !faults.is_empty() {
+        return Err(faults);
+    }
+    // The other values of the row are valid by now.
+    let suspect = match old {
+        None if domain.alias_of().is_none() || state.domains().get(&domain.name).is_some() => {
+            "name"
+        }
+        _ if domain.alias_of() != old.and_then(Domain::alias_of) => "alias_of",
+        _ => ROW,
+    };
+    let row = match old {
+        None => Some(Step::new(ROW, DomainCommand::Add(Domain { claim, ..domain }))),
+        Some(old) => {
+            let change = DomainChange::between(old, &domain);
+            Step::if_needed(state, ROW, DomainCommand::Set { name: domain.name, change })
+        }
+    };
+    Ok(row.map(|step| step.suspecting(suspect)).into_iter().chain(list).collect())
+}
+
+impl Draft {
+    fn new(us: FleetIdentity<'_>, name: &str, values: &DomainValues) -> Answer<Self> {
+        let name = domain_name(name)?;
+        if us.is_named(&name) {
+            return Err(ApiError::invalid(format!("{name} is a name of this fleet")));
+        }
+        let domain = Domain::new(&name, "", Route::Mx);
+        domain.check()?;
+        let is_complete = own(&values.alias_of).is_some()
+            || (values.customer.is_some() && own(&values.route).is_some());
+        let missing =
+            || ApiError::invalid("a new domain needs a customer and a route, or alias_of");
+        let faults = (!is_complete).then(|| Fault::new(ROW, missing())).into_iter().collect();
+        Ok(Self { domain, faults })
+    }
+
+    /// Make a change, unless the domain would be invalid.
+    fn change(&mut self, field: &'static str, change: impl FnOnce(&mut Domain) -> Answer<()>) {
+        let mut domain = self.domain.clone();
+        match change(&mut domain).and_then(|()| Ok(domain.check()?)) {
+            Ok(()) => self.domain = domain,
+            Err(error) => self.faults.push(Fault::new(field, error)),
+        }
+    }
+
+    /// Assign a value if it is given; `None` stands for its default.
+    fn set<T>(
+        &mut self,
+        field: &'static str,
+        value: &Option<Own<T>>,
+        assign: impl FnOnce(&mut Domain, Option<&T>) -> Answer<()>,
+    ) {
+        if let Some(Own(value)) = value {
+            self.change(field, |domain| assign(domain, value.as_ref()));
+        }
+    }
+
+    /// A domain has a route or is an alias. Giving one of the two ends the other.
+    fn set_route(&mut self, us: FleetIdentity<'_>, old: Option<&Domain>, values: &DomainValues) {
+        let was_alias = old.is_some_and(|old| old.alias_of().is_some());
+        let (field, present) =
+            if was_alias { ("alias_of", &values.alias_of) } else { ("route", &values.route) };
+        match (own(&values.route), own(&values.alias_of)) {
+            (None, None) if present.is_none() => {}
+            (None, None) | (Some(_), Some(_)) => {
+                let error = ApiError::invalid("a domain needs either a route or alias_of");
+                self.faults.push(Fault::new(field, error));
+            }
+            // A route that has become a loop must not stand in the way of other changes.
+            (Some(text), None) if old.is_some_and(|old| old.route.to_string() == *text) => {}
+            (Some(text), None) => self.change("route", |domain| {
+                domain.route = parse::route(us, text)?;
+                Ok(())
+            }),
+            (None, Some(text)) => self.change("alias_of", |domain| {
+                let name = domain_name(text)?;
+                let target = us.fleet.domains().get(&name).ok_or_else(|| no_such_domain(&name))?;
+                if domain.customer.is_empty() {
+                    domain.customer.clone_from(&target.customer);
+                }
+                domain.route = Route::Alias(name);
+                Ok(())
+            }),
+        }
+    }
+
+    fn set_senders(&mut self, DomainArgs { values, senders, .. }: &DomainArgs) {
+        for (field, all, rule) in [
+            ("allowed_senders", &values.allowed_senders, SenderRule::Allow),
+            ("blocked_senders", &values.blocked_senders, SenderRule::Block),
+        ] {
+            self.set(field, all, |domain, all| {
+                domain.senders.retain(|_, old| *old != rule);
+                set_rules(domain, all.map_or(&[], Vec::as_slice), Some(rule))
+            });
+        }
+        for (field, some, rule) in [
+            ("allowed_senders", &senders.allow_senders, Some(SenderRule::Allow)),
+            ("blocked_senders", &senders.block_senders, Some(SenderRule::Block)),
+            (ROW, &senders.forget_senders, None),
+        ] {
+            if !some.is_empty() {
+                self.change(field, |domain| set_rules(domain, some, rule));
+            }
+        }
+    }
+}
+
+fn set_rules(domain: &mut Domain, senders: &[String], rule: Option<SenderRule>) -> Answer<()> {
+    for sender in senders {
+        let pattern =
+            sender_pattern(sender).map_err(|error| ApiError::invalid(error.to_string()))?;
+        match rule {
+            Some(rule) => domain.senders.insert(pattern, rule),
+            None => domain.senders.remove(&pattern),
+        };
+    }
+    Ok(())
+}
+
+/// The step for the recipient list.
+fn list(
+    state: &State,
+    is_new_period: bool,
+    row: &Domain,
+    args: &DomainArgs,
+    now_ms: u64,
+) -> Answer<Option<Step>> {
+    let domain = &row.name;
+    let old = state.recipients().list(domain).filter(|_| !is_new_period);
+    let (mut entries, warning) =
+        match (&args.list.entries, &args.values.recipients, args.no_recipients) {
+            (None, None, false) => return Ok(None),
+            (Some(lines), None, false) => recipients::parse(domain, lines)?,
+            (None, Some(Own(Some(entries))), false) => (recipients::exact(domain, entries)?, None),
+            (None, Some(Own(None)), _) | (None, None, true) => {
+                let remove = RecipientsCommand::Remove { domain: domain.to_owned() };
+                return Ok(old.map(|_| Step::new("recipients", remove)));
+            }
+            (Some(_), _, _) | (None, Some(_), true) => {
+                return Err(ApiError::invalid(
+                    "set only one of `recipients`, `entries` and `no_recipients`",
+                ));
+            }
+        };
+    // The order of a list: addresses, then patterns.
+    entries.sort_unstable_by(|a, b| (a.contains('*'), a).cmp(&(b.contains('*'), b)));
+    entries.dedup();
+    if old.is_some_and(|old| old.iter().eq(&entries)) {
+        return Ok(None);
+    }
+    args.list.check((!is_new_period).then_some(state), domain, &entries, now_ms)?;
+    Ok(Some(Step::list(row, entries, warning)))
+}

@@ -1,0 +1,154 @@
+//! Calls that explain a decision without changing anything.
+
+use std::net::{IpAddr, Ipv4Addr};
+
+use clap::Subcommand;
+use mxfleet_base::authentication::Client;
+use mxfleet_base::smtp::canned::{self, Canned};
+use mxfleet_base::smtp::{Address, AddressError, ReversePath, command};
+use mxfleet_base::system::clock::wall_ms;
+use mxfleet_cluster::OutageRecipients;
+use mxfleet_inbound::filter::{Refusal, Screening};
+use mxfleet_inbound::policy::{Decision, OUTAGE};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::answer::answers;
+use super::blacklist::{CalloutRow, last_callout};
+use super::protocol::ApiError;
+use super::replay::{Envelope, Replayed, replay};
+use super::{Admin, Answer};
+
+/// Appended to a reply that depends on the customer's server.
+const UNLESS_UNKNOWN: &str = ", unless the customer's server rejects the recipient";
+/// The same for a domain that accepts only known recipients during an outage.
+const UNLESS_DOWN: &str = ", unless the customer's server is down or rejects the recipient";
+
+/// Calls that explain a decision.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema, Subcommand)]
+#[serde(tag = "verb", rename_all = "snake_case")]
+pub enum ExplainCall {
+    /// Show the reply to RCPT TO, and the check that decides it
+    Rcpt {
+        /// Recipient address
+        address: String,
+        /// Sender address; the null sender by default
+        #[arg(long, value_name = "ADDRESS")]
+        from: Option<String>,
+        /// Address of the sending server, for DNS lists and the rules about clients
+        #[arg(long, value_name = "IP")]
+        client: Option<IpAddr>,
+    },
+    /// Decide about up to 1,000 envelopes from the tables alone, without DNS or callouts
+    #[command(skip)]
+    Replay {
+        /// The answer has a row for each, in the same order
+        envelopes: Vec<Envelope>,
+    },
+}
+
+/// The reply to a recipient.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Explanation {
+    /// Whether the recipient would be accepted.
+    pub accepted: bool,
+    /// The check that decides.
+    pub check: String,
+    /// The reply that a client would receive.
+    pub reply: String,
+    /// The domain that matches the address. It may be a wildcard or an alias.
+    pub domain: Option<String>,
+    /// The recipient that the mail would be delivered to. It differs in an alias domain.
+    pub recipient: Option<String>,
+    /// The route of that recipient.
+    pub route: Option<String>,
+    /// The last callout for the recipient.
+    pub last_check: Option<CalloutRow>,
+}
+
+answers! {
+    ExplainCall(admin: &Admin);
+    Rcpt { address, from, client } => Explanation =
+        rcpt(admin, &address, from.as_deref(), client).await?;
+    Replay { envelopes } => Vec<Replayed> = replay(admin, &envelopes)?;
+}
+
+/// The addresses are parsed first, as in an SMTP session; then the policy decides.
+async fn rcpt(
+    admin: &Admin,
+    address: &str,
+    from: Option<&str>,
+    client: Option<IpAddr>,
+) -> Answer<Explanation> {
+    let from = from.filter(|text| *text != "<>").unwrap_or_default();
+    let sender = parse(from, command::sender(from))?;
+    let recipient = parse(address, command::recipient(address, true))?;
+    let rejected = |check: &str, reply: String| Explanation {
+        check: check.to_owned(),
+        reply,
+        ..Explanation::default()
+    };
+    let (sender, address) = match (sender, recipient) {
+        (Err(reply), _) => return Ok(rejected("sender_address", reply.to_string())),
+        (Ok(_), Err(reply)) => return Ok(rejected("recipient_address", reply.to_string())),
+        (Ok(sender), Ok(Some(address))) => (sender, address),
+        (Ok(sender), Ok(None)) => match admin.policy.target(None) {
+            Ok(postmaster) => (sender, postmaster.address),
+            Err(reply) => return Ok(rejected("postmaster", reply.to_string())),
+        },
+    };
+    let found = admin.policy.explain(&sender, address, wall_ms());
+    let (to, ok) = (&found.recipient, canned::RCPT_OK.to_string());
+    let (accepted, check, reply) = match &found.decision {
+        Decision::Accept => match filtered(admin, client, &sender, to.given()).await {
+            None => (true, "all", ok),
+            Some(refusal) => (false, refusal.check.into(), refusal.reply.to_string()),
+        },
+        Decision::Operators => (true, "role_address", ok),
+        Decision::OnlyBounces => {
+            (true, "return_path", format!("{ok}, but DATA: {}", canned::ONLY_BOUNCES))
+        }
+        Decision::Callout => match filtered(admin, client, &sender, to.given()).await {
+            Some(refusal) => (false, refusal.check.into(), refusal.reply.to_string()),
+            None => match admin.view().domains().options(to.row()).outage_recipients {
+                OutageRecipients::All => (true, "callout", format!("{ok}{UNLESS_UNKNOWN}")),
+                OutageRecipients::Known => (true, OUTAGE, format!("{ok}{UNLESS_DOWN}")),
+            },
+        },
+        Decision::Reject { reply, check } => (false, *check, reply.to_string()),
+    };
+    Ok(Explanation {
+        accepted,
+        check: check.to_owned(),
+        reply,
+        domain: found.matched().map(|row| row.name.clone()),
+        recipient: found.row().map(|_| to.address.mailbox().into_owned()),
+        route: found.row().map(|row| row.route.to_string()),
+        last_check: last_callout(&admin.view(), &to.key()),
+    })
+}
+
+/// Whether filters reject this client or sender. Milters are not asked: they may record it.
+async fn filtered(
+    admin: &Admin,
+    client: Option<IpAddr>,
+    sender: &ReversePath,
+    recipient: &Address,
+) -> Option<Refusal> {
+    let ip = client.unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED));
+    let client = Client { ip, helo: "" };
+    admin.filters.recipient(&mut Screening::default(), client, sender, &[], recipient).await
+}
+
+/// Text that is not an address is the operator's mistake. An address that SMTP clients may not use
+/// here gets the reply that a client would receive.
+fn parse<T>(text: &str, parsed: Result<T, Canned>) -> Result<Result<T, Canned>, ApiError> {
+    match (&parsed, Address::parse(text, true)) {
+        (Err(canned::BAD_SENDER | canned::BAD_RECIPIENT), Err(error))
+            if error != AddressError::Literal =>
+        {
+            Err(ApiError::invalid(format!("{}: {error}", text.escape_debug())))
+        }
+        _ => Ok(parsed),
+    }
+}

@@ -1,0 +1,84 @@
+//! The call that erases all records about a person.
+
+use clap::Args;
+use mxfleet_base::smtp::Address;
+use mxfleet_cluster::{BlacklistCommand, TraceLogCommand};
+use mxfleet_fleet::peers::QUERY_TIMEOUT;
+use mxfleet_reports::trace::address_hash;
+use mxfleet_service::retention::{Erased, Forget};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::protocol::{ApiError, CallOptions};
+use super::{Admin, Answer};
+
+/// Records that `forget` does not erase, and when they expire.
+pub const NOT_ERASED: &str = "Not erased: mail that is still queued (`mxfleet queue list`), \
+    delivery logs (rotated after 14 days), backups, the logs of the nodes, changes in the audit \
+    log (1 year), customers' contacts (`mxfleet customer set`), recipient lists, and recipients \
+    allowed with `mxfleet blacklist allow`.";
+
+/// Whose records to erase.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema, Args)]
+#[command(after_help = NOT_ERASED)]
+pub struct ForgetCall {
+    /// The person's mail address. Other spellings are erased too: in any case, with an extension
+    /// such as `+news`, and in alias domains
+    pub address: String,
+    /// Do not ask for confirmation
+    #[arg(long)]
+    #[serde(skip)]
+    pub yes: bool,
+}
+
+/// What was erased.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ForgetRow {
+    /// Records in the replicated state: rejections, callout results, and that it received mail.
+    pub shared: u64,
+    /// Records of each node.
+    pub nodes: Vec<ForgetNodeRow>,
+}
+
+/// What one node erased.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ForgetNodeRow {
+    /// The node's name.
+    pub node: String,
+    /// The numbers of erased records, by kind.
+    pub erased: Option<Erased>,
+    /// Why it erased nothing.
+    pub error: Option<String>,
+}
+
+pub(super) async fn forget(
+    admin: &Admin,
+    call: &ForgetCall,
+    options: &CallOptions,
+) -> Answer<ForgetRow> {
+    let address = Address::parse(&call.address, true)
+        .map_err(|error| ApiError::invalid(format!("{}: {error}", call.address.escape_debug())))?;
+    // A search for the address often comes just before, and must be erased as well.
+    admin.audit.settled().await;
+    let state = admin.current().await?;
+    let person = state.person(address.as_str());
+    let command = BlacklistCommand::Erase(person.clone());
+    let shared = admin.propose(command, options).await?;
+    // Otherwise a host that is down now would later hand the address over to others.
+    let command =
+        TraceLogCommand::Erase { hash: address_hash(&state.mailbox_of(address.as_str())) };
+    let options = CallOptions { request_id: None, ..options.clone() };
+    let number = admin.propose(command, &options).await?;
+    let request = Forget { address: address.to_string(), person, number };
+    let mut replies = admin.retention.ask(&request, QUERY_TIMEOUT).receiver;
+    let mut nodes = Vec::new();
+    while let Some(reply) = replies.recv().await {
+        let (erased, error) = match reply.answer {
+            Ok(erased) => (Some(erased), None),
+            Err(error) => (None, Some(error.to_string())),
+        };
+        nodes.push(ForgetNodeRow { node: reply.node, erased, error });
+    }
+    nodes.sort_by(|one, other| one.node.cmp(&other.node));
+    Ok(ForgetRow { shared, nodes })
+}

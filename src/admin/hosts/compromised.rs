@@ -1,0 +1,78 @@
+//! Removes a host that is in the hands of a thief, whether it still runs or not.
+
+use std::time::Duration;
+
+use mxfleet_cluster::{
+    ClusterCommand, Command, HostCommand, HostState, Member, MemberRole, MemberState, ProposeError,
+};
+use tokio::time::{Instant, sleep};
+
+use super::super::availability::{POLL_INTERVAL, members};
+use super::super::protocol::{ApiError, CallOptions, Changed};
+use super::super::{Admin, Answer, changed, request};
+use super::moves_from;
+
+/// Time for a leader to step down, for an election, and for a change of the voters.
+const TIMEOUT: Duration = Duration::from_secs(25);
+
+/// Move the MX names of a host away, remove it, and revoke all tokens, links and sessions.
+pub(crate) async fn remove_compromised(
+    admin: &Admin,
+    name: String,
+    options: &CallOptions,
+) -> Answer<Changed> {
+    if name == admin.node {
+        return Err(ApiError::invalid(format!("this is {name}; run the command on another host")));
+    }
+    let deadline = Instant::now() + TIMEOUT;
+    let state = admin.current().await.map_err(with_way_out)?;
+    let host = state.hosts().named(&name);
+    let host = host.ok_or_else(|| ApiError::no_such("host", &name, "host list"))?;
+    if !matches!(host.state, HostState::Retired { .. }) {
+        let moves = moves_from(admin, &name).await.map_err(with_way_out)?;
+        let retire = HostCommand::Retire { name: name.clone(), force: true, moves };
+        decide(admin, retire.into(), &options.next(), deadline).await?;
+    }
+    // In a fleet of two, the other host cannot even take away the vote without it.
+    while !has_quorum_without(&members(admin).await?, &name) {
+        if Instant::now() >= deadline {
+            return Err(with_way_out(ApiError::conflict(format!(
+                "{name} is retired but not removed, because the fleet has no quorum without it"
+            ))));
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+    let command = Command::from(ClusterCommand::RemoveCompromised { name });
+    decide(admin, command, options, deadline).await?;
+    Ok(changed(1))
+}
+
+/// Repeat a change until it is decided. If the stolen host leads, it stops in the middle.
+async fn decide(
+    admin: &Admin,
+    command: Command,
+    options: &CallOptions,
+    deadline: Instant,
+) -> Answer<u64> {
+    let request = request(command, options);
+    loop {
+        match admin.cluster.propose(request.clone()).await {
+            Err(ProposeError::NoQuorum | ProposeError::Unknown { .. })
+                if Instant::now() < deadline => {}
+            decided => return Ok(decided??),
+        }
+    }
+}
+
+/// Whether the other voters that answer are a majority of all voters.
+fn has_quorum_without(members: &[Member], name: &str) -> bool {
+    let voters = || members.iter().filter(|member| member.role == MemberRole::Voter);
+    let others = voters().filter(|member| member.name != name && member.state == MemberState::Up);
+    2 * others.count() > voters().count()
+}
+
+fn with_way_out(mut error: ApiError) -> ApiError {
+    error.error += ". If too few other hosts can be started, block the stolen host in the \
+        firewall, and continue with `mxfleet cluster recover`";
+    error
+}

@@ -1,0 +1,339 @@
+//! Calls about hosts and their service.
+
+mod compromised;
+mod removal;
+mod rows;
+mod stop;
+mod votes;
+
+use std::net::IpAddr;
+
+use clap::Subcommand;
+use futures_util::future::OptionFuture;
+use mxfleet_cluster::{Fleet, HostCommand, HostId, MemberState, parse_duration_ms};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+pub(super) use self::compromised::remove_compromised;
+pub(super) use self::removal::{check_removal, move_names_of_lost};
+pub use self::stop::StopRow;
+use mxfleet_base::system::clock::wall_ms;
+use mxfleet_fleet::copies::Takeover;
+
+use self::votes::{quorum_objection, vote_waits_for};
+use super::answer::answers;
+use super::availability::{Availability, current_availability, members, require_up};
+use super::protocol::{ApiError, CallOptions, Changed};
+use super::queue::{HostQueue, queue_of_host};
+use super::time::{parse, render};
+use super::{Admin, Answer};
+
+/// Calls about hosts.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema, Subcommand)]
+#[serde(tag = "verb", rename_all = "snake_case")]
+pub enum HostCall {
+    /// List all hosts with their state, MX names and load
+    ///
+    /// MAIL/DAY estimates how many messages the host receives per day. That assumes that a
+    /// customer's first MX name receives three times as much mail as each of the others.
+    List,
+    /// Show one host
+    Show {
+        /// Name of the host
+        name: String,
+    },
+    /// Set the addresses or the failure zone of a host
+    #[command(after_help = "Example: mxfleet host set mx1 --address 192.0.2.1 \
+        --address 2001:db8::1\n\n\
+        A host detects its outbound public addresses automatically. Set `--outbound` if the host \
+        is behind NAT, or to choose one of its own addresses as the source of its connections.")]
+    Set {
+        /// Name of the host
+        name: String,
+        /// Public address for its MX names in DNS; may be repeated. Replaces all addresses
+        #[arg(long = "address", value_name = "ADDRESS")]
+        #[arg(required_unless_present_any = ["outbound", "zone"])]
+        #[serde(default)]
+        addresses: Vec<IpAddr>,
+        /// Address that customers' servers see; may be repeated. If it is an address of the
+        /// machine, outgoing mail comes from it
+        #[arg(long, value_name = "ADDRESS")]
+        #[serde(default)]
+        outbound: Vec<IpAddr>,
+        /// Failure zone, such as a data center or a rack. Copies of queued mail are stored in
+        /// another zone, if there is one. `--zone ""` removes it
+        #[arg(long, value_name = "ZONE")]
+        #[serde(default)]
+        zone: Option<String>,
+    },
+    /// Take a host out of service without losing mail, then retire it
+    #[command(
+        after_help = "First the MX names of the host move to other hosts. When the old DNS records \
+        have expired from caches, the host stops accepting mail, transfers its queue and its \
+        trace to others, and gives up its vote. Then it can be switched off. `mxfleet host resume` \
+        returns it to service at any time. Repeat the command to watch the progress or to change \
+        the deadline."
+    )]
+    Drain {
+        /// Name of the host
+        name: String,
+        /// When the drain should be complete: 48h (from now) or YYYY-MM-DDTHH:MM:SSZ. If it is
+        /// not, an alert is raised, and the drain continues
+        #[arg(long = "deadline", value_name = "TIME", value_parser = parse)]
+        deadline_ms: Option<u64>,
+        /// Show the progress until the drain is complete; the default on a terminal. Ctrl-C stops
+        /// only the display
+        #[arg(long)]
+        #[serde(skip)]
+        watch: bool,
+    },
+    /// Check that stopping a host now endangers neither the quorum nor any message
+    #[command(
+        after_help = "The exit code is 0 if the other voters have a quorum, and every message on \
+        the host is also on another running host. Otherwise it is 1, and the reasons are \
+        printed.\n\nExample: mxfleet host ok-to-stop mx1 --wait 10m && systemctl restart mxfleet"
+    )]
+    OkToStop {
+        /// Name of the host
+        name: String,
+        /// Repeat the check until it succeeds, at most for this time, such as 90s or 10m
+        #[arg(long = "wait", value_name = "DURATION", value_parser = parse_wait)]
+        #[serde(skip)]
+        wait_ms: Option<u64>,
+    },
+    /// Return a host to service, with the MX names that it had
+    Resume {
+        /// Name of the host
+        name: String,
+    },
+    /// Mark a host as retired, if it has no MX names and no mail
+    Retire {
+        /// Name of the host
+        name: String,
+        /// Retire a host that is lost, and move its MX names to other hosts. These deliver the mail
+        /// in its queue that they have copies of
+        #[arg(long)]
+        #[serde(default)]
+        force: bool,
+    },
+}
+
+/// A host.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct HostRow {
+    /// Its name.
+    pub name: String,
+    /// Its ID.
+    pub id: HostId,
+    pub state: ServiceState,
+    pub answers: MemberState,
+    /// Its failure zone.
+    pub zone: Option<String>,
+    /// The addresses that are published in DNS.
+    pub addresses: Vec<IpAddr>,
+    /// The addresses that it delivers mail from.
+    pub delivery_addresses: Vec<IpAddr>,
+    /// MX names that point to it, or will.
+    pub names: Vec<String>,
+    /// MX names that pointed to it and may still be cached.
+    pub former_names: Vec<String>,
+    /// Its estimated load in messages a day, see [`HostCall::List`].
+    pub load: u64,
+    /// The version of the program that it runs.
+    pub version: String,
+    /// When it was retired.
+    pub retired: Option<String>,
+    /// Whether its queue was empty when it was retired.
+    pub retired_empty: bool,
+    /// The progress of its drain.
+    pub drain: Option<DrainRow>,
+    /// Why a drained or retired host is still a voter. Until it is not, it must keep running.
+    pub vote_waits_for: Option<String>,
+    /// The mail in its queue, if it answers. Only `host show` asks for it.
+    pub queue: Option<HostQueue>,
+    /// Takeovers of the last day from or by this host. Only `host show` asks for them.
+    pub takeovers: Vec<TakeoverRow>,
+}
+
+/// Whether a host is in service.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum ServiceState {
+    #[serde(rename = "in service")]
+    InService,
+    /// It is in service, but others deliver its mail.
+    Lost,
+    Draining,
+    Retired,
+}
+
+/// A host has begun to deliver another host's messages.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct TakeoverRow {
+    /// The host that had accepted the messages.
+    pub from: String,
+    /// The host that delivers them.
+    pub by: String,
+    /// When it took them over.
+    pub at: String,
+    /// The number of messages.
+    pub messages: u64,
+    /// The number of those that recipients may receive twice.
+    pub possible_duplicates: u64,
+}
+
+impl From<&Takeover> for TakeoverRow {
+    fn from(takeover: &Takeover) -> Self {
+        let Takeover { from, by, at_ms, messages, possible_duplicates } = takeover.clone();
+        Self { from, by, at: render(at_ms), messages, possible_duplicates }
+    }
+}
+
+/// The progress of a drain.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct DrainRow {
+    pub step: DrainStep,
+    /// What the step waits for.
+    pub waits_for: String,
+    /// When the drain began.
+    pub since: String,
+    /// When the host should be empty.
+    pub deadline: Option<String>,
+    /// Whether the deadline has passed.
+    pub late: bool,
+    /// Messages in its queue at the first count.
+    pub mail_first: Option<u64>,
+    /// Messages in its queue at the latest count.
+    pub mail_left: Option<u64>,
+}
+
+/// What a drained host gives up, in this order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum DrainStep {
+    Names,
+    Mail,
+    Votes,
+    Trace,
+}
+
+answers! {
+    HostCall(admin: &Admin, options: &CallOptions);
+    List => Vec<HostRow> = rows::rows(&admin.view(), &members(admin).await?);
+    Show { name } => HostRow = show(admin, &name).await?;
+    OkToStop { name, .. } => StopRow = stop::check(admin, name).await?;
+    Set { name, addresses, outbound, zone } => Changed = {
+        check_addresses(admin, &addresses)?;
+        let mut commands = Vec::new();
+        if let Some(zone) = zone {
+            let zone = Some(zone).filter(|zone| !zone.is_empty());
+            commands.push(HostCommand::SetZone { name: name.clone(), zone });
+        }
+        if !outbound.is_empty() {
+            commands.push(HostCommand::SetOutbound { name: name.clone(), addresses: outbound });
+        }
+        if !addresses.is_empty() {
+            commands.push(HostCommand::Set { name, addresses });
+        }
+        let last = commands.pop().ok_or_else(|| ApiError::invalid("there is no new value"))?;
+        for command in commands {
+            // The request ID belongs to the last change.
+            admin.propose(command, &CallOptions { request_id: None, ..options.clone() }).await?;
+        }
+        admin.change(last, options).await?
+    };
+    Drain { name, deadline_ms, .. } => Changed = {
+        let moves = moves_from(admin, &name).await?;
+        admin.change(HostCommand::Drain { name, deadline_ms, moves }, options).await?
+    };
+    Resume { name } => Changed = {
+        require_up(admin, &name).await?;
+        admin.change(HostCommand::Resume { name }, options).await?
+    };
+    Retire { name, force } => Changed = {
+        let moves = match force {
+            true => moves_from(admin, &name).await?,
+            false => require_no_vote(admin, &name).await.map(|()| Vec::new())?,
+        };
+        admin.change(HostCommand::Retire { name, force, moves }, options).await?
+    };
+}
+
+async fn show(admin: &Admin, name: &str) -> Answer<HostRow> {
+    let members = members(admin).await?;
+    let row = rows::rows(&admin.view(), &members).into_iter().find(|row| row.name == name);
+    let row = row.ok_or_else(|| ApiError::no_such("host", name, "host list"))?;
+    let may_answer = row.answers != MemberState::Down;
+    let queue = OptionFuture::from(may_answer.then(|| queue_of_host(admin, name)));
+    let (queue, copies) = tokio::join!(queue, admin.copies.status(&members));
+    let takeovers = copies.takeovers.iter().filter(|one| one.from == name || one.by == name);
+    let takeovers = takeovers.map(TakeoverRow::from).collect();
+    Ok(HostRow { queue: queue.flatten(), takeovers, ..row })
+}
+
+fn parse_wait(text: &str) -> Result<u64, String> {
+    parse_duration_ms(text).ok_or_else(|| "use a duration such as 90s or 10m".to_owned())
+}
+
+/// A retired host may be switched off, so it must not be a voter.
+async fn require_no_vote(admin: &Admin, name: &str) -> Result<(), ApiError> {
+    let (state, members) = (admin.view(), members(admin).await?);
+    let is_down = Availability::of(&members).is_down(name);
+    let host = state.hosts().named(name).filter(|_| !is_down);
+    match host.and_then(|host| vote_waits_for(&state, &members, host)) {
+        None => Ok(()),
+        Some(waits_for) => Err(ApiError::conflict(format!(
+            "host {name} is still a voter. It is retired automatically after it stops being one. \
+             Waiting for: {waits_for}"
+        ))),
+    }
+}
+
+fn check_addresses(admin: &Admin, addresses: &[IpAddr]) -> Result<(), ApiError> {
+    match addresses.iter().find(|ip| ip.is_loopback() && !admin.own.allow_loopback) {
+        Some(ip) => Err(ApiError::invalid(format!("{ip} cannot be reached from other hosts"))),
+        None => Ok(()),
+    }
+}
+
+/// New hosts for the MX names of a host that leaves; if there are none, the state refuses the
+/// change. It is an error if the fleet has no quorum without the host.
+async fn moves_from(admin: &Admin, host: &str) -> Answer<Vec<(String, String)>> {
+    let availability = current_availability(admin, |other| other != host).await?;
+    let (state, members) = (admin.view(), members(admin).await?);
+    if let Some(objection) = quorum_objection(&state, &members, host) {
+        return Err(ApiError::conflict(objection));
+    }
+    let fleet = availability.without_down(Fleet::to_drain(&state, host, wall_ms()));
+    let moves = fleet.drain(host).map(|plan| plan.moves).unwrap_or_default();
+    Ok(moves.into_iter().map(|step| (step.name, step.to)).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use mxfleet_cluster::{Fleet, FleetHost, FleetName};
+
+    use super::*;
+
+    #[test]
+    fn names_move_only_to_hosts_that_answer() {
+        let host = |name: &str| FleetHost { name: name.to_owned(), usable: true };
+        let names = vec![FleetName { name: "mx-a".to_owned(), host: Some(0), load: 5 }];
+        let hosts = ["mx1", "mx2", "mx3"].map(host).to_vec();
+        let fleet = Fleet { hosts, names, shared: Vec::new() };
+        let moves_to = |states: [MemberState; 3]| {
+            let states = ["mx1", "mx2", "mx3"].map(str::to_owned).into_iter().zip(states);
+            let plan = Availability(states.collect()).without_down(fleet.clone()).drain("mx1");
+            plan.map(|plan| plan.moves[0].to.clone())
+        };
+        assert_eq!(
+            moves_to([MemberState::Up, MemberState::Up, MemberState::Up]).as_deref(),
+            Some("mx2")
+        );
+        assert_eq!(
+            moves_to([MemberState::Up, MemberState::Down, MemberState::Up]).as_deref(),
+            Some("mx3")
+        );
+        assert_eq!(moves_to([MemberState::Up, MemberState::Down, MemberState::Down]), None);
+    }
+}

@@ -1,0 +1,133 @@
+//! Hosts and their drains as rows.
+
+use mxfleet_base::system::clock::{exact_moment, wall_ms};
+use mxfleet_cluster::{Drain, Fleet, Host, HostId, HostState, Member, MemberState, MxName, State};
+
+use super::super::availability::Availability;
+use super::super::names::waits_for;
+use super::super::time::render;
+use super::votes::vote_waits_for;
+use super::{DrainRow, DrainStep, HostRow, ServiceState};
+
+pub(super) fn rows(state: &State, members: &[Member]) -> Vec<HostRow> {
+    let fleet = Fleet::observed(state, wall_ms());
+    let load = |host: &Host| {
+        let index = fleet.hosts.iter().position(|row| row.name == host.name);
+        let names = fleet.names.iter().filter(|name| name.host.is_some() && name.host == index);
+        names.map(|name| name.load).sum()
+    };
+    state.hosts().iter().map(|host| host_row(state, members, host, load(host))).collect()
+}
+
+fn host_row(state: &State, members: &[Member], host: &Host, load: u64) -> HostRow {
+    let answers = Availability::of(members).state(&host.name);
+    let vote_waits_for = vote_waits_for(state, members, host);
+    let now_ms = wall_ms();
+    let points_here =
+        |row: &&MxName| [row.observed_host, row.desired_host()].contains(&Some(host.id));
+    let (names, former): (Vec<_>, Vec<_>) =
+        state.names().leading_to(host.id, now_ms).partition(points_here);
+    let listed = |rows: Vec<&MxName>| rows.iter().map(|row| row.name.clone()).collect();
+    let (service, drain) = match &host.state {
+        HostState::InService if state.losses().epoch(host.id).is_some() => {
+            (ServiceState::Lost, None)
+        }
+        HostState::InService => (ServiceState::InService, None),
+        HostState::Draining(drain) => {
+            let is_down = answers == MemberState::Down;
+            let drain = drain_row(state, host, drain, is_down, vote_waits_for.as_deref());
+            (ServiceState::Draining, Some(drain))
+        }
+        HostState::Retired { .. } => (ServiceState::Retired, None),
+    };
+    HostRow {
+        name: host.name.clone(),
+        id: host.id,
+        state: service,
+        answers,
+        zone: host.zone.clone(),
+        addresses: host.addresses.clone(),
+        delivery_addresses: host.delivery_addresses(),
+        names: listed(names),
+        former_names: listed(former),
+        load,
+        version: host.version.clone(),
+        retired: match host.state {
+            HostState::Retired { at_ms, .. } => Some(render(at_ms)),
+            _ => None,
+        },
+        retired_empty: matches!(host.state, HostState::Retired { empty: true, .. }),
+        drain,
+        vote_waits_for,
+        queue: None,
+        takeovers: Vec::new(),
+    }
+}
+
+fn drain_row(
+    state: &State,
+    host: &Host,
+    drain: &Drain,
+    is_down: bool,
+    vote_waits_for: Option<&str>,
+) -> DrainRow {
+    let now_ms = wall_ms();
+    let names = state.names().leading_to(host.id, now_ms);
+    let names = names.map(|row| (row, cache_expires_ms(row, host.id, now_ms)));
+    // A DNS update has no known end, so it is reported first.
+    let name = names.max_by_key(|(_, until_ms)| until_ms.unwrap_or(u64::MAX));
+    let (step, waits_for) = match (name, drain.mail_left) {
+        (Some((name, Some(until_ms))), _) => {
+            let late = if drain.is_late(until_ms) { ", after the deadline" } else { "" };
+            let (name, host, until) = (&name.name, &host.name, exact_moment(until_ms));
+            (
+                DrainStep::Names,
+                format!("{name} waits for DNS caches of {host} to expire at {until}{late}"),
+            )
+        }
+        (Some((name, None)), _) => {
+            let what = waits_for(state, name, now_ms).unwrap_or_else(|| "its turn".to_owned());
+            (DrainStep::Names, format!("{} waits for {what}", name.name))
+        }
+        (None, Some(0))
+            if !is_down
+                && vote_waits_for.is_none()
+                && let Some(what) = state.trace_log().handover(host.id) =>
+        {
+            (DrainStep::Trace, what.to_owned())
+        }
+        (None, Some(0)) if !is_down => {
+            let what = vote_waits_for.unwrap_or("the fleet to record that its queue is empty");
+            (DrainStep::Votes, what.to_owned())
+        }
+        (None, _) if is_down => {
+            let name = &host.name;
+            let what = format!(
+                "{name} to answer; if it is lost, `mxfleet host retire {name} --force` lets other \
+                 hosts deliver their copies of its mail"
+            );
+            (DrainStep::Mail, what)
+        }
+        (None, None) => (DrainStep::Mail, format!("{} to report the size of its queue", host.name)),
+        (None, Some(left)) => {
+            let plural = if left == 1 { "" } else { "s" };
+            (DrainStep::Mail, format!("{left} message{plural} to be transferred"))
+        }
+    };
+    DrainRow {
+        step,
+        waits_for,
+        since: render(drain.since_ms),
+        deadline: drain.deadline_ms.map(render),
+        late: drain.is_late(now_ms),
+        mail_first: drain.mail_first,
+        mail_left: drain.mail_left,
+    }
+}
+
+/// When DNS caches of a name that pointed to the host expire, if the name no longer points there.
+fn cache_expires_ms(row: &MxName, host: HostId, now_ms: u64) -> Option<u64> {
+    let known = row.cached_hosts(now_ms).find(|former| former.host == host)?;
+    let leads = row.possible_hosts(now_ms).filter(|known| *known == host).count() > 1;
+    Some(known.until_ms).filter(|until_ms| !leads && *until_ms < u64::MAX)
+}

@@ -1,0 +1,212 @@
+//! An HTTP server with a limited number of connections, in total and per client network.
+//!
+//! A new connection always finds a place: it replaces an idle one, of the same client if that has
+//! too many, otherwise of the network with the most. A connection is idle until a request has
+//! arrived in full, body included, and after its answer.
+
+use std::convert::Infallible;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use axum::Router;
+use axum::body::Body;
+use http_body_util::BodyExt as _;
+use hyper::body::{Body as HttpBody, Bytes, Frame, Incoming, SizeHint};
+use hyper::server::conn::http1;
+use hyper::service::{Service as _, service_fn};
+use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::service::TowerToHyperService;
+use ipnet::IpNet;
+use mxfleet_base::config::Limits;
+use mxfleet_base::system::gate::{Gate, Pass, Rules};
+use mxfleet_inbound::connection::TlsIdentity;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpListener;
+use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
+
+use super::STOP_GRACE;
+use super::visitor::{Peer, Visitor};
+
+/// The header of a request, including data that was read ahead.
+const HEADER_BYTES_MAX: usize = 16 * 1024;
+/// One in this many places is never held by a request in progress.
+const RESERVED_PART: usize = 8;
+
+/// The limits of connections; `exempt` networks have none of their own.
+pub(super) fn rules(limits: &Limits, exempt: Vec<IpNet>) -> Rules {
+    Rules {
+        places_max: limits.http_connections_max,
+        per_client_max: limits.http_connections_per_network_max,
+        reserved: limits.http_connections_max.div_ceil(RESERVED_PART),
+        // The limits of client networks always apply.
+        crowded_from: 0,
+        exempt,
+        replaces_idle: true,
+    }
+}
+
+/// Serve until `stop`; then wait for running requests, with a limit. `tls`: serve HTTPS.
+pub(super) async fn serve(
+    listener: TcpListener,
+    tls: Option<Arc<TlsIdentity>>,
+    router: Router,
+    rules: Rules,
+    limits: &Limits,
+    stop: CancellationToken,
+) {
+    let gate = Arc::new(Gate::new(rules, None));
+    let mut connections = JoinSet::new();
+    let accepting =
+        accept(&listener, tls.as_ref(), &router, (&gate, limits), &stop, &mut connections);
+    stop.run_until_cancelled(accepting).await;
+    drop(listener);
+    let ended = async { while connections.join_next().await.is_some() {} };
+    // Dropping the set aborts the others.
+    let _ = tokio::time::timeout(STOP_GRACE, ended).await;
+}
+
+async fn accept(
+    listener: &TcpListener,
+    tls: Option<&Arc<TlsIdentity>>,
+    router: &Router,
+    (gate, limits): (&Arc<Gate>, &Limits),
+    stop: &CancellationToken,
+    connections: &mut JoinSet<()>,
+) {
+    let header_timeout = limits.http_header_timeout;
+    loop {
+        let (stream, peer) = match listener.accept().await {
+            Ok(accepted) => accepted,
+            Err(error) => {
+                // Most likely there are no file descriptors left; an immediate retry would fail,
+                // too.
+                tracing::debug!(%error, "accept failed");
+                tokio::time::sleep(limits.accept_pause).await;
+                continue;
+            }
+        };
+        while connections.try_join_next().is_some() {}
+        let Ok(pass) = gate.enter(peer.ip()) else { continue };
+        // A replaced connection keeps its file descriptor until its task has ended.
+        while connections.len() >= limits.http_connections_max.max(1) {
+            connections.join_next().await;
+        }
+        let (router, stop) = (router.clone(), stop.clone());
+        match tls.cloned() {
+            None => connections.spawn(attend(stream, router, pass, header_timeout, stop)),
+            Some(tls) => connections.spawn(async move {
+                let handshake = tokio::time::timeout(header_timeout, tls.accept(stream));
+                let accepted = tokio::select! {
+                    accepted = handshake => accepted,
+                    () = pass.dismissed() => return,
+                    () = stop.cancelled() => return,
+                };
+                if let Ok(Ok(stream)) = accepted {
+                    attend(stream, router, pass, header_timeout, stop).await;
+                }
+            }),
+        };
+    }
+}
+
+/// Serve one connection, until it ends or is replaced.
+async fn attend(
+    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    router: Router,
+    pass: Pass,
+    header_timeout: Duration,
+    stop: CancellationToken,
+) {
+    let pass = Arc::new(pass);
+    let router = TowerToHyperService::new(router);
+    let service = service_fn(|request: hyper::Request<Incoming>| {
+        let served = Served(Arc::clone(&pass));
+        let mut request = request.map(|body| RequestBody::new(body, &pass));
+        request.extensions_mut().insert(Peer(pass.ip()));
+        request.extensions_mut().insert(Visitor(pass.ip()));
+        let answer = router.call(request);
+        async move {
+            let answer = answer.await?;
+            // A streamed page is in progress until its end.
+            let kept = move |frame| {
+                let _ = &served;
+                frame
+            };
+            Ok::<_, Infallible>(answer.map(|body| Body::new(body.map_frame(kept))))
+        }
+    });
+    let connection = http1::Builder::new()
+        .timer(TokioTimer::new())
+        .header_read_timeout(header_timeout)
+        .max_buf_size(HEADER_BYTES_MAX)
+        .serve_connection(TokioIo::new(stream), service);
+    let mut connection = std::pin::pin!(connection);
+    let ended = tokio::select! {
+        ended = connection.as_mut() => ended,
+        () = pass.dismissed() => return,
+        () = stop.cancelled() => {
+            connection.as_mut().graceful_shutdown();
+            connection.await
+        }
+    };
+    if let Err(error) = ended {
+        tracing::debug!(%error, "an HTTP connection broke");
+    }
+}
+
+/// Marks a request in progress.
+struct Served(Arc<Pass>);
+
+impl Drop for Served {
+    fn drop(&mut self) {
+        self.0.end_work();
+    }
+}
+
+/// A request's body. Only once all of it is here the connection is at work: otherwise a client
+/// could hold a place by announcing a body and sending none.
+struct RequestBody {
+    body: Incoming,
+    pass: Arc<Pass>,
+}
+
+impl RequestBody {
+    fn new(body: Incoming, pass: &Arc<Pass>) -> Self {
+        let request = Self { body, pass: Arc::clone(pass) };
+        request.note_end();
+        request
+    }
+
+    fn note_end(&self) {
+        if self.body.is_end_stream() {
+            self.pass.begin_work();
+        }
+    }
+}
+
+impl HttpBody for RequestBody {
+    type Data = Bytes;
+    type Error = hyper::Error;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, hyper::Error>>> {
+        let polled = Pin::new(&mut self.body).poll_frame(cx);
+        if polled.is_ready() {
+            self.note_end();
+        }
+        polled
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}

@@ -1,0 +1,239 @@
+//! The metrics listener. Gauges are read at each scrape.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use axum::Router;
+use axum::extract::State;
+use axum::http::{StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use axum::routing::get;
+use ipnet::IpNet;
+use mxfleet_base::config::Limits;
+use mxfleet_base::system::clock::wall_ms;
+use mxfleet_base::telemetry::{self, metrics::METRICS};
+use mxfleet_cluster::{CLUSTER_VERSION, Cluster, Difference, Gauges, Host, HostState};
+use mxfleet_delivery::worker::QueueManager;
+use mxfleet_inbound::connection::TlsIdentity;
+use mxfleet_inbound::policy::Policy;
+use parking_lot::Mutex;
+use tokio::net::TcpListener;
+use tokio::runtime::Handle;
+use tokio_util::sync::CancellationToken;
+
+use super::listener;
+use super::public::Health;
+
+/// Incidents that get a series. If there are more, the cause is hardly the customers' servers, and
+/// other alerts fire.
+const PROBLEMS_MAX: usize = 50;
+/// Poison messages that get a series. The next ones appear when these are removed.
+const POISON_MAX: usize = 20;
+
+/// What a scrape reads.
+pub struct Sources {
+    /// Whether mail is accepted.
+    pub health: Health,
+    /// The fleet.
+    pub cluster: Cluster,
+    pub deliveries: QueueManager,
+    /// Rejections.
+    pub policy: Arc<Policy>,
+    /// Certificates.
+    pub tls: Arc<TlsIdentity>,
+    /// The runtime of inbound SMTP sessions.
+    pub inbound: Handle,
+}
+
+struct Scrapes {
+    sources: Sources,
+    /// One scrape at a time, so that their values do not mix.
+    one: Mutex<()>,
+}
+
+/// Serve `/metrics` and the health pages until `stop`; `exempt` networks have no limit of
+/// their own.
+pub async fn serve(
+    listener: TcpListener,
+    sources: Sources,
+    exempt: Vec<IpNet>,
+    limits: &Limits,
+    stop: CancellationToken,
+) {
+    telemetry::cluster::begin();
+    let health = sources.health.clone().router();
+    let scrapes = Arc::new(Scrapes { sources, one: Mutex::default() });
+    let router = Router::new().route("/metrics", get(answer)).with_state(scrapes).merge(health);
+    listener::serve(listener, None, router, listener::rules(limits, exempt), limits, stop).await;
+}
+
+async fn answer(State(scrapes): State<Arc<Scrapes>>) -> Response {
+    let rendered = {
+        let _one = scrapes.one.lock();
+        scrapes.sources.look();
+        METRICS.render()
+    };
+    match rendered {
+        Ok(text) => ([(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], text)
+            .into_response(),
+        Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response(),
+    }
+}
+
+impl Sources {
+    /// Set every gauge that is not kept by what it is about.
+    fn look(&self) {
+        METRICS.ready.set(self.health.is_ready().into());
+        METRICS.delivery_paused.set(self.health.is_paused.into());
+        METRICS.time_seconds.set(seconds(wall_ms()));
+        self.look_at_queue();
+        self.look_at_refusals();
+        for (reason, count) in self.cluster.peers_refused() {
+            let counter = METRICS.cluster_peers_refused_total.with_label_values(&[reason]);
+            counter.inc_by(count.saturating_sub(counter.get()));
+        }
+        METRICS.raft_stopped.set(self.cluster.raft_failure().is_some().into());
+        if let Ok(gauges) = self.cluster.gauges() {
+            look_at_fleet(&gauges);
+        }
+        if let Some(ends) = self.tls.first_end() {
+            METRICS.certificate_expiry_timestamp_seconds.with_label_values(&["smtp"]).set(ends);
+        }
+        let state = self.cluster.view();
+        look_at_rotation(&state, wall_ms());
+        look_at_runtime("main", &Handle::current());
+        look_at_runtime("inbound", &self.inbound);
+    }
+
+    fn look_at_queue(&self) {
+        let gauges = self.deliveries.gauges();
+        METRICS.spool_recipients.set(whole(gauges.recipients));
+        METRICS.spool_oldest_message_age_seconds.set(whole(gauges.oldest_seconds));
+        let destinations = gauges.destinations;
+        METRICS.destinations.set(whole(destinations.all as u64));
+        METRICS.destinations_throttled.set(whole(destinations.throttled as u64));
+        METRICS.destinations_stalled.set(whole(destinations.stalled as u64));
+        METRICS.spool_poison_message.reset();
+        for id in self.deliveries.poison().iter().take(POISON_MAX) {
+            METRICS.spool_poison_message.with_label_values(&[id.to_string()]).set(1);
+        }
+        self.look_at_customers_servers();
+    }
+
+    fn look_at_customers_servers(&self) {
+        let (state, now) = (self.cluster.view(), self.cluster.clock(wall_ms()).agreed());
+        let mut incidents = state.incidents().open(now);
+        incidents.sort_by_key(|incident| incident.since_ms);
+        METRICS.customer_server_problem_seconds.reset();
+        for incident in incidents.iter().take(PROBLEMS_MAX) {
+            let (kind, cause) = (incident.kind.as_str(), incident.cause.as_str());
+            let labels = &[incident.customer, incident.domain, kind, cause];
+            let seconds = now.ms().saturating_sub(incident.since_ms) / 1000;
+            let gauge = METRICS.customer_server_problem_seconds.with_label_values(labels);
+            gauge.set(whole(seconds));
+        }
+        METRICS.incidents.set(whole(incidents.len() as u64));
+    }
+
+    fn look_at_refusals(&self) {
+        let monitor = self.policy.monitor();
+        for change in monitor.compare(Instant::now()) {
+            let (domain, accepted, refused) = (&change.domain, change.accepted, change.rejected);
+            if change.is_abnormal {
+                tracing::warn!(domain, accepted, refused, "valid recipients are suddenly rejected");
+            } else {
+                tracing::info!(domain, accepted, refused, "rejections are normal again");
+            }
+        }
+        METRICS.domains_rejected_abnormally.set(whole(monitor.abnormal() as u64));
+    }
+}
+
+fn look_at_rotation(state: &mxfleet_cluster::State, now_ms: u64) {
+    METRICS
+        .mx_names_without_certificate
+        .set(whole(state.certificates().missing(now_ms).count() as u64));
+    METRICS.certificates_stuck.set(whole(state.certificates().stuck(now_ms).count() as u64));
+    METRICS.mx_names_orphaned.set(whole(state.names().orphaned(now_ms).count() as u64));
+    METRICS.customers_on_one_host.set(whole(state.names().customers_on_one_host() as u64));
+    METRICS.mx_names_overdue.set(whole(state.names().overdue(now_ms).count() as u64));
+    METRICS
+        .migration_overdue_customers
+        .set(whole(state.migrations().overdue_customers(now_ms) as u64));
+    METRICS.drains_overdue.set(whole(drains_late(state, now_ms)));
+}
+
+fn drains_late(state: &mxfleet_cluster::State, now_ms: u64) -> u64 {
+    let is_late = |host: &&Host| match &host.state {
+        HostState::Draining(drain) => drain.is_late(now_ms),
+        HostState::InService | HostState::Retired { .. } => false,
+    };
+    state.hosts().iter().filter(is_late).count() as u64
+}
+
+fn look_at_fleet(gauges: &Gauges) {
+    METRICS.raft_has_leader.set(gauges.has_leader.into());
+    METRICS.raft_is_leader.set(gauges.is_leader.into());
+    METRICS.raft_snapshot_failing.set(gauges.is_snapshot_failing.into());
+    METRICS.cluster_version.set(gauges.cluster_version.unwrap_or(CLUSTER_VERSION).into());
+    METRICS.cluster_version_supported.set(CLUSTER_VERSION.into());
+    METRICS.raft_term.set(whole(gauges.term));
+    METRICS.raft_last_log_index.set(whole(gauges.last_log_index));
+    METRICS.raft_applied_index.set(whole(gauges.applied_index));
+    METRICS.raft_log_bytes.set(whole(gauges.log_bytes));
+    for (role, count) in [("voter", gauges.voters), ("learner", gauges.learners)] {
+        METRICS.raft_members.with_label_values(&[role]).set(whole(count as u64));
+    }
+    // Before a quorum ever agreed, the whole life of the process counts.
+    let process = METRICS.process_age();
+    METRICS.cluster_state_age_seconds.set(gauges.state_age.unwrap_or(process).as_secs_f64());
+    if let Some(ends_ms) = gauges.certificate_ends_ms {
+        let ends = METRICS.certificate_expiry_timestamp_seconds.with_label_values(&["cluster"]);
+        ends.set(whole(ends_ms / 1000));
+    }
+    METRICS.cluster_state_differs.reset();
+    for host in &gauges.differing_hosts {
+        let status = match host.difference {
+            Difference::Differs => "differs",
+            Difference::Replaced => "replaced",
+        };
+        METRICS.cluster_state_differs.with_label_values(&[host.name.as_str(), status]).set(1);
+    }
+    // Hosts that have left have no series.
+    METRICS.raft_peer_lag_entries.reset();
+    METRICS.raft_peer_round_trip_seconds.reset();
+    for peer in &gauges.peers {
+        let name = &[peer.name.as_str()];
+        if let Some(lag) = peer.lag_entries {
+            METRICS.raft_peer_lag_entries.with_label_values(name).set(whole(lag));
+        }
+        if let Some(round_trip) = peer.round_trip {
+            let gauge = METRICS.raft_peer_round_trip_seconds.with_label_values(name);
+            gauge.set(round_trip.as_secs_f64());
+        }
+    }
+}
+
+fn look_at_runtime(name: &str, runtime: &Handle) {
+    let runtime = runtime.metrics();
+    let workers = runtime.num_workers();
+    METRICS.runtime_workers.with_label_values(&[name]).set(whole(workers as u64));
+    METRICS.runtime_tasks.with_label_values(&[name]).set(whole(runtime.num_alive_tasks() as u64));
+    METRICS
+        .runtime_queued_tasks
+        .with_label_values(&[name])
+        .set(whole(runtime.global_queue_depth() as u64));
+    let busy: f64 =
+        (0..workers).map(|worker| runtime.worker_total_busy_duration(worker).as_secs_f64()).sum();
+    let counter = METRICS.runtime_busy_seconds_total.with_label_values(&[name]);
+    counter.inc_by((busy - counter.get()).max(0.0));
+}
+
+fn whole(count: u64) -> i64 {
+    i64::try_from(count).unwrap_or(i64::MAX)
+}
+
+#[expect(clippy::cast_precision_loss, reason = "Prometheus knows no other number")]
+fn seconds(ms: u64) -> f64 {
+    ms as f64 / 1000.0
+}

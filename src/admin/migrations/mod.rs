@@ -1,0 +1,353 @@
+//! Calls about migrations: changes of MX names that customers must follow in their DNS.
+
+mod status;
+
+use clap::Subcommand;
+use mxfleet_base::system::clock::{moment, wall_ms};
+use mxfleet_cluster::{
+    Migration, MigrationCommand, MigrationStage, MtaStsWait, Need, State, settings, some_of,
+};
+use mxfleet_service::customers::mail::{are_notifications_on, are_replies_read};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::answer::answers;
+use super::availability::{host_name, require_up};
+use super::names::{LoadRow, MoveRow, canonical};
+use super::protocol::{ApiError, CallOptions, Changed};
+use super::time::parse;
+use super::{Admin, Answer, run_blocking};
+
+/// Calls about migrations.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema, Subcommand)]
+#[serde(tag = "verb", rename_all = "snake_case")]
+pub enum MigrationCall {
+    /// Look up customers' MX records, and plan a migration from them. Nobody is notified yet
+    #[command(after_help = "Example:\n  \
+        mxfleet migration plan --retire mx1.relay.example \\\n    \
+        --introduce mx-e.relay.example=mx5 --ends 35d --text \"mx1 goes away.\"")]
+    Plan {
+        /// MX name to retire; may be repeated
+        #[arg(long, value_name = "NAME")]
+        retire: Vec<String>,
+        /// New MX name and its host; may be repeated. Without --retire, only as many customers
+        /// switch to it as needed to balance the load
+        #[arg(long, value_name = "NAME=HOST", value_parser = name_and_host)]
+        introduce: Vec<(String, String)>,
+        /// When the old names are removed: 35d (from now), YYYY-MM-DD or YYYY-MM-DDTHH:MM:SSZ
+        #[arg(long = "ends", value_name = "TIME", value_parser = parse)]
+        ends_ms: u64,
+        /// Reason, as it appears in the emails to customers
+        #[arg(long, default_value = "")]
+        text: String,
+        /// Show every customer, not only the first ones that must act
+        #[arg(long)]
+        #[serde(skip)]
+        all: bool,
+    },
+    /// Publish the new names in DNS, notify affected customers by mail and open a notice
+    Announce,
+    /// Show which customers were notified, have changed their MX records, or would lose mail
+    ///
+    /// MAIL/DAY is the load of each host now (see `mxfleet host list`). AFTERWARDS is its load when
+    /// all customers have changed their MX records.
+    Status {
+        /// Show every customer, not only those that need attention
+        #[arg(long)]
+        #[serde(skip)]
+        all: bool,
+    },
+    /// Send a reminder to customers that have not changed their MX records
+    Remind,
+    /// Remove the old names from DNS. This happens automatically on the planned date, unless a
+    /// customer would lose mail
+    Finish {
+        /// Remove them now, even if customers still use them and lose mail
+        #[arg(long)]
+        #[serde(default)]
+        force: bool,
+    },
+    /// Cancel the migration, and notify the customers that were asked to change their MX records
+    #[command(after_help = "New names that customers already use are kept.")]
+    Cancel,
+}
+
+/// A migration.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct MigrationRow {
+    /// Its number.
+    pub id: u64,
+    pub state: MigrationState,
+    /// MX names to retire.
+    pub retire: Vec<String>,
+    /// New MX names.
+    pub introduce: Vec<String>,
+    /// When the old names are retired.
+    pub ends: String,
+    /// The operator's reason.
+    pub text: String,
+    /// The number of its notice on the status page.
+    pub notice: Option<u64>,
+    /// How many times customers were notified.
+    pub rounds: u32,
+    /// What the notifications to customers wait for.
+    pub waits_for: Option<String>,
+    /// The load of each host.
+    pub loads: Vec<LoadRow>,
+    /// For a plan: the moves with which `name rebalance` would then balance the load.
+    pub rebalance: Vec<MoveRow>,
+    /// While names are being retired: the wildcard domains. Their subdomains may have MX records of
+    /// their own, which cannot be listed.
+    pub wildcards: Vec<String>,
+    /// The progress of each customer.
+    pub customers: Vec<MigrationCustomerRow>,
+}
+
+/// How far a migration has come.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum MigrationState {
+    Planned,
+    Announced,
+    Finished,
+    Canceled,
+}
+
+/// The progress of a customer in a migration.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct MigrationCustomerRow {
+    /// The customer.
+    pub customer: String,
+    /// Its MX names before the migration.
+    pub before: Vec<String>,
+    /// Its MX names after the migration.
+    pub after: Vec<String>,
+    /// Whether it has to change its MX records; `null` if they could not be looked up.
+    pub must_act: Option<bool>,
+    pub notified: NotificationState,
+    pub records: MxRecords,
+    /// Domains whose MTA-STS policy does not allow all of its names, or cannot be read.
+    pub disallowed_by: Vec<String>,
+    /// Whether it would lose mail if the old names were retired now, which delays the end.
+    pub would_break: bool,
+    /// Why it would lose mail, at once or, if it is suspended, when it is resumed.
+    pub why: Option<String>,
+    /// Whether it is suspended: it gets no notification and does not delay the end.
+    pub suspended: bool,
+}
+
+/// Whether a customer was notified of a migration.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum NotificationState {
+    #[serde(rename = "-")]
+    NotNeeded,
+    #[serde(rename = "not yet")]
+    NotYet,
+    #[serde(rename = "no contact")]
+    NoContact,
+    Sent,
+}
+
+/// What a customer's MX records were last seen to contain.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum MxRecords {
+    /// The old names.
+    Old,
+    /// Our names, but no old one.
+    Moved,
+    /// None of our names.
+    Elsewhere,
+    Unknown,
+}
+
+/// A migration has finished.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct FinishRow {
+    /// Number of rows that changed.
+    pub changed: u64,
+    /// Suspended customers that will lose mail when they are resumed.
+    pub left_out: Vec<String>,
+}
+
+answers! {
+    MigrationCall(admin: &Admin, options: &CallOptions);
+    Status { .. } => MigrationRow = status(admin).await?;
+    Plan { retire, introduce, ends_ms, text, .. } => MigrationRow = {
+        let retire = retire.iter().map(|name| canonical(name)).collect::<Result<_, _>>()?;
+        let introduce = introduce.into_iter().map(|(name, host)| Ok((canonical(&name)?, host)));
+        let introduce = introduce.collect::<Result<Vec<_>, ApiError>>()?;
+        for (_, host) in &introduce {
+            require_up(admin, host).await?;
+        }
+        let plan = MigrationCommand::Plan { retire, introduce, ends_ms, text };
+        change_after_survey(admin, plan, options).await?;
+        status(admin).await?
+    };
+    Announce => Changed = change_after_survey(admin, announcement(admin).await?, options).await?;
+    Remind => Changed = {
+        survey_if_announced(admin).await?;
+        admin.change(MigrationCommand::Remind, options).await?
+    };
+    Finish { force } => FinishRow = finish(admin, force, options).await?;
+    Cancel => Changed = {
+        // A new name that a customer already uses must be kept.
+        survey_if_announced(admin).await?;
+        admin.change(MigrationCommand::Cancel, options).await?
+    };
+}
+
+/// Make a change that chooses customers' new names, starting from the names that they use.
+async fn change_after_survey(
+    admin: &Admin,
+    command: MigrationCommand,
+    options: &CallOptions,
+) -> Answer<Changed> {
+    // A mistake in the request is reported without the wait for a survey.
+    let state = admin.current().await?;
+    let is_repeated = options.request_id.is_some_and(|id| state.knows_request(id));
+    if !is_repeated {
+        State::clone(&state).try_out(&command.clone().into())?;
+    }
+    let findings = admin.surveyor.look_up_all().await;
+    admin.surveyor.record_names(&findings).await?;
+    let changed = admin.change(command, options).await?;
+    admin.surveyor.record_steps(&findings).await?;
+    Ok(changed)
+}
+
+async fn survey_if_announced(admin: &Admin) -> Answer<()> {
+    let stage = admin.current().await?.migrations().newest().map(|migration| migration.stage);
+    if matches!(stage, Some(MigrationStage::Announced { .. })) {
+        admin.surveyor.record(&admin.surveyor.look_up_all().await).await?;
+    }
+    Ok(())
+}
+
+async fn announcement(admin: &Admin) -> Result<MigrationCommand, ApiError> {
+    let state = admin.view();
+    let migration = state.migrations().newest().ok_or_else(no_migration)?;
+    if !are_notifications_on(&state) {
+        return Err(ApiError::conflict(
+            "customers would not learn of the migration; run `mxfleet settings set \
+             service.notifications on`, and announce again",
+        ));
+    }
+    if !are_replies_read(&state) {
+        return Err(ApiError::conflict(
+            "nobody reads replies to the emails that ask customers to change their DNS; set \
+             service.operators, or service.address to an address that people read, and announce \
+             again",
+        ));
+    }
+    for name in migration.introduce.iter().filter_map(|name| state.names().get(name)) {
+        require_up(admin, &host_name(&state, name.home)).await?;
+    }
+    let late = notified_too_late(&state, migration, wall_ms());
+    if !late.is_empty() {
+        return Err(ApiError::conflict(format!(
+            "the emails to {} must wait until cached MTA-STS policies have expired \
+             (mta_sts.max_age), which is after the planned end; cancel the plan, and plan it with \
+             a later --ends",
+            some_of(&late)
+        )));
+    }
+    let (title, text) = notice(migration);
+    Ok(MigrationCommand::Announce { title, text })
+}
+
+/// Customers that must act, but whose hosted MTA-STS policies allow that only after the end.
+fn notified_too_late<'a>(state: &'a State, migration: &Migration, now_ms: u64) -> Vec<&'a str> {
+    let max_age_ms = state.settings().ms(settings::mta_sts::MAX_AGE);
+    let is_late = |domain: &str, name: &str| match state.mta_sts().wait(domain, name, now_ms) {
+        Some(MtaStsWait::Caches { until_ms }) => until_ms >= migration.ends_ms,
+        Some(MtaStsWait::Record | MtaStsWait::Certificate) => {
+            now_ms + max_age_ms >= migration.ends_ms
+        }
+        None => false,
+    };
+    let steps = state.migrations().steps().filter(|(customer, step)| {
+        let mut domains = state.domains().of_customer(customer);
+        state.migrations().need(customer) != Need::Nothing
+            && domains.any(|domain| step.after.iter().any(|name| is_late(&domain.name, name)))
+    });
+    steps.map(|(customer, _)| customer).collect()
+}
+
+async fn finish(admin: &Admin, force: bool, options: &CallOptions) -> Answer<FinishRow> {
+    // Customers that have switched since the last survey do not prevent the end.
+    survey_if_announced(admin).await?;
+    let finish = MigrationCommand::Finish { force };
+    let changed = admin.propose(finish, options).await?;
+    let left_out =
+        admin.view().migrations().suspended_dependents().into_iter().map(|(customer, _)| customer);
+    Ok(FinishRow { changed, left_out: left_out.collect() })
+}
+
+async fn status(admin: &Admin) -> Answer<MigrationRow> {
+    let state = admin.view();
+    run_blocking(move || {
+        let migration = state.migrations().newest().ok_or_else(no_migration)?;
+        Ok(status::row(&state, migration))
+    })
+    .await?
+}
+
+fn no_migration() -> ApiError {
+    ApiError::not_found("there is no migration; create one with `mxfleet migration plan`")
+}
+
+/// The notice on the status page.
+fn notice(migration: &Migration) -> (String, String) {
+    let (retire, introduce) = (migration.retire.join(", "), migration.introduce.join(", "));
+    let ends = moment(migration.ends_ms);
+    let title = match migration.retire.is_empty() {
+        true => "New MX names".to_owned(),
+        false => format!("Old MX names will be removed on {ends}"),
+    };
+    let mut lines = Vec::from_iter((!migration.text.is_empty()).then(|| migration.text.clone()));
+    if !introduce.is_empty() {
+        lines.push(format!("New names: {introduce}."));
+    }
+    if !retire.is_empty() {
+        lines.push(format!("To be removed on {ends}: {retire}."));
+    }
+    lines.push("Affected customers receive their new MX records by mail.".to_owned());
+    (title, lines.join("\n"))
+}
+
+fn name_and_host(text: &str) -> Result<(String, String), String> {
+    match text.split_once('=') {
+        Some((name, host)) if !name.is_empty() && !host.is_empty() => {
+            Ok((name.to_owned(), host.to_owned()))
+        }
+        _ => Err("write NAME=HOST, such as mx-e.relay.example=mx5".to_owned()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_notice_adds_little_to_the_names_and_the_reason() {
+        let (retire, introduce) = (vec!["a.test".to_owned()], vec!["b.test".to_owned()]);
+        let migration = Migration {
+            id: 1,
+            retire,
+            introduce,
+            ends_ms: 1_275_264_000_000,
+            text: "Why.".to_owned(),
+            stage: MigrationStage::Planned,
+            planned_ms: 0,
+            notice: None,
+            rounds: 0,
+            overdue_ms: None,
+        };
+        let (title, text) = notice(&migration);
+        assert!(title.len() < 200, "{title}");
+        // The state reserves 500 bytes for this when a migration is planned.
+        assert!(text.len() - "a.testb.testWhy.".len() < 500, "{text}");
+    }
+}

@@ -1,0 +1,151 @@
+//! The progress of a migration as a row.
+
+use std::collections::BTreeMap;
+
+use mxfleet_base::system::clock::wall_ms;
+use mxfleet_cluster::{
+    Customer, CustomerStatus, Fleet, FleetHost, Migration, MigrationStage, MigrationStep, Need,
+    Notified, State, Survey, some_of,
+};
+use mxfleet_service::customers::mail::are_notifications_on;
+use mxfleet_service::mx::mta_sts;
+
+use super::super::names::{LoadRow, move_rows, waits_for};
+use super::super::time::render;
+use super::{MigrationCustomerRow, MigrationRow, MigrationState, MxRecords, NotificationState};
+
+pub(super) fn row(state: &State, migration: &Migration) -> MigrationRow {
+    let now_ms = wall_ms();
+    let is_finished = matches!(migration.stage, MigrationStage::Finished { .. });
+    let by_customer = |rows: Vec<(String, String)>, is_shown: bool| -> BTreeMap<String, String> {
+        rows.into_iter().filter(|_| is_shown).collect()
+    };
+    let breaks = by_customer(state.migrations().blockers(), migration.is_open());
+    // Suspended customers lose mail when they are resumed, which may be after the end.
+    let left_out =
+        by_customer(state.migrations().suspended_dependents(), migration.is_open() || is_finished);
+    let step = |(customer, step): (&str, &MigrationStep)| {
+        let gets_none = !step.is_notified() && !state.migrations().concerns(customer);
+        let row = customer_row(customer, step);
+        let why = breaks.get(customer).cloned();
+        let once_resumed = left_out.get(customer).map(|why| format!("when it is resumed: {why}"));
+        let is_active = |row: &Customer| row.status == CustomerStatus::Active;
+        MigrationCustomerRow {
+            notified: if gets_none { NotificationState::NotNeeded } else { row.notified },
+            must_act: match state.migrations().need(customer) {
+                _ if migration.is_cancelled() => Some(false),
+                Need::Change => Some(true),
+                Need::Unknown => None,
+                Need::Nothing => Some(false),
+            },
+            would_break: why.is_some(),
+            why: why.or(once_resumed),
+            suspended: state.customers().get(customer).is_some_and(|row| !is_active(row)),
+            ..row
+        }
+    };
+    // Customers that were added after the announcement and use an old name.
+    let later = breaks.keys().filter(|customer| state.migrations().step(customer).is_none());
+    let later = later.map(|customer| {
+        let names = state.names().of_customer(customer).to_vec();
+        let row = MigrationStep { before: names.clone(), after: names, ..MigrationStep::default() };
+        MigrationCustomerRow { notified: NotificationState::NotNeeded, ..step((customer, &row)) }
+    });
+    let stage = match migration.stage {
+        MigrationStage::Planned => MigrationState::Planned,
+        MigrationStage::Announced { .. } => MigrationState::Announced,
+        MigrationStage::Finished { .. } => MigrationState::Finished,
+        MigrationStage::Cancelled { .. } => MigrationState::Canceled,
+    };
+    let after = Fleet::after_migration(state, now_ms);
+    // Moving names between hosts balances the load without any action of customers.
+    let is_plan = migration.stage == MigrationStage::Planned;
+    let plan = is_plan.then(|| after.rebalance()).flatten();
+    let is_retiring = migration.is_open() && !migration.retire.is_empty();
+    let wildcards = state.domains().iter().filter(|row| is_retiring && row.is_wildcard());
+    MigrationRow {
+        wildcards: wildcards.map(|row| row.name.clone()).collect(),
+        id: migration.id,
+        state: stage,
+        retire: migration.retire.clone(),
+        introduce: migration.introduce.clone(),
+        ends: render(migration.ends_ms),
+        text: migration.text.clone(),
+        notice: migration.notice,
+        rounds: migration.rounds,
+        waits_for: notifications_wait_for(state, migration, now_ms)
+            .or_else(|| policies_wait_for(state, migration, now_ms)),
+        loads: load_rows(&Fleet::observed(state, now_ms), &after),
+        rebalance: plan.map(|plan| move_rows(&plan)).unwrap_or_default(),
+        customers: state.migrations().steps().map(step).chain(later).collect(),
+    }
+}
+
+/// Notifications are sent when the new names are in DNS.
+fn notifications_wait_for(state: &State, migration: &Migration, now_ms: u64) -> Option<String> {
+    if !matches!(migration.stage, MigrationStage::Announced { .. }) {
+        return None;
+    }
+    if !are_notifications_on(state) {
+        return Some("the setting service.notifications, which is off".to_owned());
+    }
+    let missing = migration.introduce.iter().filter_map(|name| state.names().get(name));
+    let missing = missing.filter(|row| row.observed_host.is_none()).max_by_key(|row| &row.name)?;
+    let what = waits_for(state, missing, now_ms).unwrap_or_else(|| "DNS".to_owned());
+    Some(format!("{}, which waits for {what}", missing.name))
+}
+
+/// Notifications to customers with a hosted MTA-STS policy are sent when senders accept the new
+/// names.
+fn policies_wait_for(state: &State, migration: &Migration, now_ms: u64) -> Option<String> {
+    let is_announced = matches!(migration.stage, MigrationStage::Announced { .. });
+    let steps = state
+        .migrations()
+        .steps()
+        .filter(|(_, step)| is_announced && step.round < migration.rounds)
+        .filter(|(id, _)| state.migrations().concerns(id));
+    let waits =
+        steps.filter_map(|(id, _)| Some((id, state.mta_sts().wait_of_customer(id, now_ms)?)));
+    let (customers, waits): (Vec<&str>, Vec<_>) = waits.unzip();
+    let what = mta_sts::waits_for(state, waits.into_iter().max()?);
+    Some(format!("{what}; this concerns only {}", some_of(&customers)))
+}
+
+fn customer_row(customer: &str, step: &MigrationStep) -> MigrationCustomerRow {
+    let notified = match step.notified {
+        Notified::No => NotificationState::NotYet,
+        Notified::NoContact => NotificationState::NoContact,
+        Notified::Yes { .. } => NotificationState::Sent,
+    };
+    let records = match step.survey {
+        Survey::Unknown => MxRecords::Unknown,
+        Survey::Old { .. } => MxRecords::Old,
+        Survey::Moved { .. } => MxRecords::Moved,
+        Survey::Elsewhere { .. } => MxRecords::Elsewhere,
+    };
+    MigrationCustomerRow {
+        customer: customer.to_owned(),
+        before: step.before.clone(),
+        after: step.after.clone(),
+        must_act: None,
+        notified,
+        records,
+        disallowed_by: step.disallowed_by.clone(),
+        would_break: false,
+        why: None,
+        suspended: false,
+    }
+}
+
+fn load_rows(before: &Fleet, after: &Fleet) -> Vec<LoadRow> {
+    let load = |fleet: &Fleet, at: usize| {
+        let on = fleet.names.iter().filter(|name| name.host == Some(at));
+        on.map(|name| name.load).sum()
+    };
+    let row = |(at, host): (usize, &FleetHost)| LoadRow {
+        host: host.name.clone(),
+        before: load(before, at),
+        after: load(after, at),
+    };
+    after.hosts.iter().enumerate().map(row).collect()
+}

@@ -1,0 +1,276 @@
+//! Calls about MX names, which customers put in their MX records.
+
+pub mod certificates;
+mod holders;
+mod rebalance;
+mod rows;
+mod waits;
+
+use clap::Subcommand;
+use mxfleet_cluster::{NameCommand, NameStatus, settings};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+pub use self::certificates::CertificateCall;
+use self::holders::holders;
+pub(super) use self::rebalance::move_rows;
+pub use self::rebalance::{LoadRow, MoveRow, RebalanceRow};
+pub(super) use self::waits::waits_for;
+use mxfleet_base::smtp::address::domain_to_ascii;
+use mxfleet_base::system::clock::wall_ms;
+use mxfleet_service::mx::records::{records, zone_file};
+
+use super::answer::answers;
+use super::availability::{availability, host_name, require_up};
+use super::protocol::{ApiError, CallOptions, Changed};
+use super::time::parse;
+use super::{Admin, Answer};
+
+/// Calls about MX names.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema, Subcommand)]
+#[serde(tag = "verb", rename_all = "snake_case")]
+pub enum NameCall {
+    /// Add an MX name and publish it in DNS
+    #[command(after_help = "After the name is published, it can be assigned to new customers. \
+        `mxfleet name rebalance` assigns it to existing customers that have too few names.\n\n\
+        Example: mxfleet name add mx-a.relay.example --host mx1")]
+    Add {
+        /// The name; it must be in the zone mx.zone
+        name: String,
+        /// Host that it points to
+        #[arg(long)]
+        host: String,
+        /// Publish it at this time instead of now
+        #[arg(long = "at", value_name = "TIME", value_parser = parse)]
+        from_ms: Option<u64>,
+        /// Confirm that every authoritative name server already has the record
+        #[arg(long)]
+        #[serde(default)]
+        published: bool,
+    },
+    /// List the MX names, the hosts that they point to, and what they wait for
+    List {
+        /// Include removed names
+        #[arg(long)]
+        #[serde(default)]
+        all: bool,
+    },
+    /// Show one MX name
+    Show {
+        /// The name
+        name: String,
+    },
+    /// Point an MX name to another host
+    #[command(
+        after_help = "The move is complete when every authoritative name server has the new \
+        record.\n\n\
+        Examples:\n  \
+        mxfleet name point mx-a.relay.example mx2             # until you point it back\n  \
+        mxfleet name point mx-a.relay.example mx2 --home      # permanently\n  \
+        mxfleet name point mx-a.relay.example --cancel"
+    )]
+    Point {
+        /// The name
+        name: String,
+        /// The host
+        #[arg(required_unless_present = "cancel")]
+        host: Option<String>,
+        /// Move it at this time instead of now. The TTL is lowered before the move
+        #[arg(long = "at", value_name = "TIME", value_parser = parse)]
+        from_ms: Option<u64>,
+        /// Move the name permanently: the host becomes its home host
+        #[arg(long)]
+        #[serde(default)]
+        home: bool,
+        /// Confirm that every authoritative name server already has the record
+        #[arg(long)]
+        #[serde(default)]
+        published: bool,
+        /// Cancel a move that is not complete
+        #[arg(long, conflicts_with_all = ["host", "from_ms", "home", "published"])]
+        #[serde(default)]
+        cancel: bool,
+    },
+    /// Schedule the removal of an MX name. If customers still use it then, it stays
+    Retire {
+        /// The name
+        name: String,
+        /// When to remove it: 30d (from now), YYYY-MM-DD or YYYY-MM-DDTHH:MM:SSZ
+        #[arg(long = "at", value_name = "TIME", value_parser = parse)]
+        #[arg(required_unless_present = "cancel")]
+        at_ms: Option<u64>,
+        /// Cancel the removal
+        #[arg(long, conflicts_with = "at_ms")]
+        #[serde(default)]
+        cancel: bool,
+    },
+    /// Remove an MX name from DNS. It can never be added again
+    Remove {
+        /// The name
+        name: String,
+        /// Remove it now even if customers still use it. They are not notified, and senders can no
+        /// longer deliver mail through this name
+        #[arg(long)]
+        #[serde(default)]
+        force: bool,
+        /// Confirm that the record is already deleted on every authoritative name server
+        #[arg(long)]
+        #[serde(default)]
+        published: bool,
+    },
+    /// Print the DNS records of all MX names as a zone file
+    Zone,
+    /// Manage the TLS certificates of MX names, which all hosts use
+    #[command(subcommand)]
+    Cert(CertificateCall),
+    /// Distribute the MX names evenly over the hosts, and assign names to customers that have too
+    /// few
+    Rebalance {
+        /// Show the moves without making them
+        #[arg(long)]
+        #[serde(default)]
+        dry_run: bool,
+    },
+}
+
+/// An MX name.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct NameRow {
+    /// The name.
+    pub name: String,
+    pub state: NameStatus,
+    /// Its permanent host.
+    pub home: String,
+    /// The host in DNS.
+    pub points_at: Option<String>,
+    /// Whether that host is down.
+    pub is_down: bool,
+    /// The host that it is moving to.
+    pub moves_to: Option<String>,
+    /// When the move begins, if it was scheduled.
+    pub moves_from: Option<String>,
+    /// What its next change waits for.
+    pub waits_for: Option<String>,
+    /// Why DNS is out of sync.
+    pub dns_fault: Option<String>,
+    /// When its certificate expires.
+    pub certificate_ends: Option<String>,
+    /// Why the ACME server issues no certificate.
+    pub certificate_fault: Option<String>,
+    /// What a new certificate waits for.
+    pub certificate_waits_for: Option<String>,
+    /// When it is or was retired.
+    pub ends: Option<String>,
+    /// The number of customers that use it or should use it.
+    pub customers: u64,
+    /// The number of them that have another of their names on the same host.
+    pub customers_on_one_host: u64,
+    /// The TTL of its DNS record.
+    pub ttl_seconds: u32,
+}
+
+answers! {
+    NameCall(admin: &Admin, options: &CallOptions);
+    List { all } => Vec<NameRow> = {
+        let (state, availability) = (admin.view(), availability(admin).await?);
+        let holders = holders(&state);
+        let names = state.names().iter().filter(|row| all || row.status() != NameStatus::Removed);
+        names.map(|row| rows::row(&state, row, &availability, &holders)).collect()
+    };
+    Show { name } => NameRow = {
+        let (state, name) = (admin.view(), canonical(&name)?);
+        let row = state.names().get(&name);
+        let row = row.ok_or_else(|| ApiError::no_such("MX name", &name, "name list"))?;
+        rows::row(&state, row, &availability(admin).await?, &holders(&state))
+    };
+    Zone => String = zone(admin)?;
+    Rebalance { dry_run } => RebalanceRow = rebalance::rebalance(admin, dry_run, options).await?;
+    Add { name, host, from_ms, published } => Changed = {
+        let name = canonical(&name)?;
+        require_up(admin, &host).await?;
+        let add = NameCommand::Add { name: name.clone(), host, from_ms };
+        change(admin, add, published.then_some(&name), options).await?
+    };
+    Point { name, host, from_ms, home, published, cancel } => Changed = match (host, cancel) {
+        (Some(host), false) => {
+            let name = canonical(&name)?;
+            require_up(admin, &host).await?;
+            let moves = vec![(name.clone(), host)];
+            let point = NameCommand::Point { moves, from_ms, rehome: home };
+            change(admin, point, published.then_some(&name), options).await?
+        }
+        (None, true) => {
+            let name = canonical(&name)?;
+            require_up_to_cancel(admin, &name).await?;
+            admin.change(NameCommand::CancelMove { name }, options).await?
+        }
+        _ => return Err(ApiError::invalid("give either a host or `cancel`")),
+    };
+    Retire { name, at_ms, cancel } => Changed = {
+        let command = match (at_ms, cancel) {
+            (Some(at_ms), false) => NameCommand::Retire { name: canonical(&name)?, at_ms },
+            (None, true) => NameCommand::CancelRetire { name: canonical(&name)? },
+            _ => return Err(ApiError::invalid("give either a time or `cancel`")),
+        };
+        admin.change(command, options).await?
+    };
+    Remove { name, force, published } => Changed = {
+        let name = canonical(&name)?;
+        let remove = NameCommand::Remove { name: name.clone(), force };
+        change(admin, remove, published.then_some(&name), options).await?
+    };
+    ..Cert(call) => certificates(call, admin, options);
+}
+
+/// Change a name. If the operator has already `published` the record, record that DNS is in sync.
+async fn change(
+    admin: &Admin,
+    command: NameCommand,
+    published: Option<&String>,
+    options: &CallOptions,
+) -> Answer<Changed> {
+    let changed = admin.change(command, options).await?;
+    let state = admin.view();
+    let Some(row) = published.and_then(|name| state.names().get(name)) else { return Ok(changed) };
+    if row.observed_host.is_some() && row.is_moving(wall_ms()) {
+        // The zone may have been published with the usual time to live since the last move.
+        let ttls = vec![(row.name.clone(), state.names().ttl().normal_s)];
+        admin.propose(NameCommand::AnnounceTtls { ttls }, &options.next()).await?;
+    }
+    let wanted = row.desired_record(wall_ms(), state.names().ttl());
+    let (host, ttl_s) = (wanted.map(|(host, _)| host), wanted.map_or(0, |(_, ttl_s)| ttl_s));
+    let addresses = host.and_then(|host| state.hosts().get(host));
+    let addresses = addresses.map(|row| row.addresses.clone()).unwrap_or_default();
+    let observed = NameCommand::Observed { name: row.name.clone(), host, ttl_s, addresses };
+    admin.propose(observed, &options.next().next()).await?;
+    Ok(changed)
+}
+
+/// A cancelled move must not return the name to a host that does not answer.
+async fn require_up_to_cancel(admin: &Admin, name: &str) -> Result<(), ApiError> {
+    let (state, now_ms) = (admin.view(), wall_ms());
+    let row = state.names().get(name).filter(|row| row.is_moving(now_ms));
+    match row.and_then(|row| row.host_after_cancel(now_ms)) {
+        Some(host) => require_up(admin, &host_name(&state, host)).await,
+        None => Ok(()),
+    }
+}
+
+fn zone(admin: &Admin) -> Answer<String> {
+    let state = admin.view();
+    let zone = state.settings().get(settings::mx::ZONE).ok_or_else(|| {
+        ApiError::not_found(
+            "the zone of the MX names is not set; run `mxfleet settings set mx.zone ZONE`",
+        )
+    })?;
+    Ok(zone_file(zone, &records(&state, wall_ms())))
+}
+
+/// An MX name in the form that tables use as their key: lowercase A-labels, no trailing dot.
+pub(super) fn canonical(text: &str) -> Result<String, ApiError> {
+    let name = text.strip_suffix('.').unwrap_or(text);
+    let (star, host) = name.strip_prefix("*.").map_or(("", name), |host| ("*.", host));
+    domain_to_ascii(host)
+        .map(|host| format!("{star}{host}"))
+        .map_err(|_| ApiError::invalid(format!("{} is not a host name", text.escape_debug())))
+}

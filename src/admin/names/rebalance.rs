@@ -1,0 +1,121 @@
+//! Spreading the load over the hosts.
+
+use mxfleet_base::system::clock::{exact_moment, wall_ms};
+use mxfleet_cluster::{Fleet, Host, HostState, Move, NameCommand, Plan, State};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::super::availability::{Availability, current_availability};
+use super::super::protocol::{ApiError, CallOptions};
+use super::super::{Admin, Answer};
+
+/// A rebalancing.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct RebalanceRow {
+    /// Whether the moves have begun; if not, it was a dry run.
+    pub done: bool,
+    /// MX names that move.
+    pub moves: Vec<MoveRow>,
+    /// The load of each host.
+    pub loads: Vec<LoadRow>,
+    /// The number of customers that get more names.
+    pub customers: u64,
+    /// Hosts in service that can get no names now, each with the reason.
+    pub left_out: Vec<String>,
+}
+
+/// A move of an MX name.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct MoveRow {
+    /// The name.
+    pub name: String,
+    /// Its host.
+    pub from: Option<String>,
+    /// Its next host.
+    pub to: String,
+}
+
+/// The load of a host before and after a change, in messages a day.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct LoadRow {
+    /// The host.
+    pub host: String,
+    /// Its load now.
+    pub before: u64,
+    /// Its load after the change.
+    pub after: u64,
+}
+
+pub(super) async fn rebalance(
+    admin: &Admin,
+    dry_run: bool,
+    options: &CallOptions,
+) -> Answer<RebalanceRow> {
+    // The load of a name is that of the customers that really use it. A dry run needs no quorum.
+    if !dry_run {
+        admin.surveyor.record(&admin.survey().await?).await?;
+    }
+    let (state, now_ms) = (admin.view(), wall_ms());
+    let serves = |name: &str| {
+        state.hosts().named(name).is_some_and(|host| host.state == HostState::InService)
+    };
+    let availability = current_availability(admin, serves).await?;
+    let fleet = availability.without_down(Fleet::planned(&state, now_ms));
+    let plan = fleet.rebalance().ok_or_else(|| {
+        ApiError::conflict(
+            "no host can take MX names: one must be in service, answer, and have an address \
+             (`mxfleet host set NAME --address ADDRESS`)",
+        )
+    })?;
+    let mut customers = state.names().customers_with_too_few().count() as u64;
+    if !dry_run {
+        if customers > 0 {
+            customers = admin.propose(NameCommand::AssignMissing, options).await?;
+        }
+        let moves = plan.moves.iter().map(|step| (step.name.clone(), step.to.clone()));
+        let moves: Vec<_> = moves.collect();
+        if !moves.is_empty() {
+            let point = NameCommand::Point { moves, from_ms: None, rehome: true };
+            admin.propose(point, &options.next()).await?;
+        }
+    }
+    let unusable = state.hosts().iter().zip(&fleet.hosts).filter(|(_, host)| !host.usable);
+    let left_out = unusable.filter_map(|(host, _)| why_left_out(&state, host, &availability));
+    let (moves, loads, left_out) = (move_rows(&plan), load_rows(&plan), left_out.collect());
+    Ok(RebalanceRow { done: !dry_run, moves, loads, customers, left_out })
+}
+
+/// Why a host gets no names; `None` if it is out of service.
+fn why_left_out(state: &State, host: &Host, availability: &Availability) -> Option<String> {
+    let name = &host.name;
+    let why = if availability.is_down(name) {
+        "it does not answer".to_owned()
+    } else if host.addresses.is_empty() {
+        format!("it has no address; run `mxfleet host set {name} --address ADDRESS`")
+    } else {
+        format!(
+            "customers have until {} to allow its addresses (delivery.address_notice); run this \
+             command again then",
+            exact_moment(state.allowed_from_ms(host))
+        )
+    };
+    (host.state == HostState::InService).then(|| format!("{name} gets no MX name now: {why}"))
+}
+
+pub(crate) fn move_rows(plan: &Plan) -> Vec<MoveRow> {
+    let row = |step: &Move| MoveRow {
+        name: step.name.clone(),
+        from: step.from.clone(),
+        to: step.to.clone(),
+    };
+    plan.moves.iter().map(row).collect()
+}
+
+fn load_rows(plan: &Plan) -> Vec<LoadRow> {
+    let row = |(host, before, after): &(String, u64, u64)| LoadRow {
+        host: host.clone(),
+        before: *before,
+        after: *after,
+    };
+    plan.loads.iter().map(row).collect()
+}

@@ -1,0 +1,64 @@
+//! MX names as rows.
+
+use std::collections::BTreeMap;
+
+use mxfleet_base::system::clock::{exact_moment, wall_ms};
+use mxfleet_cluster::{Fault, MxName, NameStage, State, settings};
+
+use super::super::availability::{Availability, host_name};
+use super::super::time::render;
+use super::NameRow;
+use super::certificates;
+use super::holders::Holders;
+use super::waits::waits_for;
+
+pub(super) fn row(
+    state: &State,
+    row: &MxName,
+    availability: &Availability,
+    holders: &BTreeMap<&str, Holders>,
+) -> NameRow {
+    let now_ms = wall_ms();
+    let users = holders.get(row.name.as_str()).copied().unwrap_or_default();
+    let pending = row.pending.as_ref();
+    let ends = match row.stage {
+        NameStage::Retiring { at_ms } | NameStage::Removed { at_ms } => Some(render(at_ms)),
+        NameStage::Planned | NameStage::Active => None,
+    };
+    let from_ms = pending.map(|pointing| pointing.from_ms).filter(|from_ms| *from_ms > now_ms);
+    let is_removed = matches!(row.stage, NameStage::Removed { .. });
+    let moves_to =
+        pending.and_then(|pointing| pointing.to).filter(|to| Some(*to) != row.observed_host);
+    let points_at = row.observed_host.map(|host| host_name(state, host));
+    let fault = |fault: &Fault| format!("{} (since {})", fault.text, exact_moment(fault.since_ms));
+    let certificates =
+        state.certificates().iter().filter(|certificate| certificate.covers(&row.name));
+    let certificate_ends_ms = certificates.map(|certificate| certificate.ends_ms).max();
+    let next = state.certificates().waiting().find(|next| next.certificate.covers(&row.name));
+    let has_acme = state.settings().get(settings::mx::ACME_DIRECTORY).is_some();
+    let certificate_fault =
+        state.certificates().fault(&row.name).filter(|_| has_acme && !is_removed);
+    NameRow {
+        name: row.name.clone(),
+        state: row.status(),
+        home: host_name(state, row.home),
+        is_down: points_at.as_ref().is_some_and(|host| availability.is_down(host)),
+        points_at,
+        moves_to: moves_to.map(|host| host_name(state, host)),
+        moves_from: from_ms.map(render),
+        waits_for: waits_for(state, row, now_ms),
+        dns_fault: row
+            .dns_fault
+            .as_ref()
+            .or(state.names().dns_fault())
+            .filter(|_| !is_removed)
+            .map(fault),
+        certificate_ends: certificate_ends_ms.map(render),
+        certificate_fault: certificate_fault.map(fault),
+        certificate_waits_for: next.map(|next| certificates::waits_for(state, next, now_ms)),
+        ends,
+        customers: users.all,
+        customers_on_one_host: users.on_one_host,
+        ttl_seconds: row.ttl_s,
+    }
+}

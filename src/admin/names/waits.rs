@@ -1,0 +1,133 @@
+//! Why a change of an MX name is not complete, and what an operator can do about it.
+
+use mxfleet_base::system::clock::exact_moment;
+use mxfleet_cluster::{
+    FailoverWait, Host, MxName, NameStage, PendingMove, State, settings, some_of,
+};
+
+use super::super::availability::host_name;
+
+/// A failover that is overdue by this time cannot be done: even a new leader is faster.
+const FAILOVER_STEP_MS: u64 = 10_000;
+
+/// What a change waits for, with the fault of DNS, or with what the operator must do if DNS is
+/// managed by hand.
+pub(super) fn with_dns_fault(
+    state: &State,
+    row: Option<&MxName>,
+    what: String,
+    by_hand: &str,
+) -> String {
+    let settings = state.settings();
+    let is_manual = settings.get(settings::mx::DNS_SERVERS).is_empty()
+        && settings.get(settings::mx::DNS_PRIMARY).is_none();
+    match row.and_then(|row| row.dns_fault.as_ref()).or(state.names().dns_fault()) {
+        Some(fault) => format!("{what}: {} (since {})", fault.text, exact_moment(fault.since_ms)),
+        None if is_manual => format!(
+            "{what}: mx.dns_servers is not set; publish the records of `mxfleet name zone` \
+             yourself, then {by_hand}"
+        ),
+        None => what,
+    }
+}
+
+/// What the next change of a name waits for.
+pub(crate) fn waits_for(state: &State, row: &MxName, now_ms: u64) -> Option<String> {
+    if state.names().lacks_host(row, now_ms) {
+        return Some(format!(
+            "a host: the last one is not in the fleet or has no address; run `mxfleet name point \
+             {} HOST`, or `mxfleet name rebalance` for all such names",
+            row.name
+        ));
+    }
+    let failover = state.failovers().wait(row, now_ms);
+    if let Some(wait @ FailoverWait::Leaves { .. }) = failover.filter(|_| !row.is_moving(now_ms)) {
+        return Some(failover_waits_for(state, wait, now_ms));
+    }
+    if let Some(pending) = &row.pending {
+        return Some(pending_waits_for(state, row, pending, now_ms));
+    }
+    if let Some(host) = state.hosts().readdressed(row) {
+        let by_hand = format!("run `mxfleet name point {} {} --published`", row.name, host.name);
+        return Some(with_dns_fault(state, Some(row), new_addresses(host), &by_hand));
+    }
+    if let Some(until_ms) = row.cached_hosts(now_ms).map(|former| former.until_ms).max() {
+        let hosts = row.cached_hosts(now_ms).map(|former| host_name(state, former.host));
+        let hosts = hosts.collect::<Vec<_>>().join(", ");
+        return Some(format!("DNS caches of {hosts} to expire at {}", exact_moment(until_ms)));
+    }
+    match row.stage {
+        NameStage::Planned => Some("its migration to be announced".to_owned()),
+        NameStage::Retiring { at_ms } if at_ms <= now_ms => {
+            let users = state.names().overdue_users(row, now_ms);
+            let who =
+                if users.is_empty() { String::new() } else { format!(": {}", some_of(&users)) };
+            Some(format!("customers to stop using it{who}"))
+        }
+        _ => failover.map(|wait| failover_waits_for(state, wait, now_ms)),
+    }
+}
+
+fn failover_waits_for(state: &State, wait: FailoverWait, now_ms: u64) -> String {
+    let name = |host| host_name(state, host);
+    match wait {
+        FailoverWait::Leaves { host, at_ms } if now_ms < at_ms + FAILOVER_STEP_MS => {
+            format!("its failover from lost host {} at {}", name(host), exact_moment(at_ms))
+        }
+        FailoverWait::Leaves { host, .. } => format!(
+            "a quorum, and a healthy host that can take it from lost host {} without getting all \
+             MX names; `mxfleet name point` moves it anyway",
+            name(host)
+        ),
+        FailoverWait::Recovery { host } => format!("{} to recover", name(host)),
+        FailoverWait::Returns { host, at_ms } => {
+            format!("its return to {} at {}", name(host), exact_moment(at_ms))
+        }
+    }
+}
+
+/// What a move waits for.
+fn pending_waits_for(state: &State, row: &MxName, pending: &PendingMove, now_ms: u64) -> String {
+    let is_scheduled = pending.from_ms > now_ms;
+    if is_scheduled && pending.meanwhile.is_none() {
+        let date = exact_moment(pending.from_ms);
+        return match state.hosts().readdressed(row) {
+            Some(host) => {
+                let by_hand = format!("wait until {date}");
+                with_dns_fault(state, Some(row), new_addresses(host), &by_hand)
+            }
+            None => format!("its date, {date}"),
+        };
+    }
+    if state.certificates().awaits_first(row, now_ms) {
+        let what = "its certificate, from the ACME server or `mxfleet name cert add`";
+        return match state.certificates().fault(&row.name) {
+            Some(fault) => {
+                format!("{what}: {} (since {})", fault.text, exact_moment(fault.since_ms))
+            }
+            None => what.to_owned(),
+        };
+    }
+    let target = if is_scheduled { pending.meanwhile } else { pending.to };
+    let what = match target {
+        Some(host) => format!("the DNS update to {}", host_name(state, host)),
+        None => "its deletion from DNS".to_owned(),
+    };
+    let by_hand = format!("run `mxfleet name {}`", published_command(state, row, pending));
+    with_dns_fault(state, Some(row), what, &by_hand)
+}
+
+fn new_addresses(host: &Host) -> String {
+    let addresses: Vec<String> = host.addresses.iter().map(ToString::to_string).collect();
+    format!("the DNS update to the new addresses of {}: {}", host.name, addresses.join(" "))
+}
+
+/// The command that confirms a change of DNS made by hand.
+fn published_command(state: &State, row: &MxName, pending: &PendingMove) -> String {
+    let name = &row.name;
+    let Some(host) = pending.to.map(|host| host_name(state, host)) else {
+        return format!("remove {name} --published");
+    };
+    let home = if pending.rehome && row.stage != NameStage::Planned { " --home" } else { "" };
+    format!("point {name} {host}{home} --published")
+}

@@ -1,0 +1,181 @@
+//! Calls about notices on the status page.
+
+use std::collections::BTreeMap;
+
+use clap::Subcommand;
+use mxfleet_base::system::clock::wall_ms;
+use mxfleet_cluster::{Notice, NoticeCommand, NoticeStatus, NoticeUpdate, State};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::answer::answers;
+use super::protocol::{ApiError, CallOptions, Changed};
+use super::steps::refused;
+use super::time::{parse, render};
+use super::{Admin, Answer};
+
+/// Calls about notices.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema, Subcommand)]
+#[serde(tag = "verb", rename_all = "snake_case")]
+pub enum NoticeCall {
+    /// Publish a notice about an outage or planned work
+    #[command(after_help = "Examples:\n  \
+        mxfleet notice open --title \"mx1 is slow\" --text \"We are investigating.\"\n  \
+        mxfleet notice open --title \"Maintenance of mx1\" --text \"Mail may be delayed.\" \
+        --component mx1 --starts 7d --ends 8d")]
+    Open {
+        /// Title, one line
+        #[arg(long)]
+        title: String,
+        /// Description, plain text
+        #[arg(long)]
+        text: String,
+        /// Affected host, MX name or customer domain; by default the whole service
+        #[arg(long)]
+        component: Option<String>,
+        /// Start of planned work; now by default
+        #[arg(long = "starts", value_name = "TIME", value_parser = parse)]
+        starts_ms: Option<u64>,
+        /// Expected end, at which the notice is resolved automatically
+        #[arg(long = "ends", value_name = "TIME", value_parser = parse)]
+        ends_ms: Option<u64>,
+    },
+    /// Add an update to a notice, or change its times
+    Update {
+        /// Number of the notice
+        id: u64,
+        /// Text of the update
+        #[arg(long)]
+        text: String,
+        /// New start
+        #[arg(long = "starts", value_name = "TIME", value_parser = parse)]
+        starts_ms: Option<u64>,
+        /// New expected end
+        #[arg(long = "ends", value_name = "TIME", value_parser = parse)]
+        ends_ms: Option<u64>,
+    },
+    /// Mark a notice as resolved
+    Resolve {
+        /// Number of the notice
+        id: u64,
+        /// Closing remark
+        #[arg(long)]
+        text: Option<String>,
+    },
+    /// List all notices, newest first
+    List,
+}
+
+/// A notice.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct NoticeRow {
+    /// Its number.
+    pub id: u64,
+    pub state: NoticeStatus,
+    /// Its title, one line.
+    pub title: String,
+    /// Its description, plain text.
+    pub text: String,
+    /// The affected part of the service; the whole service if absent.
+    pub component: Option<String>,
+    /// The start of the outage.
+    pub starts: String,
+    /// The expected end.
+    pub ends: Option<String>,
+    /// When it was resolved.
+    pub resolved: Option<String>,
+    /// Later additions, oldest first.
+    pub updates: Vec<NoticeUpdateRow>,
+}
+
+/// An update of a notice.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct NoticeUpdateRow {
+    /// When it was added.
+    pub at: String,
+    /// Its text.
+    pub text: String,
+}
+
+answers! {
+    NoticeCall(admin: &Admin, options: &CallOptions);
+    List => Vec<NoticeRow> = admin.view().notices().iter().map(notice_row).collect();
+    Open { title, text, component, starts_ms, ends_ms } => Changed = {
+        if let Some(component) = &component {
+            check_component(&admin.view(), component).map_err(|error| error.about("component"))?;
+        }
+        let open = NoticeCommand::Open { title, text, component, starts_ms, ends_ms };
+        change(admin, open, options).await?
+    };
+    Update { id, text, starts_ms, ends_ms } => Changed =
+        change(admin, NoticeCommand::Update { id, text, starts_ms, ends_ms }, options).await?;
+    Resolve { id, text } => Changed =
+        change(admin, NoticeCommand::Resolve { id, text }, options).await?;
+}
+
+async fn change(admin: &Admin, command: NoticeCommand, options: &CallOptions) -> Answer<Changed> {
+    let changed = admin.change(command.clone(), options).await;
+    changed.map_err(|error| error.blaming(|_| faults(&admin.view(), command)))
+}
+
+/// The fields of a command that the fleet refuses, with its reasons.
+fn faults(state: &State, command: NoticeCommand) -> BTreeMap<String, String> {
+    let open = |title: &str, text: &str, component, (starts_ms, ends_ms)| {
+        let (title, text) = (title.to_owned(), text.to_owned());
+        NoticeCommand::Open { title, text, component, starts_ms, ends_ms }
+    };
+    let (title, text, component, times) = match command {
+        NoticeCommand::Open { title, text, component, starts_ms, ends_ms } => {
+            (title, text, component, (starts_ms, ends_ms))
+        }
+        NoticeCommand::Update { id, text, starts_ms, ends_ms } => {
+            let old = state.notices().iter().find(|notice| notice.id == id);
+            let starts_ms = starts_ms.or(old.map(|old| old.starts_ms));
+            ("-".to_owned(), text, None, (starts_ms, ends_ms.or(old.and_then(|old| old.ends_ms))))
+        }
+        NoticeCommand::Resolve { text, .. } => {
+            ("-".to_owned(), text.unwrap_or_default(), None, (None, None))
+        }
+    };
+    let commands = [
+        ("title", open(&title, "", None, (None, None))),
+        ("text", open("-", &text, None, (None, None))),
+        ("component", open("-", "", component, (None, None))),
+        ("ends_ms", open("-", "", None, times)),
+    ];
+    refused(state, commands)
+}
+
+/// Customers read the component, so it must be something that they know.
+fn check_component(state: &State, component: &str) -> Result<(), ApiError> {
+    let is_known = state.hosts().named(component).is_some()
+        || state.names().get(component).is_some()
+        || state.domains().get(component).is_some();
+    if is_known {
+        return Ok(());
+    }
+    Err(ApiError::not_found(format!(
+        "there is no host, MX name or domain {}; omit --component if the notice is about the whole \
+         service",
+        component.escape_debug()
+    )))
+}
+
+/// A notice as the API and the status page return it.
+pub fn notice_row(notice: &Notice) -> NoticeRow {
+    let update = |update: &NoticeUpdate| NoticeUpdateRow {
+        at: render(update.at_ms),
+        text: update.text.clone(),
+    };
+    NoticeRow {
+        id: notice.id,
+        state: notice.status(wall_ms()),
+        title: notice.title.clone(),
+        text: notice.text.clone(),
+        component: notice.component.clone(),
+        starts: render(notice.starts_ms),
+        ends: notice.ends_ms.map(render),
+        resolved: notice.resolved_ms.map(render),
+        updates: notice.updates.iter().map(update).collect(),
+    }
+}

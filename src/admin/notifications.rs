@@ -1,0 +1,276 @@
+//! Calls about notifications to customers: their templates, previews and tests.
+
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand};
+use mxfleet_base::smtp::Address;
+use mxfleet_cluster::{
+    Command, Customer, CustomerStatus, MigrationCommand, Need, NotificationCommand, State,
+    random_id,
+};
+use mxfleet_inbound::policy::contacts::contacts;
+use mxfleet_service::customers::mail::{
+    Draft, MailError, Notification, NotificationKind, check_template, example,
+};
+use mxfleet_service::incidents::incident_notification;
+use mxfleet_service::mx::migration_notification;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use super::answer::{answers, to_json};
+use super::protocol::{ApiError, CallOptions, Changed};
+use super::{Admin, Answer};
+
+/// Calls about notifications.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema, Subcommand)]
+#[serde(tag = "verb", rename_all = "snake_case")]
+pub enum NotificationCall {
+    /// List the notifications, and which of them have a template of yours
+    List,
+    /// Print the template of a notification, for example to translate it
+    #[command(after_help = "Example: mxfleet notification show migration > migration.txt")]
+    Show {
+        /// Name of the notification
+        name: NotificationKind,
+        /// Print the built-in template, even if you have replaced it
+        #[arg(long)]
+        #[serde(default)]
+        built_in: bool,
+    },
+    /// Replace the template of a notification. One with an error is refused
+    #[command(after_help = "A template is a line `Subject: ...`, an empty line and the text, in \
+        the language Jinja. `notification preview` with `--output json` shows its variables.\n\n\
+        Example: mxfleet notification set migration migration.txt")]
+    Set {
+        /// Name of the notification
+        name: NotificationKind,
+        /// File with the template; `-` is standard input
+        #[serde(skip)]
+        file: PathBuf,
+        /// The text of the template
+        #[arg(skip)]
+        template: String,
+    },
+    /// Use the built-in template of a notification again
+    Reset {
+        /// Name of the notification
+        name: NotificationKind,
+    },
+    /// Print a notification as a customer would get it now. Nothing is sent
+    #[command(after_help = "Example: mxfleet notification preview migration --customer acme")]
+    Preview(PreviewArgs),
+    /// Send the preview of a notification to the operators. The customer gets nothing
+    #[command(after_help = "Example: mxfleet notification test migration --to me@relay.example")]
+    Test {
+        /// The notification.
+        #[command(flatten)]
+        #[serde(flatten)]
+        notification: PreviewArgs,
+        /// Recipient; by default those of the setting service.operators
+        #[arg(long, value_name = "ADDRESS")]
+        to: Option<String>,
+    },
+}
+
+/// A notification to look at.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
+pub struct PreviewArgs {
+    /// Name of the notification
+    pub name: NotificationKind,
+    /// Customer whose data it has; by default the first one that would get it
+    #[arg(long, value_name = "ID")]
+    pub customer: Option<String>,
+    /// Try the template in this file, without setting it; `-` is standard input
+    #[arg(long, value_name = "FILE")]
+    #[serde(skip)]
+    pub file: Option<PathBuf>,
+    /// The text of a template to try, without setting it
+    #[arg(skip)]
+    pub template: Option<String>,
+}
+
+/// A kind of notification.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct NotificationRow {
+    pub name: NotificationKind,
+    /// When it is sent.
+    pub about: String,
+    /// Whether `template` is the built-in one.
+    pub built_in: bool,
+    pub template: String,
+}
+
+/// A notification as a customer would get it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct PreviewRow {
+    /// ID of the customer.
+    pub customer: String,
+    pub from: String,
+    /// The customer's contacts; for a test, its recipients.
+    pub to: Vec<String>,
+    pub subject: String,
+    pub body: String,
+    /// What the template was filled with.
+    pub variables: Value,
+    /// How it differs from a real notification.
+    pub note: Option<String>,
+}
+
+answers! {
+    NotificationCall(admin: &Admin, options: &CallOptions);
+    List => Vec<NotificationRow> = {
+        let state = admin.view();
+        let templates = state.notifications();
+        NotificationKind::all().map(|kind| row(kind, templates.get(kind.name()))).collect()
+    };
+    Show { name, built_in } => NotificationRow =
+        row(name, admin.view().notifications().get(name.name()).filter(|_| !built_in));
+    Set { name, template, .. } => Changed = admin.change(set(name, &template)?, options).await?;
+    Reset { name } => Changed = {
+        let reset = NotificationCommand::Set { name: name.name().to_owned(), template: None };
+        admin.change(reset, options).await?
+    };
+    Preview(notification) => PreviewRow = preview(admin, &notification).await?;
+    Test { notification, to } => PreviewRow = test(admin, &notification, to.as_deref()).await?;
+}
+
+fn row(name: NotificationKind, own: Option<&str>) -> NotificationRow {
+    let (about, template) = (name.about().to_owned(), own.unwrap_or(name.built_in()).to_owned());
+    NotificationRow { name, about, built_in: own.is_none(), template }
+}
+
+/// The same as [`set`], for a name from a file.
+pub(super) fn set_named(name: &str, template: &str) -> Answer<NotificationCommand> {
+    let kind = NotificationKind::all().find(|kind| kind.name() == name);
+    set(kind.ok_or_else(|| ApiError::no_such("notification", name, "notification list"))?, template)
+}
+
+/// The command that sets a template, if that has no error.
+fn set(kind: NotificationKind, template: &str) -> Answer<NotificationCommand> {
+    let template = template.replace("\r\n", "\n");
+    check_template(kind, &template)
+        .map_err(|error| ApiError::invalid(format!("the template has an error: {error}")))?;
+    Ok(NotificationCommand::Set { name: kind.name().to_owned(), template: Some(template) })
+}
+
+async fn preview(admin: &Admin, args: &PreviewArgs) -> Answer<PreviewRow> {
+    let (state, kind) = (admin.view(), args.name);
+    if let Some(template) = &args.template {
+        set(kind, template)?;
+    }
+    let customer = customer_for(admin, &state, args)?;
+    let (draft, note) = draft(admin, &state, kind, &customer).await?;
+    let template = args.template.as_deref().or(state.notifications().get(kind.name()));
+    let notification = draft.fill(template.unwrap_or(kind.built_in())).map_err(|error| {
+        ApiError::invalid(format!(
+            "the template fails for customer {}, which would get the built-in text: {error}",
+            customer.id
+        ))
+    })?;
+    Ok(PreviewRow {
+        from: admin.mailer.sender(&state)?.to_string(),
+        to: contacts(&customer).iter().map(Address::to_string).collect(),
+        customer: customer.id,
+        subject: notification.subject,
+        body: notification.body,
+        variables: to_json(&draft.variables)?,
+        note,
+    })
+}
+
+fn is_about_migration(kind: NotificationKind) -> bool {
+    match kind {
+        NotificationKind::Incident
+        | NotificationKind::IncidentEnded
+        | NotificationKind::LoginLink => false,
+        NotificationKind::Migration
+        | NotificationKind::MigrationCanceled
+        | NotificationKind::MigrationEnded
+        | NotificationKind::MigrationReminder => true,
+    }
+}
+
+/// The customer that was asked for, or the first that would get the notification, or any.
+fn customer_for(admin: &Admin, state: &State, args: &PreviewArgs) -> Answer<Customer> {
+    if let Some(id) = &args.customer {
+        let found = state.customers().get(id).cloned();
+        return found.ok_or_else(|| ApiError::no_such("customer", id, "customer list"));
+    }
+    let incidents = state.incidents().open(admin.now());
+    let gets_it = |row: &&Customer| match is_about_migration(args.name) {
+        true => state.migrations().need(&row.id) == Need::Change,
+        false => incidents.iter().any(|incident| incident.customer == row.id),
+    };
+    let found = state.customers().iter().find(gets_it).or(state.customers().iter().next());
+    Ok(found.cloned().unwrap_or_else(|| Customer {
+        id: "example".to_owned(),
+        name: "Example Inc.".to_owned(),
+        contacts: Vec::new(),
+        status: CustomerStatus::Active,
+    }))
+}
+
+/// The notification with real facts if there are any, and a note about it.
+async fn draft(
+    admin: &Admin,
+    state: &State,
+    kind: NotificationKind,
+    customer: &Customer,
+) -> Answer<(Draft, Option<String>)> {
+    let id = &customer.id;
+    let is_open = state.migrations().newest().is_some_and(|migration| migration.is_open());
+    let mut then = state.clone();
+    if is_open && kind == NotificationKind::MigrationCanceled {
+        then.try_out(&Command::Migration(MigrationCommand::Cancel))?;
+    }
+    if let Some(migration) =
+        then.migrations().newest().filter(|_| is_open && is_about_migration(kind))
+    {
+        let found = admin.surveyor.look_up(vec![id.clone()]).await.remove(id).unwrap_or_default();
+        let note = (state.migrations().need(id) == Need::Nothing).then(|| {
+            format!("{id} need not change its MX records, so it gets no such notification")
+        });
+        return Ok((
+            Draft { kind, ..migration_notification(&then, migration, customer, &found) },
+            note,
+        ));
+    }
+    let mut incidents = state.incidents().open(admin.now());
+    incidents.retain(|incident| incident.customer == id);
+    if kind == NotificationKind::Incident && !incidents.is_empty() {
+        return Ok((incident_notification(state, customer, &incidents), None));
+    }
+    let domain = state.domains().of_customer(id).next();
+    let facts = example(kind, domain.map_or("customer.example", |row| &row.name));
+    let note = match kind {
+        NotificationKind::LoginLink => "the link and its date are examples",
+        _ if is_about_migration(kind) => "no migration is open, so names and dates are examples",
+        _ => "the incident is an example",
+    };
+    Ok((Draft::new(kind, String::new(), state, customer, facts), Some(note.to_owned())))
+}
+
+async fn test(admin: &Admin, args: &PreviewArgs, to: Option<&str>) -> Answer<PreviewRow> {
+    let state = admin.view();
+    let to: Vec<&str> = to.map_or_else(|| state.settings().operators().collect(), |to| vec![to]);
+    if to.is_empty() {
+        return Err(ApiError::invalid("name a recipient with --to, or set service.operators"));
+    }
+    let address = |text: &str| {
+        let invalid = || ApiError::invalid(format!("{} is not an address", text.escape_debug()));
+        Address::parse(text, true).map_err(|_| invalid())
+    };
+    let to: Vec<Address> = to.into_iter().map(address).collect::<Result<_, _>>()?;
+    let row = preview(admin, args).await?;
+    let (subject, id) = (format!("[Test] {}", row.subject), format!("test-{:032x}", random_id()));
+    let notification = Notification { subject: subject.clone(), id, body: row.body.clone() };
+    admin.mailer.queue_as_is(&state, &to, None, notification).await?;
+    Ok(PreviewRow { to: to.iter().map(Address::to_string).collect(), subject, ..row })
+}
+
+impl From<MailError> for ApiError {
+    fn from(error: MailError) -> Self {
+        Self::unavailable(error.to_string())
+    }
+}

@@ -1,0 +1,256 @@
+//! Calls about the operators of the web console, and the tokens of the HTTP API.
+
+use clap::Subcommand;
+use mxfleet_base::system::clock::wall_ms;
+use mxfleet_base::system::secret::Secret;
+use mxfleet_cluster::{Operator, OperatorCommand, OperatorRole, State, settings};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::answer::answers;
+use super::protocol::{ApiError, CallOptions, Changed};
+use super::time::{parse, render};
+use super::{Admin, Answer};
+
+/// The lifetime of a token by default, so that one that was forgotten ends by itself.
+const TOKEN_LIFE_MS: u64 = 90 * 86_400_000;
+/// The time that `never` stands for.
+const NEVER_MS: u64 = u64::MAX;
+
+/// Calls about operators.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema, Subcommand)]
+#[serde(tag = "verb", rename_all = "snake_case")]
+pub enum OperatorCall {
+    /// Add an operator, and print a token for the HTTP API and a login link to the web console
+    #[command(after_help = "Roles:\n  \
+        admin          everything except operators, backups, and the members and CA of the \
+        fleet\n  \
+        support        find mail, retry and release it, unblock recipients, test servers\n  \
+        provisioning   change customers, domains and recipient lists; no mail, no settings\n  \
+        read-only      see what support sees, and change nothing\n  \
+        customer:ID    only the HTTP API, for what belongs to this customer\n\n\
+        Examples:\n  \
+        mxfleet operator add jane --role support\n  \
+        mxfleet operator add billing --role provisioning --expires 365d")]
+    Add {
+        /// Name of the person or program, as in the audit log and for single sign-on
+        name: String,
+        /// What the operator may do: admin, support, provisioning, read-only or customer:ID
+        #[arg(long)]
+        role: String,
+        /// When the token expires: 30d (from now), YYYY-MM-DD or YYYY-MM-DDTHH:MM:SSZ
+        ///
+        /// The default is 90 days from now. With `never`, it does not expire.
+        #[arg(long = "expires", value_name = "TIME", value_parser = parse_expiry)]
+        expires_ms: Option<u64>,
+    },
+    /// List all operators, with their roles and the last use of their tokens
+    List,
+    /// Print a new login link to the web console. It works once, for console.link_lifetime
+    Link {
+        /// Name of the operator
+        name: String,
+    },
+    /// Replace the token of an operator. The old one and its customer links become invalid;
+    /// sessions continue
+    #[command(after_help = "Example: mxfleet operator token billing --expires never")]
+    Token {
+        /// Name of the operator
+        name: String,
+        /// When the token expires: 30d (from now), YYYY-MM-DD or YYYY-MM-DDTHH:MM:SSZ
+        ///
+        /// The default is 90 days from now. With `never`, it does not expire.
+        #[arg(long = "expires", value_name = "TIME", value_parser = parse_expiry)]
+        expires_ms: Option<u64>,
+    },
+    /// End all sessions and links of an operator, also to customer pages. The token stays valid
+    Logout {
+        /// Name of the operator
+        name: String,
+    },
+    /// Remove an operator, with its token, its sessions and the customer links that it made
+    Remove {
+        /// Name of the operator
+        name: String,
+    },
+}
+
+/// An operator.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct OperatorRow {
+    /// Its name.
+    pub name: String,
+    /// `admin`, `support`, `provisioning`, `read-only` or `customer:ID`.
+    pub role: String,
+    /// When it was added.
+    pub added: String,
+    /// When its token expires; `null` if it never does.
+    pub expires: Option<String>,
+    /// Whether that time has passed.
+    #[serde(default)]
+    pub is_expired: bool,
+    /// When its token was last used on any host. The real time can be up to ten minutes later.
+    pub last_used: Option<String>,
+    /// The number of its sessions of the web console.
+    #[serde(default)]
+    pub sessions: usize,
+}
+
+/// A new token. It is returned only once.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ApiTokenRow {
+    /// The name of its operator.
+    pub name: String,
+    /// The secret for the HTTP API.
+    pub token: String,
+    /// When it expires; `null` if it never does.
+    pub expires: Option<String>,
+}
+
+/// A login link to the web console. It is returned only once, and works once.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct LoginLinkRow {
+    /// The name of its operator.
+    pub name: String,
+    /// The URL; only its path if `console.url` is not set.
+    pub link: String,
+    /// When it expires.
+    pub ends: String,
+    /// The URL of the console's listener on this host, if it has one.
+    pub console: Option<String>,
+}
+
+/// A new operator.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct NewOperatorRow {
+    /// Its name and token.
+    #[serde(flatten)]
+    pub token: ApiTokenRow,
+    /// Its first login link, as from `operator link`. A customer has none.
+    pub link: Option<String>,
+    /// When that expires.
+    pub link_ends: Option<String>,
+    /// The URL of the console's listener on this host, if it has one.
+    pub console: Option<String>,
+    /// Why no link could be created.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub warning: Option<String>,
+}
+
+answers! {
+    OperatorCall(admin: &Admin, options: &CallOptions);
+    List => Vec<OperatorRow> = {
+        let state = admin.view();
+        state.operators().iter().map(|operator| row(&state, operator)).collect()
+    };
+    Remove { name } => Changed = admin.change(OperatorCommand::Remove { name }, options).await?;
+    Logout { name } => Changed =
+        admin.change(OperatorCommand::EndSessions { name }, options).await?;
+    Link { name } => LoginLinkRow = link(admin, name, options).await?;
+    Token { name, expires_ms } => ApiTokenRow = {
+        let (secret, expires_ms) = (new_secret()?, expiry(expires_ms)?);
+        let token = secret.hash();
+        let replace = OperatorCommand::ReplaceToken { name: name.clone(), token, expires_ms };
+        issue(admin, replace, options).await?;
+        ApiTokenRow { name, token: secret.reveal(), expires: expires_ms.map(render) }
+    };
+    Add { name, role, expires_ms } => NewOperatorRow =
+        add(admin, name, parse_role(&role)?, expiry(expires_ms)?, options).await?;
+}
+
+/// The secret of a token, a link or a session.
+pub fn new_secret() -> Answer<Secret> {
+    Secret::new().ok_or_else(|| ApiError::unavailable("the system provides no random bytes"))
+}
+
+/// Store the hash of a new secret. A repeated request would be answered as the first one was, and
+/// the secret would not work, so each gets an ID of its own.
+async fn issue(admin: &Admin, command: OperatorCommand, options: &CallOptions) -> Answer<()> {
+    let options = CallOptions { request_id: None, ..options.clone() };
+    let done = admin.propose(command, &options).await;
+    done.map(drop).map_err(|error| ApiError { request_id: None, ..error })
+}
+
+async fn add(
+    admin: &Admin,
+    name: String,
+    role: OperatorRole,
+    expires_ms: Option<u64>,
+    options: &CallOptions,
+) -> Answer<NewOperatorRow> {
+    if admin.current().await?.operators().get(&name).is_some() {
+        return Err(ApiError::conflict(format!(
+            "there is an operator {name} already; `mxfleet operator link {name}` prints a new \
+             login link, and `mxfleet operator token {name}` a new token"
+        )));
+    }
+    let (secret, has_console) = (new_secret()?, !matches!(role, OperatorRole::Customer(_)));
+    let add = OperatorCommand::Add { name: name.clone(), role, token: secret.hash(), expires_ms };
+    issue(admin, add, options).await?;
+    // The operator exists now, so its token must be shown even without a link.
+    let link = if has_console { Some(link(admin, name.clone(), options).await) } else { None };
+    let (link, warning) = match link.transpose() {
+        Ok(link) => (link, None),
+        Err(why) => {
+            let later = format!("`mxfleet operator link {name}` prints one later");
+            (None, Some(format!("there is no login link, because {why}. {later}")))
+        }
+    };
+    let (link, link_ends) = link.map(|row| (row.link, row.ends)).unzip();
+    let token = ApiTokenRow { name, token: secret.reveal(), expires: expires_ms.map(render) };
+    Ok(NewOperatorRow { token, link, link_ends, console: admin.console.clone(), warning })
+}
+
+async fn link(admin: &Admin, name: String, options: &CallOptions) -> Answer<LoginLinkRow> {
+    let (secret, now_ms) = (new_secret()?, wall_ms());
+    let command = OperatorCommand::IssueLink { name: name.clone(), link: secret.hash() };
+    issue(admin, command, options).await?;
+    let state = admin.view();
+    let url = state.settings().get(settings::console::URL).unwrap_or_default();
+    let ends = render(now_ms.saturating_add(state.settings().ms(settings::console::LINK_LIFETIME)));
+    Ok(LoginLinkRow {
+        name,
+        link: format!("{url}/login/{}", secret.reveal()),
+        ends,
+        console: admin.console.clone(),
+    })
+}
+
+fn parse_expiry(text: &str) -> Result<u64, String> {
+    if text == "never" { Ok(NEVER_MS) } else { parse(text) }
+}
+
+/// When a new token expires; `None` if it never does.
+fn expiry(asked_ms: Option<u64>) -> Answer<Option<u64>> {
+    match asked_ms {
+        None => Ok(Some(wall_ms().saturating_add(TOKEN_LIFE_MS))),
+        Some(NEVER_MS) => Ok(None),
+        Some(at_ms) if at_ms > wall_ms() => Ok(Some(at_ms)),
+        Some(_) => Err(ApiError::invalid("the token would have expired already")),
+    }
+}
+
+fn parse_role(text: &str) -> Result<OperatorRole, ApiError> {
+    use OperatorRole::{Admin, Customer, Provisioning, ReadOnly, Support};
+    let of_customer = text.strip_prefix("customer:").map(|id| Customer(id.to_owned()));
+    let mut roles = [Admin, Support, Provisioning, ReadOnly].into_iter().chain(of_customer);
+    roles.find(|role| role.to_string() == text).ok_or_else(|| {
+        ApiError::invalid(format!(
+            "{} is not a role; roles are admin, support, provisioning, read-only and customer:ID",
+            text.escape_debug()
+        ))
+    })
+}
+
+fn row(state: &State, operator: &Operator) -> OperatorRow {
+    let (name, now_ms) = (&operator.name, wall_ms());
+    OperatorRow {
+        name: name.clone(),
+        role: operator.role.to_string(),
+        added: render(operator.added_ms),
+        expires: operator.expires_ms.map(render),
+        is_expired: operator.expires_ms.is_some_and(|at_ms| at_ms <= now_ms),
+        last_used: state.operators().token_used_ms(name).map(render),
+        sessions: state.operators().sessions(name, now_ms),
+    }
+}

@@ -1,0 +1,91 @@
+//! The call that tests a customer's mail servers from every node.
+
+use clap::Args;
+use mxfleet_base::smtp::Address;
+use mxfleet_fleet::peers::QUERY_TIMEOUT;
+use mxfleet_service::probe::{Finding, Requester, TestRequest, Tool, tested_domain};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::domains::no_such_domain;
+use super::protocol::ApiError;
+use super::{Admin, Answer, domain_name};
+
+/// The test to run.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema, Args)]
+#[command(
+    after_help = "No mail is sent: SMTP sessions end after RCPT TO. The exit code is 1 if a \
+    server does not accept mail or a node does not answer.\n\n\
+    Examples:\n  mxfleet probe mx acme.test\n  mxfleet probe mx jane@acme.test\n  \
+    mxfleet probe ping acme.test --output json\n\n\
+    `ping` needs no root privileges if the range in net.ipv4.ping_group_range contains the group \
+    of the node."
+)]
+pub struct ProbeCall {
+    /// The test
+    #[arg(value_enum)]
+    pub tool: Tool,
+    /// Domain of a customer, or one of its recipients; for a domain, postmaster is tested
+    pub domain: String,
+}
+
+/// One finding of one node at one address, or the reason why the node has none.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ProbeRow {
+    /// The node's name.
+    pub node: String,
+    /// Why the node has no findings; then all other fields are absent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub error: Option<String>,
+    /// The server's name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub server: Option<String>,
+    /// `address:port`, if the name has an address.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub address: Option<String>,
+    #[serde(flatten)]
+    pub finding: Option<Finding>,
+}
+
+pub(super) async fn probe(admin: &Admin, call: &ProbeCall) -> Answer<Vec<ProbeRow>> {
+    let (local_part, domain) = match call.domain.rsplit_once('@') {
+        Some((local_part, domain)) => (Some(local_part.to_owned()), domain),
+        None => (None, call.domain.as_str()),
+    };
+    let domain = domain_name(domain)?;
+    if admin.view().row_of(&domain).is_none() {
+        return Err(no_such_domain(&domain));
+    }
+    if let Some(local_part) = &local_part
+        && Address::parse(&format!("{local_part}@{}", tested_domain(&domain)), true).is_err()
+    {
+        let address = call.domain.escape_debug();
+        return Err(ApiError::invalid(format!("{address} is not a mail address")));
+    }
+    let requester = Requester::Operator;
+    let request = TestRequest { tool: call.tool, domain, local_part, requester };
+    let mut answers = admin.probes.ask(&request, QUERY_TIMEOUT).receiver;
+    let mut replies = Vec::new();
+    while let Some(reply) = answers.recv().await {
+        replies.push(reply);
+    }
+    replies.sort_by(|one, other| one.node.cmp(&other.node));
+    let mut rows = Vec::new();
+    for reply in replies {
+        let row =
+            ProbeRow { node: reply.node, error: None, server: None, address: None, finding: None };
+        match reply.answer {
+            Err(error) => rows.push(ProbeRow { error: Some(error.to_string()), ..row }),
+            Ok(report) => rows.extend(report.servers.into_iter().flat_map(|seen| {
+                let server = ProbeRow {
+                    server: Some(seen.server),
+                    address: seen.address.map(|address| address.to_string()),
+                    ..row.clone()
+                };
+                let row = move |finding| ProbeRow { finding: Some(finding), ..server.clone() };
+                seen.findings.into_iter().map(row)
+            })),
+        }
+    }
+    Ok(rows)
+}

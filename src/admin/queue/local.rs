@@ -1,0 +1,149 @@
+//! Answers calls about the queue of this node.
+
+use mxfleet_delivery::queue::{EntryView, QueueSummary};
+use mxfleet_delivery::worker::{OperateError, QueueManager};
+use mxfleet_fleet::copies::Copies;
+use mxfleet_spool::EntryId;
+
+use super::super::Answer;
+use super::super::answer::answers;
+use super::super::protocol::{ApiError, ErrorKind};
+use super::{Messages, QueueCall, QueueChanged, Selection, destination, queue_id};
+
+/// The most messages in one answer.
+pub(super) const LIST_MAX: usize = 10_000;
+/// The summary has the last reply of at most this many destinations, because each is read from
+/// disk.
+const REPLIES_MAX: usize = 100;
+
+/// A change to one message.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Operation {
+    Hold,
+    Release,
+    Delete,
+    Bounce,
+}
+
+answers! {
+    QueueCall(queue: &QueueManager, copies: &Copies, actor: &str);
+    Summary => QueueSummary = summary(queue).await?;
+    List { domain, after, limit } => Vec<EntryView> = {
+        let domain = domain.as_deref().map(destination).transpose()?;
+        let after = after.as_deref().map(queue_id).transpose()?;
+        queue.list(domain.as_ref(), after, limit.min(LIST_MAX)).await?
+    };
+    Show { id } => EntryView = queue.show(queue_id(&id)?).await?;
+    Retry(selection) => QueueChanged = retry(queue, &selection, actor).await?;
+    Hold(selection) => QueueChanged =
+        operate(queue, copies, &selection, Operation::Hold, actor).await?;
+    Release(selection) => QueueChanged =
+        operate(queue, copies, &selection, Operation::Release, actor).await?;
+    Delete { selection, .. } => QueueChanged =
+        operate(queue, copies, &selection, Operation::Delete, actor).await?;
+    Bounce { selection, .. } => QueueChanged =
+        operate(queue, copies, &selection, Operation::Bounce, actor).await?;
+}
+
+pub(super) async fn summary(queue: &QueueManager) -> Answer<QueueSummary> {
+    Ok(queue.summary_with_replies(REPLIES_MAX).await?)
+}
+
+/// Change messages, and wait until their copies have the change.
+async fn operate(
+    queue: &QueueManager,
+    copies: &Copies,
+    selection: &Selection,
+    operation: Operation,
+    actor: &str,
+) -> Answer<QueueChanged> {
+    let mut selected = Vec::new();
+    let counts = change(queue, selection, operation, actor, &mut selected).await;
+    let unconfirmed = copies.confirm(&selected).await;
+    Ok(QueueChanged { unconfirmed, ..counts? })
+}
+
+async fn retry(
+    queue: &QueueManager,
+    selection: &Selection,
+    actor: &str,
+) -> Result<QueueChanged, ApiError> {
+    let (due, held) = match selection.messages()? {
+        Messages::All => queue.retry_all(actor),
+        Messages::Destination(destination) => queue.retry_destination(&destination, actor),
+        Messages::Ids(ids) => {
+            let mut counts = QueueChanged::default();
+            for id in ids {
+                counts.count(queue.retry(id, actor).await?);
+            }
+            return Ok(counts);
+        }
+    };
+    Ok(QueueChanged { changed: due as u64, unchanged: held as u64, ..QueueChanged::default() })
+}
+
+/// Messages that are busy or gone are an error only if they were selected by their IDs. `done`
+/// receives the messages that are in the requested state.
+async fn change(
+    queue: &QueueManager,
+    selection: &Selection,
+    operation: Operation,
+    actor: &str,
+    done: &mut Vec<EntryId>,
+) -> Result<QueueChanged, ApiError> {
+    let mut counts = QueueChanged::default();
+    let ids = match selection.messages()? {
+        Messages::Ids(ids) => {
+            for id in ids {
+                counts.count(change_one(queue, id, operation, actor).await?);
+                done.push(id);
+            }
+            return Ok(counts);
+        }
+        Messages::All => queue.ids(None),
+        Messages::Destination(destination) => queue.ids(Some(&destination)),
+    };
+    for id in ids {
+        // An operator who held a message wants to decide about it.
+        if operation == Operation::Bounce && queue.is_held(id) {
+            counts.count(false);
+            continue;
+        }
+        match change_one(queue, id, operation, actor).await {
+            Ok(has_changed) => {
+                counts.count(has_changed);
+                done.push(id);
+            }
+            Err(OperateError::Running(_) | OperateError::InTransfer(_)) => counts.busy += 1,
+            // It has left the queue in the meantime.
+            Err(OperateError::NotFound(_)) => {}
+            Err(error) => return Err(error.into()),
+        }
+    }
+    Ok(counts)
+}
+
+async fn change_one(
+    queue: &QueueManager,
+    id: EntryId,
+    operation: Operation,
+    actor: &str,
+) -> Result<bool, OperateError> {
+    match operation {
+        Operation::Hold => queue.hold(id, actor).await,
+        Operation::Release => queue.release(id, actor).await,
+        Operation::Delete => queue.delete(id, actor).await.map(|()| true),
+        Operation::Bounce => queue.bounce(id, actor).await.map(|()| true),
+    }
+}
+
+impl From<OperateError> for ApiError {
+    fn from(error: OperateError) -> Self {
+        let kind = match error {
+            OperateError::NotFound(_) => ErrorKind::NotFound,
+            OperateError::Running(_) | OperateError::InTransfer(_) => ErrorKind::Conflict,
+            OperateError::Unreadable(_) | OperateError::NotReported(..) => ErrorKind::Unavailable,
+        };
+        Self::new(error.to_string(), kind)
+    }
+}

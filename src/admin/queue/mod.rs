@@ -1,0 +1,220 @@
+//! Calls about queued mail.
+//!
+//! The call `queue` is about the node that receives it, and `queues` about all hosts. The command
+//! line uses the second.
+
+mod audit;
+pub(super) mod fleet;
+pub(super) mod local;
+
+use clap::{Args, Subcommand};
+use mxfleet_base::smtp::Destination;
+use mxfleet_spool::EntryId;
+use schemars::JsonSchema;
+use serde::{Deserialize, Deserializer, Serialize};
+
+use super::domain_name;
+use super::protocol::ApiError;
+
+pub(super) use fleet::queue_of_host;
+pub use fleet::{
+    FromHosts, HostQueue, QueueAnswer, QueueHandler, QueueQuery, QueuesSummary, retry_for_clients,
+};
+
+/// Messages in a list, if the call has no limit.
+const LIMIT: usize = 100;
+
+fn limit() -> usize {
+    LIMIT
+}
+
+/// A call about the queues of all hosts, or of one.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema, Args)]
+pub struct QueuesCall {
+    /// Only the queue of this host
+    #[arg(long, global = true, value_name = "NAME")]
+    pub host: Option<String>,
+    /// The call to each host.
+    #[command(subcommand)]
+    #[serde(flatten)]
+    pub call: QueueCall,
+}
+
+/// A call about the queue of a host.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema, Subcommand)]
+#[serde(tag = "verb", rename_all = "snake_case")]
+pub enum QueueCall {
+    /// Show queued mail by destination, with the last reply of each server
+    Summary,
+    /// List queued messages, oldest first
+    List {
+        /// Only messages to this domain
+        #[arg(long)]
+        domain: Option<String>,
+        /// Only messages after this queue ID, to get the next page
+        #[arg(long, value_name = "ID")]
+        after: Option<String>,
+        /// Maximum number of messages to show
+        #[arg(long, default_value_t = LIMIT)]
+        #[serde(default = "limit")]
+        limit: usize,
+    },
+    /// Show the envelope of a message, its recipients and the last replies
+    Show {
+        /// Queue ID
+        id: String,
+    },
+    /// Attempt delivery now
+    Retry(Selection),
+    /// Stop delivery of messages until you release them
+    Hold(Selection),
+    /// Resume delivery of held messages
+    Release(Selection),
+    /// Delete messages without notifying anyone
+    Delete {
+        /// The messages
+        #[command(flatten)]
+        #[serde(flatten)]
+        selection: Selection,
+        /// Do not ask for confirmation
+        #[arg(long)]
+        #[serde(skip)]
+        yes: bool,
+    },
+    /// Bounce messages now instead of retrying until queue.lifetime
+    #[command(
+        after_help = "As with every bounce, a sender is notified only if it passes SPF or DKIM. \
+        With --domain or --all, held messages stay in the queue."
+    )]
+    Bounce {
+        /// The messages
+        #[command(flatten)]
+        #[serde(flatten)]
+        selection: Selection,
+        /// Do not ask for confirmation
+        #[arg(long)]
+        #[serde(skip)]
+        yes: bool,
+    },
+}
+
+impl QueueCall {
+    /// The messages that it changes.
+    fn selection(&mut self) -> Option<&mut Selection> {
+        match self {
+            Self::Summary | Self::List { .. } | Self::Show { .. } => None,
+            Self::Retry(selection)
+            | Self::Hold(selection)
+            | Self::Release(selection)
+            | Self::Delete { selection, .. }
+            | Self::Bounce { selection, .. } => Some(selection),
+        }
+    }
+}
+
+/// Messages: exactly one of the three.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
+#[group(required = true, multiple = false)]
+pub struct Selection {
+    /// Queue IDs
+    #[arg(value_name = "ID")]
+    #[serde(rename = "id", default, deserialize_with = "one_or_several")]
+    #[schemars(extend("type" = ["array", "string", "null"]))]
+    pub ids: Vec<String>,
+    /// All messages to this domain
+    #[arg(long)]
+    pub domain: Option<String>,
+    /// All messages
+    #[arg(long)]
+    #[serde(default, deserialize_with = "is_set")]
+    pub all: bool,
+}
+
+/// `"id": "0dcS3dZg2R001"` is short for a list.
+fn one_or_several<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<String>, D::Error> {
+    #[derive(Deserialize)]
+    #[serde(untagged)]
+    enum Ids {
+        One(String),
+        Several(Vec<String>),
+    }
+    Ok(match Option::<Ids>::deserialize(deserializer)? {
+        None => Vec::new(),
+        Some(Ids::One(id)) => vec![id],
+        Some(Ids::Several(ids)) => ids,
+    })
+}
+
+/// `"all": null` means the same as `"all": true`.
+fn is_set<'de, D: Deserializer<'de>>(deserializer: D) -> Result<bool, D::Error> {
+    Ok(Option::<bool>::deserialize(deserializer)?.unwrap_or(true))
+}
+
+/// The result of a change to queued messages.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+pub struct QueueChanged {
+    /// Messages that changed.
+    pub changed: u64,
+    /// Messages that already were in the requested state, or are kept because they are held.
+    pub unchanged: u64,
+    /// Messages that cannot be changed during a delivery attempt or transfer.
+    pub busy: u64,
+    /// Messages whose change is not on the disk of every host with a copy yet. If their host is
+    /// lost before that, the change is lost.
+    pub unconfirmed: u64,
+}
+
+impl QueueChanged {
+    fn count(&mut self, has_changed: bool) {
+        match has_changed {
+            true => self.changed += 1,
+            false => self.unchanged += 1,
+        }
+    }
+
+    fn add(&mut self, other: Self) {
+        self.changed += other.changed;
+        self.unchanged += other.unchanged;
+        self.busy += other.busy;
+        self.unconfirmed += other.unconfirmed;
+    }
+}
+
+/// A valid [`Selection`].
+enum Messages {
+    All,
+    Destination(Destination),
+    Ids(Vec<EntryId>),
+}
+
+impl Selection {
+    fn messages(&self) -> Result<Messages, ApiError> {
+        match (self.ids.as_slice(), &self.domain, self.all) {
+            ([], Some(domain), false) => Ok(Messages::Destination(destination(domain)?)),
+            ([], None, true) => Ok(Messages::All),
+            ([_, ..], None, false) => {
+                let ids = self.ids.iter().map(|id| queue_id(id));
+                Ok(Messages::Ids(ids.collect::<Result<_, _>>()?))
+            }
+            _ => Err(ApiError::invalid("select messages by queue ID, by domain, or all")),
+        }
+    }
+}
+
+fn queue_id(text: &str) -> Result<EntryId, ApiError> {
+    text.parse()
+        .map_err(|_| ApiError::invalid(format!("{} is not a queue ID", text.escape_debug())))
+}
+
+/// A destination as the summary shows it.
+fn destination(text: &str) -> Result<Destination, ApiError> {
+    Ok(match Destination::from(text) {
+        Destination::Relayed(domain, owner) => {
+            Destination::Relayed(domain_name(&domain)?.into(), owner)
+        }
+        Destination::Generated(domain, owner) => {
+            Destination::Generated(domain_name(&domain)?.into(), owner)
+        }
+        other @ (Destination::Subdomain(..) | Destination::Webhook) => other,
+    })
+}

@@ -1,0 +1,213 @@
+//! The statistics of all hosts, for graphs and for `mxfleet stats`.
+
+use std::collections::{BTreeMap, HashMap};
+use std::time::Duration;
+
+use clap::Args;
+use mxfleet_base::system::clock::wall_ms;
+use mxfleet_cluster::State;
+use mxfleet_fleet::peers::{NodeAnswer, QueryAll};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::protocol::ApiError;
+use super::{Admin, Answer, domain_name};
+pub use mxfleet_fleet::stats::StatsHandler;
+use mxfleet_fleet::stats::{StatsAnswer, StatsQuery, Subject};
+use mxfleet_reports::stats::{Key, Measure, Row, Scope, Values};
+pub use mxfleet_reports::stats::{Period, Reason};
+
+/// A page waits for this. Other hosts have all but the last counts of one that is late.
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Whose mail to count.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
+#[serde(default)]
+pub struct StatsCall {
+    /// The time to show
+    #[arg(long, value_enum, default_value_t)]
+    pub period: Period,
+    /// Only the mail of this customer
+    #[arg(long, value_name = "ID")]
+    pub customer: Option<String>,
+    /// Only the mail for this domain, while its present customer had it
+    #[arg(long, value_name = "NAME")]
+    pub domain: Option<String>,
+}
+
+/// Numbers of recipients. Mail that the fleet generates is not counted.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Counts {
+    /// Those of accepted messages.
+    pub accepted: u64,
+    /// Those that the next server accepted.
+    pub delivered: u64,
+    /// Those that failed, with or without a bounce.
+    pub failed: u64,
+    /// Those that an operator deleted.
+    pub removed: u64,
+    /// Those that were rejected, by reason. Reasons without any are left out.
+    pub rejected: BTreeMap<Reason, u64>,
+}
+
+/// One hour or day.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct StatsRow {
+    /// Its start: milliseconds since 1970, UTC.
+    pub start_ms: u64,
+    /// What happened in it.
+    #[serde(flatten)]
+    pub counts: Counts,
+    /// The most recipients that were queued at one time.
+    pub queued: u64,
+}
+
+/// The mail of a period.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct FleetStats {
+    /// Whether the rows are hours or days.
+    pub period: Period,
+    /// All intervals, the present one last.
+    pub rows: Vec<StatsRow>,
+    /// The recipients that are queued now.
+    pub queued: u64,
+    /// Hosts whose last counts are missing, with the reason.
+    pub problems: Vec<String>,
+    /// Earlier mail is not counted, or only in part: milliseconds since 1970, UTC. It is the time
+    /// at which a host lost its statistics, and `null` if there is none in the period.
+    pub counted_since_ms: Option<u64>,
+    /// Other counts that are missing for good, with the reason.
+    pub gaps: Vec<String>,
+}
+
+impl Counts {
+    fn of(values: &Values) -> Self {
+        let rejected = Reason::ALL.map(|reason| (reason, values.get(Measure::Rejected(reason))));
+        Self {
+            accepted: values.get(Measure::Accepted),
+            delivered: values.get(Measure::Delivered),
+            failed: values.get(Measure::Failed),
+            removed: values.get(Measure::Removed),
+            rejected: rejected.into_iter().filter(|(_, count)| *count > 0).collect(),
+        }
+    }
+
+    /// The rejected recipients of all reasons.
+    pub fn rejected_total(&self) -> u64 {
+        self.rejected.values().sum()
+    }
+}
+
+impl FleetStats {
+    /// The sums of the period.
+    pub fn total(&self) -> Counts {
+        let mut total = Counts::default();
+        for StatsRow { counts, .. } in &self.rows {
+            total.accepted += counts.accepted;
+            total.delivered += counts.delivered;
+            total.failed += counts.failed;
+            total.removed += counts.removed;
+            for (reason, count) in &counts.rejected {
+                *total.rejected.entry(*reason).or_default() += count;
+            }
+        }
+        total
+    }
+}
+
+/// Answer a call. A domain must be one of the call's customer, if that names both.
+pub(super) async fn answer(admin: &Admin, call: StatsCall) -> Answer<FleetStats> {
+    let (state, domain) = (admin.view(), call.domain.as_deref().map(domain_name).transpose()?);
+    if let Some(id) = call.customer.as_deref().filter(|id| state.customers().get(id).is_none()) {
+        return Err(ApiError::no_such("customer", id, "customer list"));
+    }
+    if let Some(name) = &domain {
+        let owner = state.domains().get(name).map(|row| &row.customer);
+        if owner.is_none() || call.customer.as_ref().is_some_and(|id| Some(id) != owner) {
+            return Err(ApiError::no_such("domain", name, "domain list"));
+        }
+    }
+    Ok(gather(&admin.stats, &StatsCall { domain, ..call }).await)
+}
+
+/// Ask all hosts. The call's domain is the name of a row.
+pub async fn gather(hosts: &QueryAll<StatsHandler>, call: &StatsCall) -> FleetStats {
+    let (state, now_ms) = (hosts.local().cluster.view(), wall_ms());
+    let owner = |name| state.domains().get(name).map(|row| row.owner);
+    let customer = call.customer.as_deref().map(|id| state.customers().owner(id));
+    let owner = call.domain.as_deref().map(|name| owner(name).unwrap_or_default());
+    let subject = Subject { owner: customer.or(owner), domain: call.domain.clone() };
+    let (scope, period) = (subject.scope(), call.period);
+    let mut replies = hosts.ask(&StatsQuery::Rows { subject, period, now_ms }, TIMEOUT).receiver;
+    let mut answers = Vec::new();
+    while let Some(reply) = replies.recv().await {
+        answers.push(reply);
+    }
+    let found = sum(&state, &answers, (scope, period), now_ms);
+    // So that a peak that somebody has seen stays in the graph.
+    let (stats, queued) = (hosts.local().stats.clone(), found.queued);
+    drop(tokio::task::spawn_blocking(move || stats.sample([(scope, queued)])));
+    found
+}
+
+/// Several hosts have copies of a row, and the highest values are the latest.
+fn sum(
+    state: &State,
+    answers: &[NodeAnswer<StatsAnswer>],
+    (scope, period): (Scope, Period),
+    now_ms: u64,
+) -> FleetStats {
+    let given = || answers.iter().filter_map(|reply| reply.answer.as_ref().ok());
+    let mut latest = HashMap::<(Key, u32), Values>::new();
+    for Row(key, process, values) in given().flat_map(|answer| &answer.rows) {
+        latest.entry((*key, *process)).or_default().merge(values);
+    }
+    let (mut sums, mut fleet) = (HashMap::<Key, Values>::new(), Values::default());
+    for ((key, _), values) in latest {
+        sums.entry(key).or_default().add(&values);
+        if key.2 == Scope::FLEET {
+            fleet.add(&values);
+        }
+    }
+    let queued = given().flat_map(|answer| &answer.queued).map(|(_, count)| count).sum();
+    let present = Key(period, *period.intervals(now_ms).end(), scope);
+    sums.entry(present).or_default().add(&Values::of(Measure::Queued, queued));
+    let row = |interval| {
+        let values = sums.get(&Key(period, interval, scope)).copied().unwrap_or_default();
+        let (counts, queued) = (Counts::of(&values), values.get(Measure::Queued));
+        StatsRow { start_ms: interval * period.interval_ms(), counts, queued }
+    };
+    let mut gaps = removals(state, period.intervals(now_ms).start() * period.interval_ms());
+    if fleet.get(Measure::Dropped) > 0 && scope != Scope::FLEET {
+        gaps.push("a host has dropped counts that it could not write".to_owned());
+    }
+    let mut problems: Vec<_> = answers.iter().filter_map(|reply| problem(state, reply)).collect();
+    problems.sort();
+    let counted_since_ms = Some(fleet.get(Measure::Began)).filter(|at_ms| *at_ms > 0);
+    let rows = period.intervals(now_ms).map(row).collect();
+    FleetStats { period, rows, queued, problems, counted_since_ms, gaps }
+}
+
+/// Why counts of a member are missing.
+fn problem(state: &State, reply: &NodeAnswer<StatsAnswer>) -> Option<String> {
+    let name = &reply.node;
+    let has_handed_over = || {
+        let host = state.hosts().named(name).map(|host| host.id);
+        state.trace_log().tenures().any(|known| Some(known.id) == host && known.is_drained)
+    };
+    match &reply.answer {
+        Ok(StatsAnswer { unwritten, .. }) => {
+            unwritten.as_ref().map(|why| format!("{name} cannot write its counts: {why}"))
+        }
+        Err(_) if has_handed_over() => None,
+        Err(error) => Some(format!("{name} {error}, so its latest mail may be missing")),
+    }
+}
+
+/// The hosts that were removed since `start_ms`, and may have had counts that no other one has.
+fn removals(state: &State, start_ms: u64) -> Vec<String> {
+    let removed = state.trace_log().tenures().filter(|host| state.hosts().get(host.id).is_none());
+    let removed = removed.filter(|host| !host.is_drained && host.left_ms >= Some(start_ms));
+    let gap = |name| format!("{name} was removed without a drain, so its last mail may be missing");
+    removed.map(|host| gap(host.name)).collect()
+}

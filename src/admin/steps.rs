@@ -1,0 +1,234 @@
+//! Steps: the commands that lead from the present state to what an operator wants.
+//!
+//! `add`, `set` and `apply` all plan steps from the same values. A value that is in effect needs
+//! no step, so a change that changes nothing never reaches the log.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use mxfleet_base::system::clock::wall_ms;
+use mxfleet_cluster::{
+    Clock, Command, Domain, DomainCommand, Edit, Request, ReturnPath, ReturnPathCommand, State,
+    random_id,
+};
+use mxfleet_reports::bounce::verp;
+
+use super::protocol::{ApiError, CallOptions, Changed};
+use super::{Admin, Answer, changed, request, run_blocking};
+
+/// The field of a step or a fault that concerns the row as a whole.
+pub(super) const ROW: &str = "";
+
+/// The steps for one row, or everything that is wrong with its values.
+pub(super) type Plan = Result<Vec<Step>, Vec<Fault>>;
+
+/// A change, with the field that asks for it.
+#[derive(Debug)]
+pub(super) struct Step {
+    field: &'static str,
+    /// The field that is at fault if the fleet refuses it.
+    suspect: &'static str,
+    action: Action,
+}
+
+#[derive(Debug)]
+enum Action {
+    Edit(Edit),
+    /// Replace a recipient list, which may be too long for one command.
+    List {
+        customer: String,
+        domain: String,
+        entries: Vec<String>,
+        /// What its file had besides.
+        warning: Option<String>,
+    },
+}
+
+/// Why the value of a field cannot be used.
+#[derive(Debug)]
+pub(super) struct Fault {
+    pub(super) field: &'static str,
+    pub(super) error: ApiError,
+}
+
+impl Fault {
+    pub(super) fn new(field: &'static str, error: impl Into<ApiError>) -> Self {
+        Self { field, error: error.into().about(field) }
+    }
+
+    /// One error with a line for each fault. It has the kind of the first.
+    pub(super) fn joined(faults: Vec<Self>) -> ApiError {
+        let errors = faults.into_iter().map(|Self { field, error }| match field {
+            ROW => error,
+            field => ApiError { error: format!("{field}: {error}"), ..error },
+        });
+        let all = errors.reduce(|mut all, next| {
+            all.error = format!("{all}\n{next}");
+            all.fields.extend(next.fields);
+            all
+        });
+        all.unwrap_or_else(|| ApiError::invalid("nothing was changed"))
+    }
+}
+
+impl Step {
+    pub(super) fn new(field: &'static str, edit: impl Into<Edit>) -> Self {
+        Self { field, suspect: field, action: Action::Edit(edit.into()) }
+    }
+
+    /// For the step of a row: the one field whose value only the fleet can judge.
+    pub(super) fn suspecting(self, suspect: &'static str) -> Self {
+        Self { suspect, ..self }
+    }
+
+    /// The step, unless the state already is what it would make of it.
+    pub(super) fn if_needed(
+        state: &State,
+        field: &'static str,
+        edit: impl Into<Edit>,
+    ) -> Option<Self> {
+        let edit = edit.into();
+        (!state.is_in_effect(&edit.clone().into())).then(|| Self::new(field, edit))
+    }
+
+    pub(super) fn list(row: &Domain, entries: Vec<String>, warning: Option<String>) -> Self {
+        Self {
+            field: "recipients",
+            suspect: "recipients",
+            action: Action::List {
+                customer: row.customer.clone(),
+                domain: row.name.clone(),
+                entries,
+                warning,
+            },
+        }
+    }
+
+    /// What the operator should know about these steps.
+    pub(super) fn warnings(steps: &[Self]) -> Vec<String> {
+        let warning = |step: &Self| match &step.action {
+            Action::Edit(_) => None,
+            Action::List { warning, .. } => warning.clone(),
+        };
+        steps.iter().filter_map(warning).collect()
+    }
+
+    /// `upload` is the ID for the parts of a list.
+    fn edits(&self, upload: u128) -> Vec<Edit> {
+        match &self.action {
+            Action::Edit(edit) => vec![edit.clone()],
+            Action::List { customer, domain, entries, .. } => {
+                Edit::of_list(customer, domain, entries, upload)
+            }
+        }
+    }
+
+    /// The first domain with signed return paths needs a key.
+    fn needs_key(&self) -> bool {
+        match &self.action {
+            Action::Edit(Edit::Domain(DomainCommand::Add(row))) => {
+                row.options.return_path == ReturnPath::Verp
+            }
+            Action::Edit(Edit::Domain(DomainCommand::Set { change, .. })) => {
+                change.options.contains_key("return_path")
+            }
+            Action::Edit(_) | Action::List { .. } => false,
+        }
+    }
+}
+
+/// Take the steps of a row on a copy of the state. Returns all that the fleet would refuse.
+pub(super) fn try_out(copy: &mut State, steps: &[Step]) -> Vec<Fault> {
+    let mut faults = Vec::new();
+    for step in steps {
+        let key = (step.needs_key() && copy.return_paths().keys().is_empty())
+            .then(|| ReturnPathCommand::AddKey { number: 1, sealed: Vec::new() }.into());
+        let mut commands =
+            key.into_iter().chain(step.edits(random_id()).into_iter().map(Command::from));
+        if let Err(refusal) = commands.try_for_each(|command| copy.try_out(&command)) {
+            faults.push(Fault::new(step.field, ApiError::from(refusal).about(step.suspect)));
+            if step.field == ROW {
+                break; // the other steps may need it
+            }
+        }
+    }
+    faults
+}
+
+/// The fields that the fleet would refuse, with its reasons. It refuses a command as a whole and
+/// for the first reason, so each field has a command in which only its own value can be wrong.
+pub(super) fn refused<C: Into<Command>>(
+    state: &State,
+    commands: impl IntoIterator<Item = (&'static str, C)>,
+) -> BTreeMap<String, String> {
+    let refusal = |(field, command): (&str, C)| {
+        Some((field.to_owned(), state.clone().try_out(&command.into()).err()?.to_string()))
+    };
+    commands.into_iter().filter_map(refusal).collect()
+}
+
+impl Admin {
+    /// Take the steps of one call, all or none. `version` is that of the row.
+    pub(super) async fn take_steps(
+        &self,
+        steps: Vec<Step>,
+        version: u64,
+        options: &CallOptions,
+    ) -> Answer<Changed> {
+        let id = options.request_id.unwrap_or_else(random_id);
+        let state = self.view();
+        // Somebody else may have set the same values since, so that no step is left to refuse.
+        if let Some(refusal) = state.refusal_of(id).filter(|_| steps.is_empty()) {
+            return Err(refusal.clone().into());
+        }
+        let is_repeated = state.knows_request(id);
+        drop(state);
+        if let Some(expected) =
+            options.expected_version.filter(|v| *v != version && !is_repeated && steps.is_empty())
+        {
+            return Err(ApiError::conflict(format!(
+                "it was changed in the meantime: it has version {version}, not {expected}"
+            )));
+        }
+        let answer =
+            changed((!steps.is_empty() || is_repeated).into()).warn(Step::warnings(&steps));
+        if steps.is_empty() {
+            return Ok(answer);
+        }
+        self.prepare(&steps).await?;
+        let edits = steps.iter().flat_map(|step| step.edits(id)).collect();
+        let request = |command| Request { id, ..request(command, options) };
+        match self.cluster.edit_atomically(edits, &clock(), request).await? {
+            Ok(_) => Ok(answer),
+            Err(refusal) => Err(self.blame(steps, refusal.into()).await?),
+        }
+    }
+
+    /// Find the fields for which the fleet has refused these steps.
+    async fn blame(&self, steps: Vec<Step>, refusal: ApiError) -> Answer<ApiError> {
+        let mut copy = State::clone(&self.view());
+        let faults = run_blocking(move || try_out(&mut copy, &steps)).await?;
+        let is_same = faults.first().is_some_and(|fault| fault.error.error == refusal.error);
+        Ok(if is_same { Fault::joined(faults) } else { refusal })
+    }
+
+    /// Take many steps with few requests.
+    pub(super) async fn take_in_batches(&self, steps: Vec<Step>, actor: &str) -> Answer<()> {
+        self.prepare(&steps).await?;
+        let edits = steps.into_iter().flat_map(|step| step.edits(random_id())).collect();
+        self.cluster.edit(edits, actor, &clock()).await??;
+        Ok(())
+    }
+
+    async fn prepare(&self, steps: &[Step]) -> Answer<()> {
+        match steps.iter().any(Step::needs_key) {
+            true => verp::ensure(&self.cluster).await,
+            false => Ok(()),
+        }
+        .map_err(|error| ApiError::unavailable(error.to_string()))
+    }
+}
+
+fn clock() -> Clock {
+    Arc::new(wall_ms)
+}

@@ -1,0 +1,81 @@
+//! The call that looks up the MX records of all domains.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use clap::Args;
+use mxfleet_service::mx::advice::Adviser;
+use mxfleet_service::mx::{Findings, SurveyError, is_incomplete};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::protocol::ApiError;
+use super::{Admin, Answer};
+
+/// A survey of customers' MX records.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
+#[command(after_help = "The fleet does this by itself for new domains and MX names, and once in \
+    each mx.survey_interval. Nobody is notified.")]
+pub struct SurveyCall {
+    /// List every domain that does not lead to the fleet or is unknown, not only the first ones
+    #[arg(long)]
+    #[serde(skip)]
+    pub all: bool,
+    /// Start no survey, but report how far the one has come that another call waits for
+    #[arg(skip)]
+    #[serde(default)]
+    pub progress: bool,
+}
+
+/// The result of a survey.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct SurveyReport {
+    /// The number of all domains.
+    pub domains: usize,
+    /// The number of those that were looked up.
+    pub done: usize,
+    /// Domains with no record that leads to the fleet.
+    pub elsewhere: Vec<String>,
+    /// Domains for which a lookup failed, and wildcards without a wildcard record.
+    pub unknown: Vec<String>,
+    /// By host: domains with a record that leads to it without an MX name, and so does not move.
+    pub tied: BTreeMap<String, BTreeSet<String>>,
+    /// The number of customers that were assigned the names that they use, in place of others.
+    pub reassigned: u64,
+}
+
+pub(super) async fn answer(admin: &Admin, call: &SurveyCall) -> Answer<SurveyReport> {
+    if call.progress {
+        let (done, domains) = admin.surveyor.progress().unwrap_or_default();
+        return Ok(SurveyReport { domains, done, ..SurveyReport::default() });
+    }
+    let findings = admin.survey().await?;
+    let reassigned = admin.surveyor.record(&findings).await?;
+    let (state, mut report) = (admin.view(), SurveyReport { reassigned, ..Default::default() });
+    let adviser = Adviser::public(&state);
+    for (domain, lookup) in findings.into_values().flatten() {
+        report.domains += 1;
+        for host in lookup.iter().flatten().filter_map(|found| adviser.tied_to(found)) {
+            report.tied.entry(host.name.clone()).or_default().insert(domain.clone());
+        }
+        if is_incomplete(&adviser, &lookup) {
+            report.unknown.push(domain);
+        } else if !lookup.iter().flatten().any(|found| adviser.is_working(found)) {
+            report.elsewhere.push(domain);
+        }
+    }
+    Ok(SurveyReport { done: report.domains, ..report })
+}
+
+impl Admin {
+    /// Look up all domains, also those that were just added through another host.
+    pub(super) async fn survey(&self) -> Answer<Findings> {
+        self.current().await?;
+        Ok(self.surveyor.look_up_all().await)
+    }
+}
+
+impl From<SurveyError> for ApiError {
+    fn from(error: SurveyError) -> Self {
+        Self::unavailable(format!("the survey of customers' MX records was not recorded: {error}"))
+    }
+}

@@ -1,0 +1,118 @@
+//! The load of all hosts at one moment, for `mxfleet top`.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use mxfleet_base::telemetry::metrics::{METRICS, counts};
+use mxfleet_cluster::Topic;
+use mxfleet_delivery::queue::DestinationView;
+use mxfleet_delivery::worker::QueueManager;
+use mxfleet_fleet::peers::QueryHandler;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::Admin;
+use super::protocol::OnHost;
+
+/// The next answer follows soon, so there is no use in waiting.
+const TIMEOUT: Duration = Duration::from_secs(3);
+/// Destinations of a host, those with the most mail.
+const DESTINATIONS_MAX: usize = 500;
+
+/// Reports the load of this host.
+pub struct LoadHandler {
+    pub queue: QueueManager,
+}
+
+/// The load of a host. All counters begin at its start.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct HostLoad {
+    /// Open SMTP sessions.
+    pub sessions: u64,
+    /// Recipients that were accepted.
+    pub accepted: u64,
+    /// Attempts for a recipient by outcome: `delivered`, `deferred`, `failed`.
+    pub attempts: BTreeMap<String, u64>,
+    /// Rejected recipients by check.
+    pub rejected: BTreeMap<String, u64>,
+    /// Messages in the queue.
+    pub queued: u64,
+    /// Age of the oldest one.
+    pub oldest_seconds: Option<u64>,
+    /// Where they go.
+    pub destinations: Vec<DestinationView>,
+}
+
+/// The load of the fleet.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct FleetLoad {
+    /// Each host that answered.
+    pub hosts: Vec<OnHost<HostLoad>>,
+    /// Messages in the queues of all hosts by customer, the most first.
+    pub customers: Vec<CustomerLoad>,
+    /// Hosts that did not answer.
+    pub problems: Vec<String>,
+}
+
+/// The queued mail of a customer.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct CustomerLoad {
+    /// Its ID.
+    pub customer: String,
+    /// Messages on all hosts.
+    pub messages: u64,
+}
+
+impl QueryHandler for LoadHandler {
+    const TOPIC: Topic = Topic::LOAD;
+    type Query = ();
+    type Answer = HostLoad;
+
+    async fn answer(&self, (): ()) -> Result<HostLoad, String> {
+        let summary = self.queue.summary();
+        let mut rejected =
+            counts(&METRICS.policy_decisions_total, "check", Some(("decision", "reject")));
+        rejected.retain(|_, count| *count > 0);
+        let accepted =
+            counts(&METRICS.policy_decisions_total, "check", Some(("decision", "accept")));
+        let mut destinations = summary.destinations;
+        destinations.truncate(DESTINATIONS_MAX);
+        Ok(HostLoad {
+            sessions: u64::try_from(METRICS.smtp_sessions.get()).unwrap_or(0),
+            accepted: accepted.values().sum(),
+            attempts: counts(&METRICS.delivery_attempts_total, "outcome", None),
+            rejected,
+            queued: summary.messages,
+            oldest_seconds: summary.oldest_seconds,
+            destinations,
+        })
+    }
+}
+
+pub(super) async fn load(admin: &Admin) -> FleetLoad {
+    let mut replies = admin.loads.ask(&(), TIMEOUT).receiver;
+    let (mut load, mut customers) = (FleetLoad::default(), BTreeMap::<String, u64>::new());
+    let state = admin.view();
+    while let Some(reply) = replies.recv().await {
+        let row = match reply.answer {
+            Ok(row) => row,
+            Err(error) => {
+                load.problems.push(format!("{} {error}", reply.node));
+                continue;
+            }
+        };
+        for destination in &row.destinations {
+            let domain = destination.destination().row(&state);
+            let customer = domain.map_or("(generated mail)", |domain| &domain.customer);
+            *customers.entry(customer.to_owned()).or_default() += destination.messages as u64;
+        }
+        load.hosts.push(OnHost { host: reply.node, row });
+    }
+    load.hosts.sort_by(|one, other| one.host.cmp(&other.host));
+    load.problems.sort();
+    let customers = customers.into_iter().filter(|(_, messages)| *messages > 0);
+    let customers = customers.map(|(customer, messages)| CustomerLoad { customer, messages });
+    load.customers = customers.collect();
+    load.customers.sort_by_key(|row| std::cmp::Reverse(row.messages));
+    load
+}

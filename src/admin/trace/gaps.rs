@@ -1,0 +1,124 @@
+//! Which records an answer lacks because their host is absent. Pure.
+
+use mxfleet_base::system::clock::exact_moment;
+use mxfleet_cluster::Tenure;
+use mxfleet_reports::trace::Coverage;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// A drained host confirms its records every few seconds, so the last time may be this much before
+/// its retirement.
+const RETIREMENT_US: u64 = 60_000_000;
+
+/// A period of which the records of a host are missing.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Gap {
+    /// The name of the host.
+    pub host: String,
+    /// The start: microseconds since 1970, UTC.
+    pub since_us: u64,
+    /// The end, in the same unit; `null` if the host is still in service.
+    pub until_us: Option<u64>,
+    /// Whether the host was removed. Otherwise it did not answer.
+    pub is_removed: bool,
+    /// Whether the outcomes of its messages that had a copy are known nevertheless.
+    pub has_outcomes: bool,
+}
+
+impl Gap {
+    /// The periods since `first_us` of which no other host has all records of an absent host.
+    pub(super) fn of(
+        host: &Tenure,
+        is_removed: bool,
+        coverage: Option<Coverage>,
+        first_us: u64,
+    ) -> Vec<Self> {
+        let start_us = first_us.max(host.joined_ms.saturating_mul(1000));
+        let left_us = host.left_ms.map(|left_ms| left_ms.saturating_mul(1000));
+        let gap = |since_us: u64, until_us, has_outcomes| {
+            let (host, since_us) = (host.name.clone(), since_us.max(start_us));
+            Self { host, since_us, until_us, is_removed, has_outcomes }
+        };
+        let mut gaps = Vec::new();
+        match coverage {
+            None => gaps.push(gap(0, left_us, false)),
+            Some(Coverage { since_us, until_us }) => {
+                gaps.extend((since_us > start_us).then(|| gap(0, Some(since_us), false)));
+                let is_current = left_us.is_some_and(|left_us| left_us < until_us + RETIREMENT_US);
+                if !(host.is_drained && is_current) {
+                    gaps.push(gap(until_us, left_us.map(|left_us| left_us.max(until_us)), true));
+                }
+            }
+        }
+        gaps.retain(|gap| gap.until_us.is_none_or(|until_us| until_us >= first_us));
+        gaps
+    }
+
+    /// Whether it overlaps this period.
+    pub(super) fn touches(&self, since_us: u64, until_us: Option<u64>) -> bool {
+        self.until_us.is_none_or(|end_us| end_us >= since_us)
+            && until_us.is_none_or(|until_us| until_us >= self.since_us)
+    }
+
+    /// A sentence for people. `why`: what is the matter with the host, such as `did not answer`.
+    pub(super) fn describe(&self, why: &str) -> String {
+        let since = time(self.since_us);
+        let period = match self.until_us {
+            // To the next second, so that the period includes all of the missing records.
+            Some(until_us) => format!("from {since} to {}", time(until_us + 999_999)),
+            None => format!("since {since}"),
+        };
+        let except = if self.has_outcomes {
+            ", except the outcomes of messages that had a copy"
+        } else {
+            ""
+        };
+        format!("{} {why}; its records {period} are missing{except}", self.host)
+    }
+}
+
+/// A time to the second, such as `2010-05-31 14:00:00 UTC`.
+pub fn time(at_us: u64) -> String {
+    exact_moment(at_us / 1000)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MINUTE_US: u64 = 60_000_000;
+
+    /// The gaps, in minutes, of a host that joined at minute 10.
+    fn gaps(
+        (left, is_drained): (Option<u64>, bool),
+        coverage: Option<(u64, u64)>,
+        first: u64,
+    ) -> Vec<(u64, Option<u64>)> {
+        let (name, left_ms) = ("mx3".to_owned(), left.map(|left| left * 60_000));
+        let host = Tenure { id: 3, name, joined_ms: 600_000, left_ms, is_drained };
+        let coverage = coverage.map(|(since, until)| Coverage {
+            since_us: since * MINUTE_US,
+            until_us: until * MINUTE_US,
+        });
+        let gaps = Gap::of(&host, true, coverage, first * MINUTE_US).into_iter();
+        gaps.map(|gap| (gap.since_us / MINUTE_US, gap.until_us.map(|us| us / MINUTE_US))).collect()
+    }
+
+    #[test]
+    fn only_a_host_that_was_drained_and_has_handed_over_leaves_no_gap() {
+        let (drained, forced, silent) = ((Some(90), true), (Some(90), false), (None, false));
+        assert_eq!(gaps(drained, Some((0, 90)), 0), []);
+        assert_eq!(gaps(drained, Some((0, 50)), 0), [(50, Some(90))], "an outdated replica");
+        assert_eq!(gaps(drained, Some((30, 90)), 0), [(10, Some(30))], "a replica without space");
+        assert_eq!(gaps(drained, None, 0), [(10, Some(90))]);
+        assert_eq!(gaps(forced, Some((0, 90)), 0), [(90, Some(90))]);
+        assert_eq!(gaps(silent, Some((0, 80)), 0), [(80, None)]);
+    }
+
+    #[test]
+    fn a_gap_ends_with_the_retention() {
+        assert_eq!(gaps((Some(90), false), None, 40), [(40, Some(90))]);
+        assert_eq!(gaps((Some(90), false), None, 91), []);
+        assert_eq!(gaps((Some(90), false), Some((30, 80)), 91), []);
+    }
+}

@@ -1,0 +1,258 @@
+//! Answers queries about the mail of this host.
+
+use std::collections::BTreeMap;
+
+use mxfleet_cluster::{Cluster, HostId, OwnerId, Topic};
+use mxfleet_delivery::queue::RecipientStatus;
+use mxfleet_delivery::worker::{OperateError, QueueManager};
+use mxfleet_fleet::copies::Copies;
+use mxfleet_fleet::peers::QueryHandler;
+use mxfleet_fleet::trace_log::TraceReplicator;
+use mxfleet_reports::trace::{
+    Events, Filter, MessageHistory, Outcome, SearchResult, Trace, TraceRow, stored_address,
+};
+use mxfleet_spool::EntryId;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::turns::Turns;
+
+/// Size of an answer. Other hosts refuse more than 2 MiB.
+const ANSWER_BYTES: usize = 3 << 19;
+
+/// Searches the trace and the queue of this host.
+pub struct TraceHandler {
+    /// Has the domains of customers.
+    pub cluster: Cluster,
+    /// The name of this host.
+    pub node: String,
+    /// What happened so far.
+    pub trace: Trace,
+    /// What happens next.
+    pub queue: QueueManager,
+    /// Which queued messages have a copy.
+    pub copies: Copies,
+    /// Who has the records of other hosts.
+    pub trace_log: TraceReplicator,
+    /// Limits searches, so that they do not slow down mail.
+    pub turns: Turns,
+}
+
+/// A query to every host.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TraceQuery {
+    /// Only the mail of this customer.
+    pub customer: Option<OwnerId>,
+    /// Not this host's records, but those that it keeps of another one.
+    pub origin: Option<HostId>,
+    /// What is wanted.
+    pub subject: Subject,
+}
+
+/// What a query is about.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Subject {
+    /// Find mail.
+    Search(Filter),
+    /// All about one message.
+    History(EntryId),
+    /// New events.
+    Follow {
+        /// Which events.
+        filter: Filter,
+        /// Where each host continues.
+        after: BTreeMap<String, u64>,
+    },
+}
+
+/// The answer of a host.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum TraceAnswer {
+    /// To a search.
+    SearchResult(SearchResult),
+    /// The message, if this host knows it.
+    History(Option<KnownMessage>),
+    /// New events.
+    Events(Events),
+}
+
+/// All that a host knows about a message.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct KnownMessage {
+    /// What happened.
+    pub history: MessageHistory,
+    /// The host that accepted it.
+    pub accepted_by: Option<String>,
+    /// Recipients that are still in the queue of this host.
+    pub next: Vec<NextAttempt>,
+}
+
+/// What happens next for a recipient.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct NextAttempt {
+    /// The recipient's address.
+    pub address: String,
+    /// It is on hold until an operator releases it.
+    pub is_held: bool,
+    /// It is held because a node has ended three times while processing it.
+    pub is_poison: bool,
+    /// The message would be lost with its host, although there are others.
+    pub lacks_copy: bool,
+    /// Seconds until the next attempt; `None` if it is due, or the server does not answer.
+    pub seconds: Option<u64>,
+}
+
+impl QueryHandler for TraceHandler {
+    const TOPIC: Topic = Topic::TRACE;
+    const INCLUDES_RETIRED: bool = true;
+    type Query = TraceQuery;
+    type Answer = TraceAnswer;
+
+    async fn answer(&self, query: TraceQuery) -> Result<TraceAnswer, String> {
+        let TraceQuery { customer, origin, subject } = query;
+        match subject {
+            Subject::Search(filter) => {
+                let filter = Filter { owner: customer, ..filter };
+                let mut found = self.search(origin, customer, filter.clone()).await?;
+                // A message may have been finished between the search and the look at the queue.
+                if origin.is_none() && found.rows.iter().any(is_unknown) {
+                    found = self.search(origin, customer, filter).await?;
+                }
+                Ok(TraceAnswer::SearchResult(found))
+            }
+            Subject::History(id) => {
+                let mut known = self.history(origin, id, customer).await?;
+                if origin.is_none() && known.as_ref().is_some_and(KnownMessage::is_unknown) {
+                    known = self.history(origin, id, customer).await?;
+                }
+                Ok(TraceAnswer::History(known))
+            }
+            Subject::Follow { filter, after } => {
+                let filter = Filter { owner: customer, ..filter };
+                Ok(TraceAnswer::Events(self.trace.follow(&filter, after.get(&self.node).copied())))
+            }
+        }
+    }
+}
+
+impl KnownMessage {
+    /// Whether it is finished here without a result.
+    fn is_unknown(&self) -> bool {
+        self.next.is_empty()
+            && self.history.recipients.iter().any(|recipient| !recipient.status.is_final())
+    }
+}
+
+/// Customers do not see which operator removed a message.
+fn redact(status: Outcome, reply: &mut String) {
+    if status == Outcome::Removed {
+        "removed by an operator".clone_into(reply);
+    }
+}
+
+/// Whether it is finished here without a result.
+fn is_unknown(row: &TraceRow) -> bool {
+    !row.status.is_final() && !row.is_queued
+}
+
+impl TraceHandler {
+    /// Read the trace in turn. A turn lasts until the search has ended, also if nobody waits for
+    /// the answer any more.
+    async fn read<T: Send + 'static>(
+        &self,
+        customer: Option<OwnerId>,
+        work: impl FnOnce(&Trace) -> T + Send + 'static,
+    ) -> Result<T, String> {
+        let turn = self.turns.take(customer).await.map_err(|error| error.to_string())?;
+        let trace = self.trace.clone();
+        let read = tokio::task::spawn_blocking(move || {
+            let found = work(&trace);
+            drop(turn);
+            found
+        });
+        read.await.map_err(|error| error.to_string())
+    }
+
+    async fn search(
+        &self,
+        origin: Option<HostId>,
+        customer: Option<OwnerId>,
+        filter: Filter,
+    ) -> Result<SearchResult, String> {
+        let search = move |trace: &Trace| match origin {
+            None => trace.search(&filter),
+            Some(origin) => trace.search_of(origin, &filter),
+        };
+        let mut found = self.read(customer, search).await?;
+        for row in &mut found.rows {
+            let id = row.id.as_ref().and_then(|id| id.parse().ok());
+            row.is_queued = id.is_some_and(|id| self.queue.has(id));
+            row.is_held = !row.status.is_final() && id.is_some_and(|id| self.queue.is_held(id));
+            if customer.is_some()
+                && let Some(reply) = &mut row.reply
+            {
+                redact(row.status, reply);
+            }
+        }
+        found.fit(ANSWER_BYTES);
+        Ok(found)
+    }
+
+    async fn history(
+        &self,
+        origin: Option<HostId>,
+        id: EntryId,
+        customer: Option<OwnerId>,
+    ) -> Result<Option<KnownMessage>, String> {
+        let find = move |trace: &Trace| match origin {
+            None => trace.history(id),
+            Some(origin) => trace.history_of(origin, id),
+        };
+        let read = self.read(customer, find).await?;
+        let Some(mut history) = read.map_err(|error| error.to_string())? else { return Ok(None) };
+        if customer.is_some() {
+            history.recipients.retain(|to| to.owner == customer);
+            let attempts = history.recipients.iter_mut().flat_map(|one| &mut one.attempts);
+            attempts.for_each(|attempt| redact(attempt.status, &mut attempt.reply));
+            if history.recipients.is_empty() {
+                return Ok(None);
+            }
+        }
+        let next = if origin.is_none() { self.next(id, &history).await? } else { Vec::new() };
+        Ok(Some(KnownMessage { history, accepted_by: Some(self.accepted_by(id)), next }))
+    }
+
+    /// The host that accepted a message. Its queue ID has the ID of that host.
+    fn accepted_by(&self, id: EntryId) -> String {
+        let view = self.cluster.view();
+        let host = view.losses().successor(id.node());
+        let known = view.trace_log().tenures().find(|known| known.id == host);
+        known.map_or_else(|| format!("host {host}"), |known| known.name)
+    }
+
+    async fn next(
+        &self,
+        id: EntryId,
+        history: &MessageHistory,
+    ) -> Result<Vec<NextAttempt>, String> {
+        let entry = match self.queue.show(id).await {
+            Ok(entry) => entry,
+            Err(OperateError::NotFound(_)) => return Ok(Vec::new()), // it has left the queue
+            Err(error) => return Err(error.to_string()),
+        };
+        let is_shown = |next: &NextAttempt| {
+            history.recipients.iter().any(|known| known.address == next.address)
+        };
+        let waiting = entry.recipients.into_iter().filter(|one| one.is_waiting());
+        let next = waiting.map(|recipient| NextAttempt {
+            is_held: recipient.state == RecipientStatus::Held,
+            is_poison: self.queue.poison().contains(&id),
+            lacks_copy: self.copies.lacks_copy(id),
+            seconds: recipient.due_seconds,
+            address: stored_address(&recipient.address).into_owned(),
+        });
+        Ok(next.filter(is_shown).collect())
+    }
+}

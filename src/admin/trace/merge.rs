@@ -1,0 +1,232 @@
+//! Combines the answers of all hosts.
+
+use std::cmp::Reverse;
+use std::collections::HashMap;
+
+use mxfleet_fleet::peers::NodeAnswer;
+use mxfleet_reports::trace::{Events, Outcome, TraceRow, portable_address};
+
+use super::super::protocol::OnHost;
+use super::absent::Missing;
+use super::{FleetTrace, TraceAnswer, TraceCall};
+
+/// One answer for the fleet with at most `limit` rows.
+pub(super) fn merge(
+    replies: Vec<NodeAnswer<TraceAnswer>>,
+    missing: Missing,
+    call: &TraceCall,
+    limit: usize,
+) -> FleetTrace {
+    let (mut fleet, mut events) = (FleetTrace::default(), Vec::new());
+    for NodeAnswer { node: host, answer } in replies {
+        match answer {
+            Ok(TraceAnswer::SearchResult(found)) => {
+                let rows = found.rows.into_iter().map(|row| OnHost { host: host.clone(), row });
+                fleet.rows.extend(rows);
+                fleet.similar.extend(found.similar);
+                fleet.may_be_counted_only |= found.may_be_counted_only;
+                let problems = found.problems.iter().map(|problem| format!("{host}: {problem}"));
+                fleet.problems.extend(problems);
+                // A removed host may have the name of a member.
+                let first = fleet.first_days.entry(host).or_default();
+                *first = first.take().into_iter().chain(found.first_day).min();
+            }
+            Ok(TraceAnswer::History(Some(message))) => {
+                fleet.histories.push(OnHost { host, row: message });
+            }
+            Ok(TraceAnswer::History(None)) => {}
+            Ok(TraceAnswer::Events(Events { rows, next, missed })) => {
+                if missed > 0 {
+                    fleet.problems.push(format!("{host} may have left out events: too many"));
+                }
+                events.extend(rows.into_iter().map(|row| OnHost { host: host.clone(), row }));
+                fleet.next.insert(host, next);
+            }
+            Err(error) => fleet.problems.push(format!("{host} {error}")),
+        }
+    }
+    add_missing(&mut fleet, missing);
+    fleet.first_day = fleet.first_days.values().flatten().min().cloned();
+    fleet.histories.sort_by_key(|OnHost { host, row }| {
+        let first_us = row.history.first_us();
+        (row.accepted_by.as_ref() != Some(host), first_us.is_none(), first_us)
+    });
+    let from = call.from.as_deref().map(super::address);
+    fleet.rows = newest(fleet.rows, from.as_deref());
+    fleet.is_complete = call.host.is_none() && fleet.problems.is_empty();
+    let is_lost = |found: &OnHost<TraceRow>| !found.row.status.is_final() && !found.row.is_queued;
+    if !call.status.is_empty() {
+        // The message is finished on another host, whose row has another status.
+        fleet.rows.retain(|found| !is_lost(found));
+    } else if call.host.is_none() && !fleet.may_change() {
+        let lost = fleet.rows.iter_mut().filter(|found| is_lost(found));
+        lost.for_each(|found| found.row.status = Outcome::Unknown);
+    }
+    fleet.rows.truncate(limit);
+    if !events.is_empty() {
+        events.sort_by_key(|event| event.row.at_us);
+        fleet.rows = events;
+    }
+    fleet.similar.sort();
+    fleet.similar.dedup();
+    let is_match = |found: &OnHost<TraceRow>| {
+        call.status.contains(&Outcome::Rejected) || !found.row.is_vague(from.as_deref())
+    };
+    fleet.is_found = fleet.rows.iter().any(is_match);
+    if fleet.is_found {
+        fleet.similar.clear();
+    }
+    fleet.problems.sort();
+    fleet
+}
+
+fn add_missing(fleet: &mut FleetTrace, missing: Missing) {
+    let recipients = || fleet.histories.iter().flat_map(|host| &host.row.history.recipients);
+    let is_final =
+        |address: &String| recipients().any(|to| to.address == *address && to.status.is_final());
+    // A removed host cannot have changed the outcome of a message that has one.
+    let is_decided = !fleet.histories.is_empty() && recipients().all(|to| is_final(&to.address));
+    for (gap, text) in missing.gaps.into_iter().filter(|(gap, _)| !(gap.is_removed && is_decided)) {
+        fleet.gaps.push(gap);
+        fleet.problems.push(text);
+    }
+    fleet.problems.extend(missing.problems);
+}
+
+/// The rows, newest first. A message that was transferred between hosts has one row: that of the
+/// host with the last result.
+fn newest(rows: Vec<OnHost<TraceRow>>, from: Option<&str>) -> Vec<OnHost<TraceRow>> {
+    let version =
+        |row: &TraceRow| (row.status.is_final(), row.updated_us, row.status != Outcome::Queued);
+    let mut positions = HashMap::new();
+    let mut merged: Vec<OnHost<TraceRow>> = Vec::with_capacity(rows.len());
+    for found in rows {
+        let to = [&found.row.to, &found.row.orig_to]
+            .map(|to| to.as_deref().map(|to| portable_address(to).to_owned()));
+        let key = found.row.id.clone().map(|id| (id, to));
+        let Some(position) = key.map(|key| *positions.entry(key).or_insert(merged.len())) else {
+            merged.push(found);
+            continue;
+        };
+        match merged.get_mut(position) {
+            Some(known) => {
+                // Only one host has it in its queue.
+                let is_queued = known.row.is_queued || found.row.is_queued;
+                let is_held = known.row.is_held || found.row.is_held;
+                let duplicate = known.row.possible_duplicate.or(found.row.possible_duplicate);
+                if version(&known.row) < version(&found.row) {
+                    *known = found;
+                }
+                (known.row.is_queued, known.row.is_held) = (is_queued, is_held);
+                known.row.possible_duplicate = duplicate;
+            }
+            None => merged.push(found),
+        }
+    }
+    merged.sort_by_key(|found| (found.row.is_vague(from), Reverse(found.row.at_us)));
+    merged
+}
+
+#[cfg(test)]
+mod tests {
+    use mxfleet_fleet::peers::QueryError;
+    use mxfleet_reports::trace::SearchResult;
+
+    use super::*;
+
+    fn row(at_us: u64, id: &str, updated_us: Option<u64>, status: Outcome) -> TraceRow {
+        TraceRow {
+            orig_to: None,
+            at_us,
+            id: Some(id.to_owned()),
+            from: "carol@partner.test".to_owned(),
+            to: Some("info@acme.test".to_owned()),
+            status,
+            updated_us,
+            server: None,
+            reply: None,
+            client: None,
+            count: 1,
+            notifications: Vec::new(),
+            is_queued: false,
+            is_held: false,
+            possible_duplicate: None,
+        }
+    }
+
+    fn reply(node: &str, rows: Vec<TraceRow>, first_day: &str) -> NodeAnswer<TraceAnswer> {
+        let first_day = Some(first_day.to_owned());
+        let found = SearchResult { rows, first_day, ..SearchResult::default() };
+        NodeAnswer { node: node.to_owned(), answer: Ok(TraceAnswer::SearchResult(found)) }
+    }
+
+    #[test]
+    fn a_transferred_message_has_one_row_and_silent_hosts_are_named() {
+        let one =
+            vec![row(5, "b", Some(6), Outcome::Delivered), row(1, "a", Some(2), Outcome::Deferred)];
+        let two = vec![row(1, "a", Some(9), Outcome::Delivered)];
+        let silent = NodeAnswer { node: "mx3".to_owned(), answer: Err(QueryError::Silent) };
+        let replies =
+            vec![reply("mx2", two, "2010-05-31"), reply("mx1", one, "2010-05-30"), silent];
+        let fleet = merge(replies, Missing::default(), &TraceCall::default(), 10);
+        let rows: Vec<_> = fleet
+            .rows
+            .iter()
+            .map(|found| (found.host.as_str(), found.row.at_us, found.row.status))
+            .collect();
+        assert_eq!(rows, [("mx1", 5, Outcome::Delivered), ("mx2", 1, Outcome::Delivered)]);
+        assert_eq!(fleet.problems, ["mx3 did not answer"]);
+        let records = "the records begin on 2010-05-30, on mx2 on 2010-05-31";
+        assert_eq!(fleet.records().as_deref(), Some(records));
+        let silent = NodeAnswer { node: "mx3".to_owned(), answer: Err(QueryError::Silent) };
+        let fleet = merge(vec![silent], Missing::default(), &TraceCall::default(), 10);
+        assert_eq!(fleet.records(), None, "nothing is known about them");
+    }
+
+    #[test]
+    fn rejections_of_the_domain_are_no_match_for_an_address() {
+        let message = row(1, "a", Some(2), Outcome::Delivered);
+        let from = "*@partner.test".to_owned();
+        let rejection = TraceRow { id: None, from, ..row(5, "", None, Outcome::Rejected) };
+        let similar = vec!["carol@partner.test".to_owned()];
+        let merged = |from: &str, rows: &[&TraceRow]| {
+            let rows = rows.iter().map(|row| (*row).clone()).collect();
+            let found = SearchResult { rows, similar: similar.clone(), ..SearchResult::default() };
+            let answer = Ok(TraceAnswer::SearchResult(found));
+            let call = TraceCall { from: Some(from.to_owned()), ..TraceCall::default() };
+            merge(
+                vec![NodeAnswer { node: "mx1".to_owned(), answer }],
+                Missing::default(),
+                &call,
+                10,
+            )
+        };
+        let found = merged("<carol@partner.test>", &[&rejection, &message]);
+        assert_eq!((&found.rows[0].row, found.rows.len()), (&message, 2));
+        assert!(found.is_found && found.similar.is_empty());
+        let found = merged("crol@partner.test", &[&rejection]);
+        assert_eq!((found.is_found, &found.similar), (false, &similar));
+        assert!(merged("partner.test", &[&rejection]).is_found);
+    }
+
+    #[test]
+    fn a_result_is_newer_than_what_other_hosts_knew_before_and_after() {
+        let with_server = |row| TraceRow { server: Some("mail.acme.test".to_owned()), ..row };
+        let rows = [
+            row(1, "a", Some(2), Outcome::Deferred),
+            with_server(row(1, "a", Some(4), Outcome::Delivered)),
+            row(1, "a", None, Outcome::Delivered),
+            row(1, "a", None, Outcome::Queued),
+        ];
+        for first in 0..rows.len() {
+            let order = rows.iter().cycle().skip(first).take(rows.len());
+            let on_host = |row: &TraceRow| OnHost { host: String::new(), row: row.clone() };
+            let merged = newest(order.clone().map(on_host).collect(), None);
+            assert_eq!(merged[0].row, rows[1]);
+            // The host that delivered it does not answer.
+            let others = order.filter(|row| row.server.is_none()).map(on_host);
+            let merged = newest(others.collect(), None);
+            assert_eq!((merged.len(), &merged[0].row), (1, &rows[2]));
+        }
+    }
+}

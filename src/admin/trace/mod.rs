@@ -1,0 +1,265 @@
+//! Calls about the trace: what happened to mail, on all hosts.
+
+mod absent;
+mod gaps;
+mod handler;
+mod merge;
+pub mod story;
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use clap::Args;
+use mxfleet_cluster::OwnerId;
+use mxfleet_fleet::peers::{QUERY_TIMEOUT, QueryAll};
+use mxfleet_reports::trace::{Filter, Outcome, TraceRow};
+use mxfleet_spool::EntryId;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::protocol::{ApiError, OnHost};
+use super::time;
+
+pub use gaps::Gap;
+pub use handler::{KnownMessage, NextAttempt, Subject, TraceAnswer, TraceHandler, TraceQuery};
+
+/// Searches of operators at the same time, and as many of customers.
+pub const SEARCHES_MAX: usize = 2;
+
+/// Length of an address (RFC 5321 section 4.5.3.1).
+const ADDRESS_BYTES_MAX: usize = 320;
+/// Length of a line in a header (RFC 5322 section 2.1.1).
+const MESSAGE_ID_BYTES_MAX: usize = 998;
+/// More than any fleet has.
+const HOSTS_MAX: usize = 1000;
+/// The most results in one answer.
+const LIMIT_MAX: usize = 5000;
+
+/// What to search for. All conditions must hold.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
+#[command(
+    after_help = "Every host is searched, and the newest mail is shown first. The exit code \
+    is 1 if nothing is found.\n\n\
+    Examples:\n  \
+    mxfleet trace --from carol@partner.test --to info@acme.test --since yesterday\n  \
+    mxfleet trace --to acme.test --status rejected --since 2h\n  \
+    mxfleet trace --to acme.test --follow\n  \
+    mxfleet trace 0dcS3dZg2R001"
+)]
+#[serde(default)]
+pub struct TraceCall {
+    /// Queue ID of a message, to show its whole history
+    #[arg(conflicts_with_all = ["from", "to", "message_id", "client", "status", "since", "until"])]
+    pub id: Option<String>,
+    /// Address of the sender or author, its domain, or a part of it; "<>" is the null sender
+    #[arg(long, value_name = "ADDRESS")]
+    pub from: Option<String>,
+    /// Recipient address, its domain, or a part of it
+    #[arg(long, value_name = "ADDRESS")]
+    pub to: Option<String>,
+    /// Message-ID field of the message
+    #[arg(long, value_name = "ID")]
+    pub message_id: Option<String>,
+    /// IP address of the server that sent the message to the fleet
+    #[arg(long, value_name = "ADDRESS")]
+    pub client: Option<IpAddr>,
+    /// Only mail with these outcomes
+    #[arg(long, value_enum, value_delimiter = ',')]
+    pub status: Vec<Outcome>,
+    /// Only mail received at or after this time: `today`, `yesterday`, `2h` (2 hours ago), a date,
+    /// or a date and time
+    #[arg(long, value_name = "TIME")]
+    pub since: Option<String>,
+    /// Only mail received before this time
+    #[arg(long, value_name = "TIME")]
+    pub until: Option<String>,
+    /// Only the records of this host
+    #[arg(long, value_name = "NAME")]
+    pub host: Option<String>,
+    /// Print new events until interrupted
+    #[arg(long, conflicts_with_all = ["id", "since", "until"])]
+    #[serde(default)]
+    pub follow: bool,
+    /// Where each host continues: `next` of the last answer.
+    #[arg(skip)]
+    pub after: BTreeMap<String, u64>,
+    /// Maximum number of results
+    #[arg(long, default_value_t = 50)]
+    #[serde(default = "default_limit")]
+    pub limit: usize,
+}
+
+fn default_limit() -> usize {
+    50
+}
+
+/// What all hosts have found.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct FleetTrace {
+    /// Messages and rejections, newest first. If a sender's whole address was searched for,
+    /// rejections of several senders in its domain are the last.
+    pub rows: Vec<OnHost<TraceRow>>,
+    /// Whether there are other rows than such rejections, or rejections were asked for.
+    pub is_found: bool,
+    /// Whether the address may be among rejections that were only counted: a client that causes
+    /// many is recorded without most of its recipients.
+    pub may_be_counted_only: bool,
+    /// The history of the message that was named, from each host that had it.
+    pub histories: Vec<OnHost<KnownMessage>>,
+    /// Known addresses that are similar to the ones searched for, if nothing was found.
+    pub similar: Vec<String>,
+    /// The first day with records.
+    pub first_day: Option<String>,
+    /// The same for each host that answered; `null` if it has no records.
+    pub first_days: BTreeMap<String, Option<String>>,
+    /// Whether all hosts were asked, and no records are missing.
+    pub is_complete: bool,
+    /// Where each host continues with new events.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub next: BTreeMap<String, u64>,
+    /// Hosts and days that are missing from the results, with the reason.
+    pub problems: Vec<String>,
+    /// The periods of which the records of absent hosts are missing. `problems` describes them.
+    pub gaps: Vec<Gap>,
+}
+
+impl FleetTrace {
+    /// Since when there are records; `None` if no host answered.
+    pub fn records(&self) -> Option<String> {
+        let Some(first) = &self.first_day else {
+            return (!self.first_days.is_empty()).then(|| "there are no records yet".to_owned());
+        };
+        let mut text = format!("the records begin on {first}");
+        for (host, day) in self.first_days.iter().filter(|(_, day)| day.as_ref() != Some(first)) {
+            text += &match day {
+                Some(day) => format!(", on {host} on {day}"),
+                None => format!(", and {host} has none"),
+            };
+        }
+        Some(text)
+    }
+
+    /// Whether asking again may find more: not only the records of removed hosts are missing.
+    pub fn may_change(&self) -> bool {
+        self.problems.len() > self.gaps.iter().filter(|gap| gap.is_removed).count()
+    }
+
+    /// Where was searched, as the end of a sentence; empty if nothing is missing.
+    pub fn scope(&self) -> &'static str {
+        match (self.problems.is_empty(), self.may_change()) {
+            (true, _) => "",
+            (false, true) => " on the hosts that answered",
+            (false, false) => " in the remaining records",
+        }
+    }
+
+    /// Why there is no history of a message.
+    pub fn no_history(&self, id: &str) -> ApiError {
+        let (id, problems) = (id.escape_debug(), self.problems.join("; "));
+        match (self.problems.is_empty(), self.may_change()) {
+            (true, _) => ApiError::not_found(format!("no host has a record of message {id}")),
+            (false, true) => ApiError::unavailable(format!(
+                "no host that answered has a record of message {id}, but {problems}; try again \
+                 later"
+            )),
+            (false, false) => ApiError::not_found(format!(
+                "message {id} is not in the remaining records, but it may have existed: {problems}"
+            )),
+        }
+    }
+}
+
+/// Ask all hosts, or the one of the call. `customer`: only its mail.
+pub async fn search(
+    traces: &QueryAll<TraceHandler>,
+    call: &TraceCall,
+    customer: Option<OwnerId>,
+) -> Result<FleetTrace, ApiError> {
+    let limit = call.limit.clamp(1, LIMIT_MAX);
+    let query = TraceQuery { customer, origin: None, subject: subject(call, limit)? };
+    let mut replies = match &call.host {
+        None => Some(traces.ask(&query, QUERY_TIMEOUT)),
+        Some(host) => traces.ask_host(host, &query, QUERY_TIMEOUT),
+    };
+    if let Some(host) = call.host.as_deref().filter(|_| replies.is_none()) {
+        let state = traces.local().cluster.view();
+        let was_removed = state.trace_log().tenures().any(|known| known.name == host);
+        if !was_removed || call.follow {
+            return Err(ApiError::no_such("host", host, "host list"));
+        }
+    }
+    let mut answers = Vec::new();
+    while let Some(replies) = &mut replies
+        && let Some(reply) = replies.receiver.recv().await
+    {
+        answers.push(reply);
+    }
+    let missing = absent::complete(traces, &query, call.host.as_deref(), &mut answers).await;
+    Ok(merge::merge(answers, missing, call, limit))
+}
+
+/// Whether a text is the queue ID of a message, on any host.
+pub fn is_queue_id(text: &str) -> bool {
+    text.parse::<EntryId>().is_ok()
+}
+
+/// An address without the angle brackets of a header or log line.
+fn address(text: &str) -> String {
+    let text = text.trim();
+    let inner = text.strip_prefix('<').and_then(|text| text.strip_suffix('>'));
+    inner.unwrap_or(text).to_owned()
+}
+
+fn subject(call: &TraceCall, limit: usize) -> Result<Subject, ApiError> {
+    if let Some(id) = &call.id {
+        let id = id.parse().map_err(|_| {
+            ApiError::invalid(format!(
+                "{} is not a queue ID; search for addresses with --from and --to",
+                id.escape_debug()
+            ))
+        })?;
+        return Ok(Subject::History(id));
+    }
+    let texts = [(&call.from, ADDRESS_BYTES_MAX), (&call.to, ADDRESS_BYTES_MAX)];
+    let texts = texts.into_iter().chain([(&call.message_id, MESSAGE_ID_BYTES_MAX)]);
+    for (text, bytes_max) in texts {
+        if text.as_ref().is_some_and(|text| text.len() > bytes_max) {
+            return Err(ApiError::invalid(format!("a text has more than {bytes_max} bytes")));
+        }
+    }
+    if call.after.len() > HOSTS_MAX {
+        return Err(ApiError::invalid("`after` has more hosts than the fleet"));
+    }
+    let past = |text: &Option<String>| {
+        let parse = |text: &String| {
+            time::parse_past(text)
+                .map(|at_ms| at_ms.saturating_mul(1000))
+                .map_err(|why| ApiError::invalid(format!("{}: {why}", text.escape_debug())))
+        };
+        text.as_ref().map(parse).transpose()
+    };
+    // Each entry would be compared with each row.
+    let mut status = call.status.clone();
+    status.sort_unstable_by_key(|outcome| outcome.as_str());
+    status.dedup();
+    let filter = Filter {
+        from: call.from.as_deref().map(address),
+        // The subdomains of a wildcard are the addresses that contain the rest of its name.
+        to: call
+            .to
+            .as_deref()
+            .map(address)
+            .map(|to| to.strip_prefix("*.").map_or(to.clone(), |rest| format!(".{rest}"))),
+        owner: None,
+        message_id: call.message_id.clone(),
+        client: call.client,
+        status,
+        since_us: past(&call.since)?.unwrap_or(0),
+        until_us: past(&call.until)?,
+        limit,
+    };
+    Ok(match call.follow {
+        true => Subject::Follow { filter, after: call.after.clone() },
+        false => Subject::Search(filter),
+    })
+}

@@ -1,0 +1,120 @@
+//! Values and helpers for the tests of all layers.
+#![allow(clippy::unwrap_used, clippy::panic, reason = "only tests use this")]
+
+use std::io::{self, Write};
+use std::sync::Arc;
+use std::time::Duration;
+
+use mxfleet_cluster::{
+    CLUSTER_VERSION, Cluster, ClusterCommand, Command, NewHost, Request, random_id,
+};
+use parking_lot::Mutex;
+use rcgen::{CertificateParams, KeyPair};
+use rustls::ServerConfig;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use tokio_rustls::TlsAcceptor;
+
+use crate::smtp::{Address, BodyType, Envelope, Origin, Recipient};
+use crate::system::clock::wall_ms;
+
+/// An envelope from `sender@example.test` to these recipients.
+pub fn envelope(recipients: &[&str]) -> Envelope {
+    let recipient = |text: &&str| Recipient::new(Address::parse(text, true).unwrap());
+    Envelope {
+        mail_from: Some(Address::parse("sender@example.test", false).unwrap()),
+        recipients: recipients.iter().map(recipient).collect(),
+        body: BodyType::SevenBit,
+        smtputf8: false,
+        ret: None,
+        envid: None,
+        authentication: None,
+        generated: None,
+        is_notification: false,
+        filter_fields: String::new(),
+        insertions: Vec::new(),
+        origin: Origin {
+            ip: None,
+            helo: "client.example.test".to_owned(),
+            received_at_us: 0,
+            ..Origin::default()
+        },
+    }
+}
+
+/// The host `mx{n}` before it joins.
+pub fn new_host(n: u8) -> NewHost {
+    NewHost {
+        name: format!("mx{n}"),
+        address: format!("192.0.2.{n}:7946"),
+        version: "0.1.0".to_owned(),
+        key: [n; 32],
+        protocol_version: CLUSTER_VERSION,
+    }
+}
+
+/// Found a fleet with this host, which is number 1. Host 2 joins it, and leaves it by these
+/// commands.
+pub async fn with_host_2(cluster: &Cluster, left: &[Command]) {
+    let (hash, expires_ms) = ([7; 32], wall_ms() + 60_000);
+    let name = "mx2".to_owned();
+    let found = [
+        Command::Cluster(ClusterCommand::Bootstrap { host: new_host(1), seed: 1 }),
+        Command::Cluster(ClusterCommand::IssueToken { hash, name, expires_ms }),
+        Command::Cluster(ClusterCommand::Join { token: hash, host: new_host(2) }),
+    ];
+    for command in found.iter().chain(left) {
+        let request = Request::new(random_id(), "test", wall_ms(), command.clone());
+        cluster.propose(request).await.unwrap().unwrap();
+    }
+}
+
+/// Where the log goes in a test.
+#[derive(Clone, Default)]
+pub struct Lines(Arc<Mutex<Vec<u8>>>);
+
+impl Write for Lines {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.lock().extend_from_slice(bytes);
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+impl Lines {
+    pub fn text(&self) -> String {
+        String::from_utf8(self.0.lock().clone()).unwrap()
+    }
+}
+
+/// Real sockets and threads give no other sign.
+pub async fn wait_until(what: &str, mut is_so: impl FnMut() -> bool) {
+    for _ in 0..1500 {
+        if is_so() {
+            return;
+        }
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    panic!("{what}: not within 15 s");
+}
+
+pub fn self_signed(name: &str) -> TlsAcceptor {
+    let key = KeyPair::generate().unwrap();
+    let certificate =
+        CertificateParams::new(vec![name.to_owned()]).unwrap().self_signed(&key).unwrap();
+    acceptor(certificate.der().clone(), &key)
+}
+
+pub fn acceptor(certificate: CertificateDer<'static>, key: &KeyPair) -> TlsAcceptor {
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let key = PrivateKeyDer::try_from(key.serialize_der()).unwrap();
+    let config = ServerConfig::builder_with_provider(provider)
+        .with_safe_default_protocol_versions()
+        .unwrap()
+        .with_no_client_auth()
+        .with_single_cert(vec![certificate], key)
+        .unwrap();
+    TlsAcceptor::from(Arc::new(config))
+}

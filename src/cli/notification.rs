@@ -1,0 +1,76 @@
+//! `mxfleet notification`.
+
+use mxfleet_admin::call::Call;
+use mxfleet_admin::client::AdminClient;
+use mxfleet_admin::notifications::{NotificationCall, NotificationRow, PreviewRow};
+use mxfleet_admin::protocol::Changed;
+
+use super::output::{clean, write_json, write_out};
+use super::{Output, input};
+
+pub(super) fn run(
+    mut call: NotificationCall,
+    client: &AdminClient,
+    output: Output,
+) -> anyhow::Result<()> {
+    match &mut call {
+        NotificationCall::Set { file, template, .. } => *template = input::read(file)?,
+        NotificationCall::Preview(notification) | NotificationCall::Test { notification, .. } => {
+            notification.template = notification.file.as_deref().map(input::read).transpose()?;
+        }
+        NotificationCall::List | NotificationCall::Show { .. } | NotificationCall::Reset { .. } => {
+        }
+    }
+    let request = Call::Notification(call.clone());
+    let message = match call {
+        NotificationCall::List => return list(&client.call(&request)?, output),
+        NotificationCall::Show { .. } => return show(&client.call(&request)?, output),
+        NotificationCall::Preview(_) => return preview(&client.call(&request)?, output),
+        NotificationCall::Test { .. } => {
+            let row: PreviewRow = client.call(&request)?;
+            let (customer, to) = (&row.customer, row.to.join(", "));
+            let note = row.note.as_ref().map(|note| format!("\nnote: {note}")).unwrap_or_default();
+            let message = format!("a test with the data of {customer} is queued for {to}{note}");
+            return output.message(&row, &message);
+        }
+        NotificationCall::Set { name, .. } => {
+            format!("template set; `mxfleet notification preview {}` shows the result", name.name())
+        }
+        NotificationCall::Reset { name } => {
+            format!("{} has its built-in template again", name.name())
+        }
+    };
+    output.changed_if_any(&client.call::<Changed>(&request)?, &message)
+}
+
+fn list(rows: &Vec<NotificationRow>, output: Output) -> anyhow::Result<()> {
+    output.print(rows, &["NOTIFICATION", "TEMPLATE", "SENT WHEN"], |rows| {
+        let row = |row: &NotificationRow| {
+            let template = if row.built_in { "built-in" } else { "custom" };
+            [row.name.name(), template, &row.about].map(str::to_owned).to_vec()
+        };
+        rows.iter().map(row).collect()
+    })
+}
+
+/// The output can be set again as it is.
+fn show(row: &NotificationRow, output: Output) -> anyhow::Result<()> {
+    if output == Output::Json {
+        return write_json(row);
+    }
+    let text = row.template.strip_suffix('\n').unwrap_or(&row.template);
+    write_out(&text.split('\t').map(clean).collect::<Vec<_>>().join("\t"))
+}
+
+fn preview(row: &PreviewRow, output: Output) -> anyhow::Result<()> {
+    if output == Output::Json {
+        return write_json(row);
+    }
+    let PreviewRow { from, subject, .. } = row;
+    let (to, body) = (row.to.join(", "), row.body.trim_end().replace('\t', " "));
+    write_out(&clean(&format!("From: {from}\nTo: {to}\nSubject: {subject}\n\n{body}")))?;
+    if let Some(note) = &row.note {
+        eprintln!("\nnote: {}", clean(note));
+    }
+    Ok(())
+}

@@ -1,0 +1,179 @@
+//! Everything that this host remembers about customers' servers, except when to connect next, which
+//! is the matter of the schedule.
+//!
+//! | File | For each | What | What follows |
+//! | --- | --- | --- | --- |
+//! | `senders.rs` | domain | Senders that were turned away | Rule 11, a suspension, an incident |
+//! | `recipients.rs` | domain | Refused recipients, slow messages | An incident |
+//! | `addresses.rs` | address | Failed connections | Another address is tried first |
+//! | `workarounds.rs` | name and address | What helped | The next dialog begins with it |
+//!
+//! These files are pure. This one has the locks, and `saved.rs` keeps the workarounds across a
+//! restart.
+
+mod addresses;
+mod recipients;
+mod saved;
+mod senders;
+mod streak;
+mod workarounds;
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use mxfleet_base::smtp::Failure;
+use mxfleet_cluster::{Finding, ServerProblem};
+use parking_lot::{Mutex, MutexGuard};
+
+use self::addresses::FailedAddresses;
+use self::recipients::RecipientHistory;
+use self::saved::Saved;
+use self::senders::SenderHistory;
+use self::workarounds::Known;
+use crate::verdict::Verdict;
+
+pub use recipients::Observation;
+pub(crate) use recipients::problem_kind;
+pub use senders::Effect;
+pub use workarounds::{ServerName, Workarounds};
+
+/// What a server did is forgotten after this time.
+const FORGET_AFTER_MS: u64 = 24 * 3_600_000;
+
+/// What this host has learned about servers. Times in milliseconds are since 1970, UTC.
+#[derive(Debug, Default)]
+pub struct ServerHealth {
+    /// Only customers' domains are relayed to, which limits the size.
+    domains: Mutex<HashMap<String, DomainHistory>>,
+    addresses: Mutex<FailedAddresses>,
+    workarounds: Mutex<Known>,
+    saved: Option<Saved>,
+}
+
+#[derive(Debug, Default)]
+struct DomainHistory {
+    /// When its server first replied to anything, and when it last did.
+    first_ms: u64,
+    last_ms: u64,
+    senders: SenderHistory,
+    recipients: RecipientHistory,
+}
+
+impl ServerHealth {
+    /// Whether the server of a domain rejects everybody if it rejects this sender, too.
+    pub(crate) fn would_reject_everybody(&self, domain: &str, sender: &str) -> bool {
+        self.domains
+            .lock()
+            .get(domain)
+            .is_some_and(|row| row.senders.would_reject_everybody(sender))
+    }
+
+    /// Since when the replies of a domain's server are remembered.
+    pub(crate) fn watched_since_ms(&self, domain: &str) -> Option<u64> {
+        self.domains.lock().get(domain).map(|row| row.first_ms)
+    }
+
+    /// Record the verdicts of one transaction. Returns what they mean for other mail of the domain.
+    pub fn record(&self, domain: &str, sender: &str, verdicts: &[&Verdict], now_ms: u64) -> Effect {
+        self.change(domain, now_ms, |row| row.senders.record(sender, verdicts, now_ms))
+    }
+
+    /// The server rejected an authentic message because SPF or DMARC fails for mail from a relay.
+    pub(crate) fn record_spf_rejection(&self, domain: &str, failure: &Failure, now_ms: u64) {
+        self.change(domain, now_ms, |row| row.senders.reject(None, failure, true, now_ms));
+    }
+
+    /// Record how an attempt ended for a recipient, after all servers were tried.
+    pub fn observe(&self, domain: &str, seen: &Observation<'_>, now_ms: u64) {
+        self.change(domain, now_ms, |row| row.recipients.record(seen, now_ms));
+    }
+
+    /// When the server of a domain last replied to anything; 0 if that is not known.
+    pub(crate) fn last_reply_ms(&self, domain: &str) -> u64 {
+        self.domains.lock().get(domain).map_or(0, |row| row.last_ms)
+    }
+
+    /// The domains whose servers reject this relay.
+    pub fn rejecting(&self) -> HashMap<String, ServerProblem> {
+        let domains = self.domains.lock();
+        let rejecting = |(domain, row): (&String, &DomainHistory)| {
+            row.senders.problem().map(|problem| (domain.clone(), problem))
+        };
+        domains.iter().filter_map(rejecting).collect()
+    }
+
+    /// The domains whose servers have worked recently, or have refused recipients or been slow for
+    /// at least `after`. `frozen`: those whose servers reject valid recipients, as the fleet knows.
+    pub fn findings(
+        &self,
+        frozen: &BTreeSet<&str>,
+        after: Duration,
+        now_ms: u64,
+    ) -> BTreeMap<String, Finding> {
+        let finding = |(domain, row): (&String, &DomainHistory)| {
+            let found = row.recipients.finding(after, frozen.contains(domain.as_str()), now_ms)?;
+            Some((domain.clone(), found))
+        };
+        self.domains.lock().iter().filter_map(finding).collect()
+    }
+
+    /// Forget the replies about domains that have another owner now.
+    pub(crate) fn forget(&self, is_meant: impl Fn(&str) -> bool) {
+        self.domains.lock().retain(|domain, _| !is_meant(domain));
+    }
+
+    /// Forget what is too old to mean anything.
+    pub fn expire(&self, now_ms: u64) {
+        let oldest_ms = now_ms.saturating_sub(FORGET_AFTER_MS);
+        self.domains.lock().retain(|_, row| {
+            row.senders.forget_before(oldest_ms);
+            row.last_ms > oldest_ms
+        });
+    }
+
+    fn change<R>(
+        &self,
+        domain: &str,
+        now_ms: u64,
+        change: impl FnOnce(&mut DomainHistory) -> R,
+    ) -> R {
+        let mut domains = self.domains.lock();
+        let row = match domains.get_mut(domain) {
+            Some(row) => row,
+            None => domains
+                .entry(domain.to_owned())
+                .or_insert(DomainHistory { first_ms: now_ms, ..DomainHistory::default() }),
+        };
+        row.last_ms = now_ms;
+        change(row)
+    }
+
+    /// The addresses at which connections have failed.
+    pub(super) fn addresses(&self) -> MutexGuard<'_, FailedAddresses> {
+        self.addresses.lock()
+    }
+
+    /// The workarounds for a server, and until when they are used.
+    pub fn workarounds(&self, server: &ServerName, now: Instant) -> Option<(Workarounds, Instant)> {
+        self.workarounds.lock().get(server, now)
+    }
+
+    /// Remember what has helped with a server.
+    pub(super) fn learn(self: &Arc<Self>, server: &ServerName, helped: Workarounds, now: Instant) {
+        self.workarounds.lock().learn(server, helped, now);
+        self.save(server.clone());
+    }
+
+    /// Remember what may help, for the next attempt.
+    pub(super) fn suppose(&self, server: &ServerName, untried: Workarounds, now: Instant) {
+        self.workarounds.lock().suppose(server, untried, now);
+    }
+
+    /// Use the usual dialog with a server again.
+    pub(super) fn forget_workarounds(self: &Arc<Self>, server: &ServerName) {
+        if self.workarounds.lock().forget(server) {
+            self.save(server.clone());
+        }
+    }
+}

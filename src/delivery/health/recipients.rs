@@ -1,0 +1,258 @@
+//! Finds servers that answer, but accept no recipient or are very slow. Pure.
+//!
+//! Most mail has unknown recipients, and much of the rest is greylisted, deferred because of its
+//! content, or for full mailboxes. None of that counts. What counts is reset by the next accepted
+//! message.
+
+use std::time::Duration;
+
+use mxfleet_base::smtp::{Cause, Enhanced, Failure, Stage};
+use mxfleet_base::system::clock::millis;
+use mxfleet_cluster::{Finding, ProblemKind, ServerProblem};
+
+use super::streak::Streak;
+use crate::verdict::{
+    Class, Grounds, Reason, Scope, Verdict, classify_deferral, names_greylisting,
+};
+
+/// Different recipients that are refused before it concerns all of them.
+const RECIPIENTS_MIN: usize = 3;
+/// How much longer than usual mail for a single recipient, or for two, must be deferred. One
+/// message may be the cause.
+const TIMEOUT: [u64; 2] = [15, 5];
+/// Refusals are forgotten after this time: messages are retried more often.
+const REFUSAL_LIFETIME_MS: u64 = 2 * 3_600_000;
+/// A server that has accepted a message within this time works.
+const RECENT_MS: u64 = 3_600_000;
+/// Greylisting ends within this time.
+const GREYLISTING_MS: u64 = 15 * 60_000;
+/// Messages in a row that take long.
+const SLOW_MIN: u32 = 3;
+/// A message takes long from this time on, plus the time for its text.
+const SLOW: Duration = Duration::from_secs(30);
+/// The slowest line that is not the server's fault, in bytes per second.
+const LINE_BYTES: u64 = 64 << 10;
+
+/// The result of an attempt for one recipient.
+#[derive(Debug, Clone, Copy)]
+pub struct Observation<'a> {
+    pub recipient: &'a str,
+    /// Whether the recipient is valid, as far as the fleet knows.
+    pub is_valid: bool,
+    /// What the server replied.
+    pub verdict: &'a Verdict,
+    /// Age of the message.
+    pub age_ms: u64,
+    /// Size of the message.
+    pub bytes: u64,
+    /// Duration of connection and transaction.
+    pub took: Duration,
+}
+
+/// What a server did since it last worked normally.
+#[derive(Debug, Clone, Default)]
+pub(super) struct RecipientHistory {
+    /// When it last accepted a message: milliseconds since 1970, UTC.
+    accepted_ms: Option<u64>,
+    /// The recipients that it has refused since then, and what the last refusal means.
+    refused: Option<(Streak, ProblemKind)>,
+    slow: Option<Slow>,
+}
+
+/// Messages that took long, without a quick one in between.
+#[derive(Debug, Clone, Copy)]
+struct Slow {
+    since_ms: u64,
+    count: u32,
+    last: Duration,
+}
+
+impl RecipientHistory {
+    pub(super) fn record(&mut self, seen: &Observation<'_>, now_ms: u64) {
+        let Some(failure) = seen.verdict.failure() else {
+            (self.accepted_ms, self.refused) = (Some(now_ms), None);
+            return self.record_duration(seen, now_ms);
+        };
+        if let Some(kind) = refusal(seen) {
+            let before = self.refused.take().map(|(streak, _)| streak);
+            self.refused =
+                Some((Streak::extend(before, Some(seen.recipient), failure, now_ms), kind));
+        }
+    }
+
+    fn record_duration(&mut self, seen: &Observation<'_>, now_ms: u64) {
+        if seen.took < SLOW + Duration::from_secs(seen.bytes / LINE_BYTES) {
+            self.slow = None;
+            return;
+        }
+        let slow = self.slow.get_or_insert(Slow { since_ms: now_ms, count: 0, last: seen.took });
+        slow.since_ms = slow.since_ms.min(now_ms.saturating_sub(millis(seen.took)));
+        (slow.count, slow.last) = (slow.count + 1, seen.took);
+    }
+
+    /// The server's problem if it has one, or else whether it has worked recently.
+    pub(super) fn finding(&self, after: Duration, is_frozen: bool, now_ms: u64) -> Option<Finding> {
+        let recent = self.accepted_ms.filter(|at_ms| now_ms < at_ms.saturating_add(RECENT_MS));
+        let works = recent.map(|at_ms| Finding::Works { at_ms });
+        self.problem(after, is_frozen, now_ms).map(Finding::Fails).or(works)
+    }
+
+    /// The server's problem, if it lasts for at least `after`. `is_frozen`: the fleet knows that
+    /// the server rejects valid recipients.
+    fn problem(&self, after: Duration, is_frozen: bool, now_ms: u64) -> Option<ServerProblem> {
+        let lasts = |since_ms: u64, times: u64| {
+            now_ms >= since_ms.saturating_add(millis(after).saturating_mul(times))
+        };
+        let is_lasting = |(refused, _): &&(Streak, ProblemKind)| {
+            let times = match refused.count() {
+                RECIPIENTS_MIN.. => Some(1),
+                _ if refused.last.status.0 == 5 => is_frozen.then_some(1),
+                count => Some(TIMEOUT[count.clamp(1, 2) - 1]),
+            };
+            now_ms < refused.last_ms.saturating_add(REFUSAL_LIFETIME_MS)
+                && times.is_some_and(|times| lasts(refused.since_ms, times))
+        };
+        if let Some((refused, kind)) = self.refused.as_ref().filter(is_lasting) {
+            return Some(refused.problem(*kind));
+        }
+        let slow = self.slow.filter(|slow| slow.count >= SLOW_MIN && lasts(slow.since_ms, 1))?;
+        let reply = format!("the last message took {} seconds", slow.last.as_secs());
+        Some(ServerProblem { kind: ProblemKind::Slow, since_ms: slow.since_ms, reply })
+    }
+}
+
+/// What a refusal means, if it may concern all mail.
+fn refusal(seen: &Observation<'_>) -> Option<ProblemKind> {
+    let failure = match seen.verdict {
+        Verdict::Fail { reason: Reason::UnknownUser, .. } => {
+            return seen.is_valid.then_some(ProblemKind::RejectsRecipients);
+        }
+        Verdict::Retry { scope: Scope::Client, .. } => return None,
+        Verdict::Retry { failure, .. } => failure,
+        Verdict::Fail { .. } | Verdict::Delivered { .. } => return None,
+    };
+    let Some(reply) = &failure.reply else {
+        // After garbage to the final dot, the message has probably arrived.
+        let has_arrived = failure.kind().is_unconfirmed() && failure.cause == Cause::Garbled;
+        let is_broken = failure.cause.is_broken() && !has_arrived;
+        let is_incompatible =
+            failure.stage < Stage::Mail && matches!(failure.cause, Cause::Tls | Cause::Unsupported);
+        return (is_broken || is_incompatible).then(|| problem_kind(failure));
+    };
+    // Unless the mail system or the network fails, a deferral may be greylisting.
+    let Enhanced(_, subject, detail) = failure.status;
+    let may_be_greylisting = seen.age_ms < GREYLISTING_MS || names_greylisting(reply);
+    if !reply.is_transient() || (may_be_greylisting && !matches!(subject, 3 | 4)) {
+        return None;
+    }
+    let is_system = subject == 3 && detail != 4; // 4.3.4: the message is too large
+    let found = classify_deferral(reply);
+    match (found.class, found.grounds) {
+        (Class::RelayRejected, _) => Some(ProblemKind::RejectsRelay),
+        (Class::UnknownUser, _) => None,
+        // "Insufficient storage" may also be about a mailbox.
+        (_, Some(Grounds::Message)) if !is_system => None,
+        (Class::OtherPermanent | Class::Temporary, _) => Some(ProblemKind::RejectsRecipients),
+    }
+}
+
+/// What a failure means that keeps all mail of a domain waiting. A server that answers only to
+/// reject us is not down.
+pub(crate) fn problem_kind(failure: &Failure) -> ProblemKind {
+    match &failure.reply {
+        None if failure.cause == Cause::Loop => ProblemKind::Loop,
+        None if matches!(failure.cause, Cause::Tls | Cause::Unsupported) => {
+            ProblemKind::Incompatible
+        }
+        Some(reply)
+            if reply.is_permanent() || classify_deferral(reply).class == Class::RelayRejected =>
+        {
+            ProblemKind::RejectsRelay
+        }
+        Some(_) | None => ProblemKind::Down,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use mxfleet_base::smtp::Reply;
+
+    use super::*;
+    use crate::verdict::{FailureContext, judge};
+
+    const MINUTE: Duration = Duration::from_mins(1);
+
+    /// What happened, as `RECIPIENT REPLY`, one a minute. The problem after each.
+    fn problems(replies: &[(&str, &str)], age_ms: u64) -> Vec<Option<ProblemKind>> {
+        let mut health = RecipientHistory::default();
+        let step = |(at, (recipient, reply)): (u64, &(&str, &str))| {
+            let code = reply[..3].parse().unwrap();
+            let (enhanced, text) = Enhanced::parse_prefix(&reply[4..]).unwrap();
+            let reply = Reply { code, enhanced: Some(enhanced), lines: vec![text.to_owned()] };
+            let verdict = match code {
+                250 => Verdict::Delivered { reply },
+                _ => judge(Failure::reply(Stage::Rcpt, reply), &FailureContext::NONE),
+            };
+            let is_valid = !recipient.starts_with("unknown");
+            let (bytes, took) = (1000, Duration::from_millis(80));
+            let seen = Observation { recipient, is_valid, verdict: &verdict, age_ms, bytes, took };
+            health.record(&seen, at * 60_000);
+            health.problem(MINUTE, false, at * 60_000).map(|problem| problem.kind)
+        };
+        (1..).zip(replies).map(step).collect()
+    }
+
+    const OK: (&str, &str) = ("jane", "250 2.0.0 taken");
+
+    #[test]
+    fn a_server_that_refuses_valid_recipients_only_has_a_problem() {
+        let unknown = |who| (who, "550 5.1.1 User unknown");
+        let attack = ["unknown1", "unknown2", "unknown3", "unknown4"].map(unknown);
+        assert_eq!(problems(&attack, 0), [None; 4]);
+        let broken = [OK, unknown("a"), unknown("b"), unknown("unknown"), unknown("c"), OK];
+        let found = problems(&broken, 0);
+        assert_eq!(found, [None, None, None, None, Some(ProblemKind::RejectsRecipients), None]);
+        let one = [unknown("a"); 9];
+        assert_eq!(problems(&one, 0), [None; 9], "a mailbox was removed");
+    }
+
+    #[test]
+    fn a_broken_mail_system_is_a_problem_and_greylisting_is_not() {
+        let all = |reply| ["a", "b", "c"].map(|who| (who, reply));
+        let expected = |kind| [None, None, Some(kind)];
+        let disk = all("452 4.3.1 Insufficient system storage");
+        assert_eq!(problems(&disk, 0), expected(ProblemKind::RejectsRecipients));
+        for reply in [
+            "450 4.2.0 Greylisted, see http://postgrey.example",
+            "451 4.7.1 Please try again later",
+            "452 4.2.2 Mailbox full",
+            "450 4.1.1 User unknown",
+        ] {
+            assert_eq!(problems(&all(reply), 0), [None; 3], "{reply}");
+        }
+        let blocked = all("450 4.7.1 Client host rejected: cannot find your hostname");
+        assert_eq!(problems(&blocked, 0), [None; 3]);
+        assert_eq!(problems(&blocked, GREYLISTING_MS), expected(ProblemKind::RejectsRelay));
+        let greylisted = all("450 4.2.0 Greylisted");
+        assert_eq!(problems(&greylisted, GREYLISTING_MS), [None; 3]);
+    }
+
+    #[test]
+    fn three_slow_messages_in_a_row_are_a_problem() {
+        let mut health = RecipientHistory::default();
+        let reply = Reply { code: 250, enhanced: None, lines: vec!["ok".to_owned()] };
+        let verdict = Verdict::Delivered { reply };
+        let mut accept = |at_ms, seconds, bytes| {
+            let took = Duration::from_secs(seconds);
+            let (recipient, is_valid, age_ms) = ("jane", true, 0);
+            let verdict = &verdict;
+            let seen = Observation { recipient, is_valid, verdict, age_ms, bytes, took };
+            health.record(&seen, at_ms);
+            health.problem(MINUTE, false, at_ms).map(|problem| (problem.kind, problem.since_ms))
+        };
+        assert_eq!(accept(100_000, 40, 1000), None);
+        assert_eq!(accept(150_000, 40, 1000), None);
+        assert_eq!(accept(190_000, 40, 1000), Some((ProblemKind::Slow, 60_000)));
+        assert_eq!(accept(260_000, 60, 50 << 20), None, "a large text takes its time");
+    }
+}

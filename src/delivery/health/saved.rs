@@ -1,0 +1,81 @@
+//! Keeps the workarounds in the local store, so that a restart does not have to find them again.
+//!
+//! The store may lose any of them, and no delivery waits for a write. What a server did with
+//! senders and recipients is not saved, because it contains mail addresses.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use mxfleet_base::store::{Store, Table};
+use mxfleet_base::system::clock::{self, millis, wall_ms};
+use serde::{Deserialize, Serialize};
+use tokio::sync::{Mutex, OnceCell};
+
+use super::{ServerHealth, ServerName, Workarounds};
+
+/// How long the first connections after a start wait for the store. It usually takes milliseconds.
+const RECALL_TIMEOUT: Duration = Duration::from_secs(5);
+
+#[derive(Debug, Serialize, Deserialize)]
+struct Entry {
+    server: ServerName,
+    workarounds: Workarounds,
+    /// Milliseconds since 1970, UTC.
+    until_ms: u64,
+}
+
+/// The connection to the store.
+#[derive(Debug)]
+pub(super) struct Saved {
+    store: Store,
+    recalled: OnceCell<()>,
+    /// Held during a write, so that the last one has the newest workarounds.
+    writing: Mutex<()>,
+}
+
+impl ServerHealth {
+    /// A memory whose workarounds survive a restart.
+    pub fn with_store(store: Store) -> Self {
+        let saved = Saved { store, recalled: OnceCell::new(), writing: Mutex::new(()) };
+        Self { saved: Some(saved), ..Self::default() }
+    }
+
+    /// Read what was saved before the last restart, unless that has been done.
+    pub async fn recall(&self) {
+        let Some(Saved { store, recalled, .. }) = &self.saved else { return };
+        let read = async || {
+            // The store logs its own failures.
+            let entries = tokio::time::timeout(RECALL_TIMEOUT, store.values(Table::Servers)).await;
+            for Entry { server, workarounds, until_ms } in entries.into_iter().flatten().flatten() {
+                let left = Duration::from_millis(until_ms.saturating_sub(wall_ms()));
+                self.workarounds.lock().restore(&server, workarounds, clock::now(), left);
+            }
+        };
+        recalled.get_or_init(read).await;
+    }
+
+    /// The workarounds for a server have changed.
+    pub(super) fn save(self: &Arc<Self>, server: ServerName) {
+        if self.saved.is_some() {
+            let health = Arc::clone(self);
+            tokio::spawn(async move { health.write(server).await });
+        }
+    }
+
+    async fn write(&self, server: ServerName) {
+        let Some(Saved { store, writing, .. }) = &self.saved else { return };
+        let _turn = writing.lock().await;
+        let (key, now) = (format!("{} {}", server.0, server.1), clock::now());
+        let written = match self.workarounds(&server, now) {
+            Some((workarounds, until)) => {
+                let until_ms = wall_ms().saturating_add(millis(until - now));
+                let entry = Entry { server, workarounds, until_ms };
+                store.put(Table::Servers, &key, &entry, until - now).await
+            }
+            None => store.remove(Table::Servers, &key).await.map(drop),
+        };
+        if let Err(error) = written {
+            tracing::debug!(%error, server = key, "cannot save the workarounds for a server");
+        }
+    }
+}

@@ -1,0 +1,19 @@
+//! From the spool to the customer's server.
+//!
+//! 1. [`schedule`] decides which message is due next, for each destination.
+//! 2. [`route`] finds the servers of a domain.
+//! 3. [`client`] speaks SMTP with one of them, and [`attempt`] sends it one message.
+//! 4. [`verdict`] judges the response for each recipient.
+//! 5. [`memory`] concludes from the verdicts what they mean for the server and for other mail.
+//!
+//! [`worker`] runs these steps, and [`queue`] describes what is waiting.
+
+pub mod attempt;
+pub mod check;
+pub mod client;
+pub mod health;
+pub mod queue;
+pub mod route;
+pub mod schedule;
+pub mod verdict;
+pub mod worker;

@@ -1,0 +1,477 @@
+//! Limits the connections to a server, and probes it when it fails.
+//!
+//! The window is the number of connections that a server may have. It starts small and grows by one
+//! after it was fully used without a failure. When the server refuses a connection while others
+//! work, the window shrinks to those that work, and does not grow again for a minute.
+//!
+//! A few messages may hang for minutes where others would not. So the window also grows when all
+//! connections have been busy for a while and none had a result.
+//!
+//! When nothing works, messages wait and one connection at a time probes the server, after pauses
+//! that double. The first success ends that. Then the window begins with one connection and grows
+//! with each success, so that the backlog does not overload a server that has just started.
+
+use std::time::Duration;
+
+use mxfleet_base::smtp::Failure;
+
+use super::retry;
+use super::terms::Limit;
+
+/// Failures after which a server is dead: its mail may then expire without an attempt.
+const DEAD_AFTER: u32 = 3;
+
+/// After a server has refused a connection, it is not asked for more of them for this time.
+const GROWTH_PAUSE_MS: u64 = 60_000;
+
+/// If no connection had a result for this time, the server gets another one.
+const RESULT_TIMEOUT_MS: u64 = 10_000;
+
+/// If connections are not greeted for this time, further ones try the next server first.
+const GREETING_TIMEOUT_MS: u64 = 3000;
+
+/// Limits of all servers.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct PaceBounds {
+    pub(super) window_start: u32,
+    pub(super) probe_pause_min: Duration,
+    pub(super) probe_pause_max: Duration,
+}
+
+/// The window and failures of one server.
+#[derive(Debug)]
+pub(super) struct ConcurrencyWindow {
+    /// Allowed connections, before the limits are applied.
+    window: u32,
+    /// Below this, the window grows with each success.
+    threshold: u32,
+    /// Successes since the window last changed.
+    credit: u32,
+    /// Before this time, the window does not exceed the threshold.
+    growth_ms: u64,
+    /// The configured maximum, for the whole fleet.
+    limit: Limit,
+    /// The part of it that this host may use.
+    share: u32,
+    /// Current connections: opening, busy and idle.
+    pub(super) connections: u32,
+    /// From this time on, one more connection than the window allows may be started.
+    extra_ms: u64,
+    /// That has happened since the last result.
+    is_stuck: bool,
+    /// Since when connections wait for a greeting and none received it.
+    ungreeted_since_ms: Option<u64>,
+    failing: Option<Failing>,
+}
+
+/// The failures of a server since its last success.
+#[derive(Debug)]
+pub(super) struct Failing {
+    /// Number of failures. Connections that fail together count as one.
+    count: u32,
+    pub(super) since_ms: u64,
+    /// The time of the last failure.
+    pub(super) last_ms: u64,
+    pub(super) probe_ms: u64,
+    /// The pause before `probe_ms`.
+    pause_ms: u64,
+    /// The connection that is probing.
+    prober: Option<u64>,
+    /// The newest connection at the time of the last failure.
+    last_serial: u64,
+    /// The window before the first failure.
+    window_before: u32,
+    pub(super) error: Failure,
+}
+
+impl Failing {
+    pub(super) fn is_dead(&self) -> bool {
+        self.count >= DEAD_AFTER
+    }
+
+    pub(super) fn is_being_probed(&self) -> bool {
+        self.prober.is_some()
+    }
+
+    fn may_probe(&self, now_ms: u64) -> bool {
+        self.prober.is_none() && now_ms >= self.probe_ms
+    }
+}
+
+impl ConcurrencyWindow {
+    pub(super) fn new(bounds: &PaceBounds, limit: Limit) -> Self {
+        let window = bounds.window_start.max(1);
+        Self {
+            window,
+            threshold: window,
+            credit: 0,
+            growth_ms: 0,
+            limit,
+            share: u32::MAX,
+            connections: 0,
+            extra_ms: 0,
+            is_stuck: false,
+            ungreeted_since_ms: None,
+            failing: None,
+        }
+    }
+
+    /// Without a limit, and with this number of open connections.
+    pub(super) fn in_use(bounds: &PaceBounds, connections: u32) -> Self {
+        let concurrency = Self::new(bounds, Limit::Default(u32::MAX));
+        Self { connections, window: concurrency.window.max(connections), ..concurrency }
+    }
+
+    pub(super) fn failing(&self) -> Option<&Failing> {
+        self.failing.as_ref()
+    }
+
+    pub(super) fn is_dead(&self) -> bool {
+        self.failing().is_some_and(Failing::is_dead)
+    }
+
+    /// Whether a connection other than the probe is open, which may yet succeed.
+    pub(super) fn is_in_use(&self) -> bool {
+        self.connections > u32::from(self.failing().is_some_and(Failing::is_being_probed))
+    }
+
+    /// Allowed connections while the server works.
+    pub(super) fn window(&self) -> u32 {
+        self.window.min(self.connections_max())
+    }
+
+    /// Allowed connections, whatever the server accepts.
+    pub(super) fn connections_max(&self) -> u32 {
+        self.limit.connections().min(self.share)
+    }
+
+    pub(super) fn limit(&self) -> u32 {
+        self.limit.connections()
+    }
+
+    pub(super) fn set_limit(&mut self, limit: Limit) {
+        self.limit = limit;
+    }
+
+    pub(super) fn share(&self) -> u32 {
+        self.share
+    }
+
+    pub(super) fn set_share(&mut self, share: u32) {
+        self.share = share;
+    }
+
+    /// The share is less than the server would accept, or zero while the server needs a probe.
+    pub(super) fn is_short(&self) -> bool {
+        let useful = if self.failing.is_some() { 1 } else { self.window };
+        self.connections >= self.share && self.share < useful.min(self.limit.connections())
+    }
+
+    /// A destination with this limit leads here, too. The strictest one applies to the server.
+    pub(super) fn add_limit(&mut self, limit: Limit) {
+        self.limit = self.limit.min(limit);
+    }
+
+    pub(super) fn may_open(&self, now_ms: u64) -> bool {
+        match &self.failing {
+            Some(failing) => self.connections < self.connections_max() && failing.may_probe(now_ms),
+            None => self.connections < self.window(),
+        }
+    }
+
+    /// When another connection may be started although the window is full, because the others may
+    /// hang. If there are as many as the limit allows, it can only go to another server.
+    pub(super) fn extra_ms(&self) -> Option<u64> {
+        let is_possible = self.failing.is_none() && self.connections > 0;
+        is_possible.then(|| self.extra_ms.max(self.growth_ms))
+    }
+
+    /// Whether connections seem to hang, so that another server is the better choice. Probes decide
+    /// about a failing one.
+    pub(super) fn hangs(&self, now_ms: u64) -> bool {
+        let is_late = |since_ms| now_ms.saturating_sub(since_ms) >= GREETING_TIMEOUT_MS;
+        let is_ungreeted = self.ungreeted_since_ms.is_some_and(is_late);
+        let is_full = self.connections >= self.window() && now_ms >= self.extra_ms;
+        let is_possible = self.connections > 0 && self.failing.is_none();
+        is_possible && (self.is_stuck || is_ungreeted || is_full)
+    }
+
+    /// Count a connection. While the server fails, it is the probe.
+    pub(super) fn open(&mut self, serial: u64, now_ms: u64) {
+        if self.connections == 0 {
+            self.answered(now_ms); // what hung before is over
+        }
+        let is_extra = self.connections >= self.window();
+        self.connections += 1;
+        if let Some(failing) = &mut self.failing {
+            failing.prober = Some(serial);
+        } else if is_extra {
+            self.window = self.window.max(self.connections);
+            self.extra_ms = now_ms.saturating_add(RESULT_TIMEOUT_MS);
+            self.is_stuck = true;
+        }
+    }
+
+    /// A counted connection is about to be opened.
+    pub(super) fn await_greeting(&mut self, now_ms: u64) {
+        self.ungreeted_since_ms.get_or_insert(now_ms);
+    }
+
+    pub(super) fn greeted(&mut self) {
+        self.ungreeted_since_ms = None;
+    }
+
+    /// A transaction or connection has ended with a result.
+    pub(super) fn answered(&mut self, now_ms: u64) {
+        self.extra_ms = now_ms.saturating_add(RESULT_TIMEOUT_MS);
+        self.is_stuck = false;
+        self.ungreeted_since_ms = None;
+    }
+
+    /// Whether a counted connection may try the server, which may have failed in the meantime.
+    pub(super) fn may_try(&mut self, serial: u64, now_ms: u64) -> bool {
+        let is_allowed = self.connections <= self.connections_max();
+        let Some(failing) = &mut self.failing else { return is_allowed };
+        if failing.may_probe(now_ms) {
+            failing.prober = Some(serial);
+        }
+        failing.prober == Some(serial)
+    }
+
+    /// A counted connection goes to another server instead.
+    pub(super) fn leave(&mut self, serial: u64) {
+        self.connections -= 1;
+        if let Some(failing) = self.failing.as_mut().filter(|f| f.prober == Some(serial)) {
+            failing.prober = None;
+        }
+    }
+
+    pub(super) fn close(&mut self, serial: u64, now_ms: u64) {
+        self.connections -= 1;
+        if let Some(failing) = self.failing.as_mut().filter(|f| f.prober == Some(serial)) {
+            // The probe ended without a result.
+            failing.prober = None;
+            failing.probe_ms = now_ms.saturating_add(failing.pause_ms);
+        }
+    }
+
+    /// The server works. Returns whether it failed before.
+    pub(super) fn success(&mut self, serial: u64, now_ms: u64) -> bool {
+        self.answered(now_ms);
+        let failing = self.failing.take();
+        if let Some(failing) = &failing {
+            self.credit = 0;
+            if serial > failing.last_serial {
+                self.threshold = (failing.window_before / 2).max(1);
+                self.window = 1;
+            } else {
+                // Older connections work: it only refuses more of them.
+                self.threshold = self.window;
+                self.growth_ms = now_ms.saturating_add(GROWTH_PAUSE_MS);
+            }
+        }
+        self.grow(now_ms);
+        failing.is_some()
+    }
+
+    fn grow(&mut self, now_ms: u64) {
+        let is_slow_start = self.window < self.threshold;
+        if !is_slow_start && self.connections < self.window {
+            return; // fewer connections do not prove that more would work
+        }
+        self.credit += 1;
+        let is_earned = self.credit >= self.window && now_ms >= self.growth_ms;
+        if (is_slow_start || is_earned) && self.window < self.limit.connections() {
+            self.credit = 0;
+            self.window += 1;
+        }
+    }
+
+    /// The connection `serial` failed because of the server.
+    pub(super) fn failure(&mut self, serial: u64, newest_serial: u64, event: &Setback<'_>) {
+        let Setback { bounds, error, now_ms, entropy } = *event;
+        self.answered(now_ms);
+        let window_before = self.failing().map_or(self.window, |failing| failing.window_before);
+        self.window = self.window.min(self.connections.saturating_sub(1)).max(1);
+        if let Some(failing) = &self.failing
+            && serial <= failing.last_serial
+        {
+            return; // it was open when the server failed: the same failure
+        }
+        let (count, since_ms) = match &self.failing {
+            Some(failing) => (failing.count.saturating_add(1), failing.since_ms),
+            None => (1, now_ms),
+        };
+        let pause = retry::pause(count, bounds.probe_pause_min, bounds.probe_pause_max, entropy);
+        let pause_ms = super::ceil_ms(pause);
+        self.failing = Some(Failing {
+            count,
+            since_ms,
+            last_ms: now_ms,
+            probe_ms: now_ms.saturating_add(pause_ms),
+            pause_ms,
+            prober: None,
+            last_serial: newest_serial,
+            window_before,
+            error: error.clone(),
+        });
+    }
+
+    /// Probe at once, whatever the pause.
+    pub(super) fn probe_now(&mut self, now_ms: u64) {
+        if let Some(failing) = &mut self.failing {
+            failing.probe_ms = failing.probe_ms.min(now_ms);
+        }
+    }
+
+    /// How long the failures matter although no mail waits for the server: another pause after the
+    /// next probe is due, so that the pauses double.
+    pub(super) fn remembered_until_ms(&self) -> u64 {
+        self.failing().map_or(self.growth_ms, |f| f.probe_ms.saturating_add(2 * f.pause_ms))
+    }
+}
+
+/// A failure of a connection.
+pub(super) struct Setback<'a> {
+    pub(super) bounds: &'a PaceBounds,
+    pub(super) error: &'a Failure,
+    pub(super) now_ms: u64,
+    pub(super) entropy: u64,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::schedule::tests::REFUSED;
+
+    const BOUNDS: PaceBounds = PaceBounds {
+        window_start: 4,
+        probe_pause_min: Duration::from_secs(5),
+        probe_pause_max: Duration::from_mins(5),
+    };
+
+    fn failure(now_ms: u64) -> Setback<'static> {
+        Setback { bounds: &BOUNDS, error: &REFUSED, now_ms, entropy: now_ms }
+    }
+
+    fn busy(connections: u32, limit: u32) -> ConcurrencyWindow {
+        let mut concurrency = ConcurrencyWindow::new(&BOUNDS, Limit::Default(limit));
+        (0..u64::from(connections)).for_each(|serial| concurrency.open(serial, 0));
+        concurrency
+    }
+
+    #[test]
+    fn the_window_grows_when_it_is_fully_used() {
+        let mut concurrency = busy(4, 20);
+        (0..3).for_each(|_| _ = concurrency.success(0, 0));
+        assert_eq!(concurrency.window(), 4);
+        concurrency.success(0, 0);
+        assert_eq!(concurrency.window(), 5);
+        (0..100).for_each(|_| _ = concurrency.success(0, 0));
+        assert_eq!(concurrency.window(), 5, "four connections do not prove that six work");
+    }
+
+    #[test]
+    fn the_window_never_exceeds_the_limit_or_the_share() {
+        let mut concurrency = busy(4, 6);
+        for serial in 4..100 {
+            (0..50).for_each(|_| _ = concurrency.success(0, 0));
+            if concurrency.may_open(0) {
+                concurrency.open(serial, 0);
+            }
+        }
+        assert_eq!((concurrency.window(), concurrency.connections), (6, 6));
+        concurrency.set_share(5);
+        assert!(concurrency.is_short());
+        concurrency.set_limit(Limit::Own(2));
+        assert_eq!((concurrency.window(), concurrency.is_short()), (2, false));
+        concurrency.set_share(0);
+        assert_eq!((concurrency.window(), concurrency.is_short()), (0, true));
+    }
+
+    #[test]
+    fn a_host_asks_for_a_connection_to_probe_a_failing_server() {
+        let mut concurrency = busy(1, 2);
+        concurrency.failure(0, 0, &failure(1000));
+        concurrency.set_share(1);
+        assert!(!concurrency.is_short());
+        concurrency.close(0, 1000);
+        concurrency.set_share(0);
+        assert!(concurrency.is_short());
+    }
+
+    #[test]
+    fn connections_that_fail_together_are_one_failure() {
+        let mut concurrency = busy(16, 20);
+        for serial in 0..16 {
+            concurrency.failure(serial, 15, &failure(1000));
+            concurrency.close(serial, 1000);
+        }
+        assert_eq!(concurrency.window(), 1);
+        assert_eq!(concurrency.failing().map(|f| f.count), Some(1));
+    }
+
+    #[test]
+    fn a_refused_connection_shrinks_the_window_to_those_that_work() {
+        let mut concurrency = busy(5, 20);
+        for serial in 3..5 {
+            concurrency.failure(serial, 4, &failure(1000));
+            concurrency.close(serial, 1000);
+        }
+        assert!(concurrency.success(0, 1000));
+        assert_eq!((concurrency.window(), concurrency.connections), (3, 3));
+        for now_ms in 1000..60_000 {
+            concurrency.success(0, now_ms);
+        }
+        assert_eq!(concurrency.window(), 3, "it does not ask for more within a minute");
+        concurrency.success(0, 61_000);
+        assert_eq!(concurrency.window(), 4);
+    }
+
+    #[test]
+    fn a_failing_server_gets_one_connection_after_each_pause() {
+        let mut concurrency = busy(1, 20);
+        concurrency.failure(0, 0, &failure(0));
+        concurrency.close(0, 0);
+        assert!(!concurrency.may_open(3999));
+        let mut now_ms = 0;
+        for serial in 1..12 {
+            let probe_ms = concurrency.failing().unwrap().probe_ms;
+            assert!(!concurrency.may_open(probe_ms - 1));
+            assert!(concurrency.may_open(probe_ms));
+            concurrency.open(serial, probe_ms);
+            assert!(!concurrency.may_open(u64::MAX), "one at a time");
+            assert!(probe_ms - now_ms <= 360_000, "the pause is limited");
+            now_ms = probe_ms;
+            concurrency.failure(serial, serial, &failure(now_ms));
+            concurrency.close(serial, now_ms);
+            assert_eq!(concurrency.is_dead(), serial >= 2);
+        }
+        assert!(concurrency.failing().unwrap().probe_ms - now_ms >= 240_000);
+    }
+
+    #[test]
+    fn a_probe_without_a_result_is_repeated_after_a_pause() {
+        let mut concurrency = busy(1, 20);
+        concurrency.failure(0, 0, &failure(0));
+        concurrency.close(0, 0);
+        concurrency.open(1, 6000);
+        concurrency.close(1, 10_000);
+        assert!(!concurrency.may_open(13_000));
+        assert!(concurrency.may_open(16_000));
+    }
+
+    #[test]
+    fn a_server_that_recovers_starts_with_one_connection() {
+        let mut concurrency = busy(4, 20);
+        for serial in 0..4 {
+            concurrency.failure(serial, 3, &failure(0));
+            concurrency.close(serial, 0);
+        }
+        concurrency.open(4, 9000);
+        assert!(concurrency.success(4, 9000));
+        assert!(!concurrency.success(4, 9000), "it recovers once");
+        assert_eq!(concurrency.window(), 2, "it grows with each success");
+        assert!(concurrency.may_open(9000));
+    }
+}

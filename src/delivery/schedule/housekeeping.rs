@@ -1,0 +1,95 @@
+//! Keeps the queues of destinations up to date after each change, and removes empty ones.
+
+use std::cmp::Reverse;
+
+use mxfleet_base::smtp::Destination;
+
+use super::destination::DestinationQueue;
+use super::obstacle::Obstacle;
+use super::{Id, Limit, Schedule};
+
+impl<I: Id> Schedule<I> {
+    /// After a change of a destination: queue it for a connection if it needs one, set its alarm,
+    /// or remove it if it is empty.
+    pub(super) fn update(&mut self, number: u32, now_ms: u64) {
+        let slab = &self.jobs.slab;
+        let Some(destination) = self.jobs.destinations.get_mut(number) else { return };
+        if destination.is_empty() {
+            return self.remove_destination(number, now_ms);
+        }
+        let is_idle = !destination.idle.is_empty() && !destination.is_resumable;
+        if is_idle && destination.has_due(slab, now_ms, false) {
+            destination.is_resumable = true;
+            self.resumable.push_back(number);
+        }
+        if let Some(server) = self.servers.rows.get_mut(destination.server)
+            && !destination.is_waiting
+            && destination.needs_connection(slab, now_ms, server.is_failing())
+        {
+            destination.is_waiting = true;
+            server.waiting.push_back(number);
+        }
+        if let Some(at_ms) = destination.next_alarm_ms(slab, now_ms)
+            && at_ms < destination.alarm_ms
+        {
+            destination.alarm_ms = at_ms;
+            self.alarms.push(Reverse((at_ms, number)));
+        }
+        self.servers.update(destination.server, now_ms);
+    }
+
+    /// Update the destinations and servers whose alarm time has passed.
+    pub(super) fn fire_alarms(&mut self, now_ms: u64) {
+        while let Some(Reverse((at_ms, number))) = self.alarms.peek().copied()
+            && at_ms <= now_ms
+        {
+            self.alarms.pop();
+            // Alarms that an earlier one replaced, or of removed destinations, are ignored.
+            let destination = self.jobs.destinations.get_mut(number);
+            if let Some(destination) = destination.filter(|found| found.alarm_ms == at_ms) {
+                destination.alarm_ms = u64::MAX;
+                self.update(number, now_ms);
+            }
+        }
+        self.servers.fire_alarms(now_ms);
+    }
+
+    /// Why the mail of a destination waits, if it or its server fails.
+    pub(super) fn obstacle(&self, number: u32) -> Option<Obstacle<'_>> {
+        Obstacle::of(self.jobs.destinations.get(number)?, &self.servers.rows)
+    }
+
+    /// The destination leads to this server from now on.
+    pub(super) fn lead(&mut self, number: u32, server: u32, now_ms: u64) {
+        let Some(destination) = self.jobs.destinations.get_mut(number) else { return };
+        let old = std::mem::replace(&mut destination.server, server);
+        if old != server {
+            let was_waiting = std::mem::take(&mut destination.is_waiting);
+            self.servers.attach(server);
+            self.servers.detach(old, was_waiting.then_some(number), now_ms);
+        }
+    }
+
+    /// The number of a destination, which is added if it is new.
+    pub(super) fn intern(&mut self, destination: &Destination, limit: Limit) -> u32 {
+        if let Some(number) = self.jobs.numbers.get(destination) {
+            return *number;
+        }
+        let server = self.servers.add(None, limit);
+        self.servers.attach(server);
+        let queue = DestinationQueue::new(destination.clone(), server, limit);
+        let number = self.jobs.destinations.insert(queue);
+        self.jobs.numbers.insert(destination.clone(), number);
+        number
+    }
+
+    fn remove_destination(&mut self, number: u32, now_ms: u64) {
+        let Some(queue) = self.jobs.destinations.remove(number) else { return };
+        self.jobs.numbers.remove(&queue.destination);
+        self.dead.remove(&number);
+        if queue.is_resumable {
+            self.resumable.retain(|other| *other != number);
+        }
+        self.servers.detach(queue.server, queue.is_waiting.then_some(number), now_ms);
+    }
+}

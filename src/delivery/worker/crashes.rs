@@ -1,0 +1,252 @@
+//! Counts for each message how often the node has ended while it was processing that message.
+//!
+//! A process cannot record its own end. So a file has, for each message in work, the count that
+//! applies if the process ends now. It is not synced: the page cache survives a crash, and a power
+//! loss is not the fault of a message.
+//!
+//! The first count is cheap and coarse, and makes every message in work a *suspect*. A suspect
+//! counts again only while its own code is on a processor, and only one runs at a time. So neither
+//! a kill nor another message's crash counts for one that waits for a server, a disk or its turn.
+//! And only a crash counts in full, because on a busy host a kill often hits some suspect.
+
+use std::collections::HashMap;
+use std::fs::File;
+use std::io::{self, Read as _};
+use std::os::unix::fs::FileExt as _;
+use std::path::Path;
+use std::pin::Pin;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::Poll;
+
+use mxfleet_spool::EntryId;
+use parking_lot::Mutex;
+
+/// What a crash adds to a count. Any other end adds 1, since it may be a crash that left no sign.
+pub(super) const CRASH: u8 = 5;
+/// A message with this count is poison.
+pub(super) const POISON: u8 = 3 * CRASH;
+/// A slot has a queue ID, a count, a zero, and a CRC-32.
+const SLOT_BYTES: usize = 16;
+/// Allocated in advance, so that counting works on a full disk.
+const RESERVED_BYTES: u64 = 64 << 10;
+
+/// How the previous process has ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Exit {
+    /// It has aborted, or has run out of memory.
+    Crash,
+    /// Most likely it was stopped or killed, or has lost power.
+    Unexplained,
+}
+
+/// The counts of this host, and those that other hosts have reported.
+#[derive(Debug)]
+pub struct Crashes {
+    /// `None` if it cannot be opened.
+    file: Option<File>,
+    has_failed: AtomicBool,
+    table: Mutex<Table>,
+    turn: tokio::sync::Mutex<()>,
+}
+
+/// A message may have several slots. The highest count applies.
+#[derive(Debug, Default)]
+struct Table {
+    /// The count and the slot of each suspect.
+    suspects: HashMap<EntryId, (u8, u64)>,
+    free: Vec<u64>,
+    slots: u64,
+}
+
+impl Table {
+    fn allocate(&mut self) -> u64 {
+        self.free.pop().unwrap_or_else(|| {
+            self.slots += 1;
+            self.slots - 1
+        })
+    }
+}
+
+impl Crashes {
+    /// Open or create the file. Without it mail is still delivered, but nothing is counted.
+    pub fn open(path: &Path, exit: Exit) -> Self {
+        let mut bytes = Vec::new();
+        let file = File::options().read(true).write(true).create(true).truncate(false).open(path);
+        let file = file.and_then(|mut file| file.read_to_end(&mut bytes).map(|_| file));
+        let (has_failed, table, turn) = Default::default();
+        let mut crashes = Self { file: None, has_failed, table, turn };
+        crashes.file = file.map_err(|error| crashes.warn(&error)).ok();
+        if let Some(file) = &crashes.file {
+            // A file system without this call only lacks the reserve.
+            let _ =
+                rustix::fs::fallocate(file, rustix::fs::FallocateFlags::empty(), 0, RESERVED_BYTES);
+        }
+        let mut table = crashes.table.lock();
+        for (slot, bytes) in (0..).zip(bytes.as_chunks().0) {
+            table.slots += 1;
+            let Some((id, count)) = decode(bytes) else {
+                table.free.push(slot);
+                continue;
+            };
+            if let Some(other) = table.suspects.insert(id, (count, slot)) {
+                let ((lower, unused), (mut count, slot)) =
+                    (other.min((count, slot)), other.max((count, slot)));
+                let was_running = count - lower == 1;
+                if was_running && exit == Exit::Crash {
+                    count = lower.saturating_add(CRASH);
+                    crashes.write(slot, &encode(id, count));
+                }
+                table.suspects.insert(id, (count, slot));
+                crashes.clear(&mut table, unused);
+            }
+        }
+        drop(table);
+        crashes
+    }
+
+    /// Do work for a message. Calls must not be nested.
+    pub(super) async fn watch<F: Future>(&self, id: EntryId, mut work: Pin<&mut F>) -> F::Output {
+        let count = self.count(id);
+        if count == 0 {
+            let _mark = self.mark(id, CRASH);
+            return work.await;
+        }
+        loop {
+            let turn = self.turn.lock().await;
+            let mark = self.mark(id, count.saturating_add(1));
+            if let Poll::Ready(result) = futures_util::poll!(work.as_mut()) {
+                return result;
+            }
+            drop((mark, turn));
+            futures_util::pending!(); // until the work wakes this task
+        }
+    }
+
+    pub(super) fn count(&self, id: EntryId) -> u8 {
+        self.table.lock().suspects.get(&id).map_or(0, |(count, _)| *count)
+    }
+
+    /// All suspects with their counts, in no order.
+    pub(super) fn suspects(&self) -> Vec<(EntryId, u8)> {
+        self.table.lock().suspects.iter().map(|(id, (count, _))| (*id, *count)).collect()
+    }
+
+    /// Continue the count of another host.
+    pub fn merge(&self, id: EntryId, count: u8) {
+        self.change(id, |own| own.max(count));
+    }
+
+    /// An operator has released a message. If it was poison, one more crash holds it again.
+    pub fn release(&self, id: EntryId) {
+        self.change(id, |count| count.min(POISON - CRASH));
+    }
+
+    /// A message has left the spool.
+    pub(super) fn forget(&self, id: EntryId) {
+        self.change(id, |_| 0);
+    }
+
+    fn change(&self, id: EntryId, new: impl FnOnce(u8) -> u8) {
+        let mut table = self.table.lock();
+        let (count, slot) = table.suspects.remove(&id).unzip();
+        match (new(count.unwrap_or(0)), slot) {
+            (0, None) => {}
+            (0, Some(slot)) => self.clear(&mut table, slot),
+            (count, slot) => {
+                let slot = slot.unwrap_or_else(|| table.allocate());
+                self.write(slot, &encode(id, count));
+                table.suspects.insert(id, (count, slot));
+            }
+        }
+    }
+
+    fn mark(&self, id: EntryId, count: u8) -> Mark<'_> {
+        let slot = self.table.lock().allocate();
+        self.write(slot, &encode(id, count));
+        Mark { crashes: self, slot }
+    }
+
+    fn clear(&self, table: &mut Table, slot: u64) {
+        self.write(slot, &[0; SLOT_BYTES]);
+        table.free.push(slot);
+    }
+
+    fn write(&self, slot: u64, bytes: &[u8; SLOT_BYTES]) {
+        if let Some(file) = &self.file
+            && let Err(error) = file.write_all_at(bytes, slot * SLOT_BYTES as u64)
+        {
+            self.warn(&error);
+        }
+    }
+
+    fn warn(&self, error: &io::Error) {
+        if !self.has_failed.swap(true, Ordering::Relaxed) {
+            tracing::warn!(%error, "cannot count crashes, so a poison message may not be held");
+        }
+    }
+}
+
+/// A count that applies only if the process ends before this is dropped.
+struct Mark<'a> {
+    crashes: &'a Crashes,
+    slot: u64,
+}
+
+impl Drop for Mark<'_> {
+    fn drop(&mut self) {
+        // Not under the lock, which every delivery needs.
+        self.crashes.write(self.slot, &[0; SLOT_BYTES]);
+        self.crashes.table.lock().free.push(self.slot);
+    }
+}
+
+fn encode(id: EntryId, count: u8) -> [u8; SLOT_BYTES] {
+    let mut bytes = [0; SLOT_BYTES];
+    bytes[..8].copy_from_slice(&id.micros().to_le_bytes());
+    bytes[8..10].copy_from_slice(&id.node().to_le_bytes());
+    bytes[10] = count;
+    let checksum = crc32fast::hash(&bytes[..12]);
+    bytes[12..].copy_from_slice(&checksum.to_le_bytes());
+    bytes
+}
+
+fn decode(bytes: &[u8; SLOT_BYTES]) -> Option<(EntryId, u8)> {
+    let node = u16::from_le_bytes([bytes[8], bytes[9]]);
+    let (id, count) = (EntryId::new(u64::from_le_bytes(*bytes.first_chunk()?), node)?, bytes[10]);
+    (encode(id, count) == *bytes).then_some((id, count))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn only_the_message_that_runs_at_each_crash_becomes_poison() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = |run: u8| dir.path().join(run.to_string());
+        let [poison, waiting, finished] = [1, 2, 3].map(|us| EntryId::new(us, 1).unwrap());
+        for run in 0..3 {
+            let crashes = Crashes::open(&file(run), Exit::Crash);
+            crashes.watch(finished, pin!(async {})).await;
+            let slow_server = pin!(std::future::pending::<()>());
+            let crash = pin!(async {
+                tokio::task::yield_now().await;
+                std::fs::copy(file(run), file(run + 1)).unwrap();
+            });
+            tokio::select! {
+                () = crashes.watch(waiting, slow_server) => {}
+                () = crashes.watch(poison, crash) => {}
+            }
+        }
+        std::fs::copy(file(3), file(4)).unwrap();
+        assert!(Crashes::open(&file(4), Exit::Unexplained).count(poison) < POISON, "after a kill");
+        let reopened = || Crashes::open(&file(3), Exit::Crash);
+        assert_eq!([poison, waiting, finished].map(|id| reopened().count(id)), [POISON, CRASH, 0]);
+        reopened().merge(poison, 1);
+        reopened().release(poison);
+        reopened().forget(waiting);
+        assert_eq!(reopened().suspects(), [(poison, POISON - CRASH)]);
+    }
+}

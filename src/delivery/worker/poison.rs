@@ -1,0 +1,86 @@
+//! Puts a poison message on hold: one during whose processing the node has ended three times.
+
+use std::sync::Arc;
+
+use mxfleet_base::smtp::Enhanced;
+use mxfleet_base::telemetry::delivery_log::Status;
+use mxfleet_spool::{EntryId, Hold};
+
+use super::crashes::{CRASH, Crashes, POISON};
+use super::{Engine, QueueManager};
+
+/// RFC 3463 section 3.4: other mail system status.
+const MAIL_SYSTEM: Enhanced = Enhanced(4, 3, 0);
+const REASON: &str = "held as a poison message: a node ended three times while processing it";
+
+impl QueueManager {
+    pub fn crashes(&self) -> &Crashes {
+        &self.engine.parts.crashes
+    }
+
+    /// The poison messages in this host's queue, the oldest first.
+    pub fn poison(&self) -> Vec<EntryId> {
+        let suspects = self.crashes().suspects().into_iter().map(|(id, _)| id);
+        let mut ids: Vec<_> =
+            suspects.filter(|id| self.engine.is_poison(*id) && self.has(*id)).collect();
+        ids.sort_unstable();
+        ids
+    }
+
+    /// Let the holders continue the counts, before a suspect can end this node again.
+    pub(super) async fn report_suspects(&self) {
+        let mut suspects = self.crashes().suspects();
+        suspects.retain(|(id, _)| self.has(*id));
+        for (id, _) in suspects.iter().filter(|(_, count)| (POISON - CRASH..POISON).contains(count))
+        {
+            tracing::warn!(%id, "the node has ended repeatedly while processing a message");
+        }
+        if !suspects.is_empty() {
+            self.engine.parts.holders.report_crashes(suspects).await;
+        }
+    }
+
+    /// Forget the suspects of which this host has neither the message nor a copy.
+    pub(super) fn forget_suspects(&self) {
+        for (id, _) in self.crashes().suspects() {
+            if self.spool().hold_of(id).is_none() {
+                self.crashes().forget(id);
+            }
+        }
+    }
+}
+
+impl Engine {
+    pub(super) fn is_poison(&self, id: EntryId) -> bool {
+        self.parts.crashes.count(id) >= POISON
+    }
+
+    /// Hold a message that is about to be scheduled if it is poison. Returns whether it is.
+    pub(super) fn hold_if_poison(self: &Arc<Self>, id: EntryId) -> bool {
+        if !self.is_poison(id) {
+            return false;
+        }
+        tracing::error!(%id, "{REASON}; follow the runbook PoisonMessage");
+        self.parts.spool.set_hold(id, Hold::Operator);
+        let engine = Arc::clone(self);
+        let record = async move {
+            // Only after the hold is durable, since even this may be what ends the node.
+            if engine.parts.spool.flush().await.is_ok()
+                && let Ok(Some(message)) = engine.read(id).await
+            {
+                for recipient in message.pending().destinations.iter().flat_map(|to| &to.recipients)
+                {
+                    engine.log_status(
+                        &message,
+                        *recipient,
+                        (Status::Deferred, MAIL_SYSTEM),
+                        REASON,
+                        None,
+                    );
+                }
+            }
+        };
+        self.tasks.spawn_on(record, &self.runtime);
+        true
+    }
+}

@@ -1,0 +1,108 @@
+//! What hosts do together: copies of queued mail and of the trace, the shared limit of connections,
+//! and queries to all nodes. This file starts the node's part of the cluster.
+
+pub mod connections;
+pub mod copies;
+mod messages;
+pub mod outbound;
+pub mod peers;
+pub mod quorum;
+pub mod stats;
+#[cfg(any(test, feature = "testing"))]
+pub mod testing;
+pub mod trace_log;
+
+use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::Arc;
+
+use mxfleet_base::config::Config;
+use mxfleet_base::resolver::Dns;
+use mxfleet_base::system::clock;
+use mxfleet_base::telemetry;
+use mxfleet_cluster::{
+    CLUSTER_VERSION, Cluster, ClusterConfig, HostId, JoinError, OnFailure, Resolver, StartError,
+};
+
+/// Why the cluster did not start.
+#[derive(Debug, thiserror::Error)]
+pub enum FleetError {
+    /// A new fleet could not be created.
+    #[error(transparent)]
+    Init(#[from] JoinError),
+    /// The node could not start.
+    #[error(transparent)]
+    Start(#[from] StartError),
+}
+
+impl FleetError {
+    /// Whether a restart does not help: another process of this host runs, or the program is too
+    /// old.
+    pub fn is_permanent(&self) -> bool {
+        matches!(self, Self::Start(StartError::Clone(_) | StartError::TooOld(_)))
+    }
+}
+
+/// A running cluster.
+pub struct JoinedCluster {
+    /// The replicated state.
+    pub cluster: Cluster,
+    /// This node's ID, which is part of every queue ID.
+    pub node_id: HostId,
+    /// The resolver of this node, which the cluster needs first.
+    pub dns: Dns,
+}
+
+/// The part of the configuration that concerns the cluster.
+pub fn config(config: &Config) -> ClusterConfig {
+    ClusterConfig {
+        dir: config.node.data_dir.join("cluster"),
+        listen: config.cluster.listen.unwrap_or(loopback()),
+        advertise: config.cluster.advertise.clone(),
+        resolver: mxfleet_cluster::no_resolver(), // only a running node looks up names
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+        protocol_version: CLUSTER_VERSION,
+        clock: Arc::new(clock::wall_ms),
+        observer: Arc::new(telemetry::cluster::observe),
+        segmentation_offload: config.cluster.segmentation_offload,
+        on_failure: if config.cluster.skip_failed_commands {
+            OnFailure::Skip
+        } else {
+            OnFailure::Halt
+        },
+    }
+}
+
+/// Check that this program is new enough for the data folder, before anything in it is changed.
+pub fn check_folder(node: &Config) -> Result<(), FleetError> {
+    Ok(Cluster::check_folder(&config(node))?)
+}
+
+/// Start the cluster. Without `cluster.listen`, the first start creates a fleet of one host.
+pub async fn start_cluster(config: &Config) -> Result<JoinedCluster, FleetError> {
+    let dns = Dns::new(&config.dns_servers, &config.limits);
+    let cluster_config = ClusterConfig { resolver: resolver(&dns), ..self::config(config) };
+    let started = Cluster::start(cluster_config.clone()).await;
+    let cluster = match started {
+        Err(StartError::NoFleet(_)) if config.cluster.listen.is_none() => {
+            Cluster::init(&cluster_config, &config.node.name)?;
+            Cluster::start(cluster_config).await?
+        }
+        started => started?,
+    };
+    let node_id = cluster.node_id().unwrap_or_default();
+    Ok(JoinedCluster { cluster, node_id, dns })
+}
+
+/// Without a cache, because a host is looked up when it cannot be reached: it may have just moved.
+fn resolver(dns: &Dns) -> Resolver {
+    let dns = dns.uncached();
+    Arc::new(move |name| {
+        let dns = dns.clone();
+        Box::pin(async move { dns.configured_addresses(&name).await.map_err(|e| e.to_string()) })
+    })
+}
+
+/// Any free port of the loopback interface: no other host can connect.
+fn loopback() -> SocketAddr {
+    SocketAddr::from((Ipv4Addr::LOCALHOST, 0))
+}

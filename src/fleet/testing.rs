@@ -1,0 +1,124 @@
+//! A host for the tests of this layer and of higher ones.
+#![allow(clippy::unwrap_used, clippy::panic, reason = "only tests use this")]
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use mxfleet_base::authentication::Authenticator;
+use mxfleet_base::config::Limits;
+use mxfleet_base::resolver::Dns;
+use mxfleet_base::system::clock::wall_ms;
+use mxfleet_base::system::queue_clock::QueueClock;
+use mxfleet_base::telemetry::delivery_log::{DeliveryLog, Format, Target};
+use mxfleet_base::testing::Lines;
+use mxfleet_cluster::Cluster;
+use mxfleet_delivery::client::{Client, Roots};
+use mxfleet_delivery::route::{HostIdentity, Router};
+use mxfleet_delivery::worker::testing::Absent;
+use mxfleet_delivery::worker::{self, Crashes, QueueManager};
+use mxfleet_reports::blacklist::EventRecorder;
+use mxfleet_reports::bounce::verp::{VerpRecords, VerpSender};
+use mxfleet_reports::bounce::{
+    CrashRecovery, LocalDomains, Notifier, NotifierParts, ResultReporter,
+};
+use mxfleet_reports::trace::{Trace, TraceLimits};
+use mxfleet_spool::sim_fs::SimFs;
+use mxfleet_spool::{Spool, SpoolConfig};
+use tokio_util::sync::CancellationToken;
+
+use crate::connections::FleetConnections;
+use crate::copies::{Copies, Parts};
+
+const HOSTNAME: &str = "mx1.relay.test";
+
+pub fn limits() -> Limits {
+    Limits { dns_timeout: Duration::from_millis(300), disk_reserve_bytes: 0, ..Limits::default() }
+}
+
+/// Host 1 with a running queue. No name server answers it.
+pub struct World {
+    pub dir: tempfile::TempDir,
+    pub cluster: Cluster,
+    pub spool: Spool,
+    pub deliveries: QueueManager,
+    pub blacklist: EventRecorder,
+    pub trace: Trace,
+    lines: Lines,
+    log: DeliveryLog,
+}
+
+impl World {
+    /// With its spool on this file system.
+    pub fn on(fs: &SimFs) -> Self {
+        let (dir, cluster) = (tempfile::tempdir().unwrap(), Cluster::detached());
+        let (path, limits) = (|name| dir.path().join(name), Arc::new(limits()));
+        let config = SpoolConfig { dir: path("spool"), node_id: 1, limits: Arc::clone(&limits) };
+        let (spool, recovered) = Spool::open(config, Arc::new(fs.clone())).unwrap();
+        let lines = Lines::default();
+        let target = Target::Stream(Box::new(lines.clone()));
+        let log = DeliveryLog::start(Format::Text, "mx1", target, 10_000).unwrap();
+        let bounds = TraceLimits { events_max: 10_000, bytes_max: 1 << 30, reserve_bytes: 0 };
+        let trace = Trace::start(&path("trace"), &path("history"), bounds).unwrap();
+        let blacklist = EventRecorder::open(&path("outbox"), 1, &spool.ids(), &limits).unwrap();
+        let dns = Dns::new(&[([127, 0, 0, 1], 1).into()], &limits);
+        let (domains, generated) = (LocalDomains::new(cluster.clone(), Vec::new()), Arc::default());
+        let authenticator =
+            Authenticator::new(cluster.clone(), dns.clone(), HOSTNAME, Arc::clone(&limits));
+        let notifier = Arc::new(Notifier::new(NotifierParts {
+            spool: spool.clone(),
+            cluster: cluster.clone(),
+            authenticator,
+            trace: trace.clone(),
+            hostname: HOSTNAME.into(),
+            domains: domains.clone(),
+            generated: Arc::clone(&generated),
+        }));
+        let records = VerpRecords::open(&path("returns"), Arc::new(wall_ms));
+        let deliveries = QueueManager::new(worker::Parts {
+            spool: spool.clone(),
+            router: Router::new(cluster.clone(), dns, HostIdentity::default(), 25, &limits)
+                .with_verification(false),
+            client: Client::new(HOSTNAME.into(), Arc::clone(&limits), &Roots::System).unwrap(),
+            cluster: cluster.clone(),
+            reporter: Arc::new(ResultReporter {
+                notifier: Arc::clone(&notifier),
+                blacklist: blacklist.clone(),
+                cluster: cluster.clone(),
+            }),
+            recovery: Arc::new(CrashRecovery {
+                spool: spool.clone(),
+                cluster: cluster.clone(),
+                blacklist: blacklist.clone(),
+                domains,
+                generated,
+            }),
+            local: Arc::new(Absent),
+            return_paths: Arc::new(VerpSender { notifier, records, blacklist: blacklist.clone() }),
+            clock: Arc::new(QueueClock::open(&path("time"), spool.newest_id_time())),
+            connections: Arc::new(FleetConnections::new(cluster.clone())),
+            holders: Arc::new(Absent),
+            crashes: Crashes::open(&path("crashes"), worker::Exit::Unexplained),
+            log: log.clone(),
+            limits,
+        });
+        deliveries.recover(recovered);
+        let queue = deliveries.clone();
+        tokio::spawn(async move { queue.run(CancellationToken::new()).await });
+        Self { dir, cluster, spool, deliveries, blacklist, trace, lines, log }
+    }
+
+    /// Its copies, after a review.
+    pub fn copies(&self) -> Copies {
+        let (cluster, spool, trace) =
+            (self.cluster.clone(), self.spool.clone(), self.trace.clone());
+        let (dir, ended_bytes_max) = (self.dir.path().join("copies"), 1 << 20);
+        Copies::open(Parts { cluster, spool, node: 1, dir, trace, ended_bytes_max }, 0, &[].into())
+            .reviewed()
+    }
+
+    /// Its delivery log so far.
+    pub fn log(&self) -> String {
+        self.log.flush(Duration::from_secs(20));
+        self.lines.text()
+    }
+}

@@ -1,0 +1,165 @@
+//! Calls about trace logs, in JSON, and their answers.
+
+use std::ops::RangeInclusive;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use mxfleet_cluster::{HostId, PeerError, PeerHandler, PeerTail, Topic};
+use mxfleet_reports::trace::{Coverage, Holding, LINES_BYTES_MAX, Piece, Stream};
+use serde::{Deserialize, Serialize};
+use tokio::sync::mpsc;
+use tokio::time::{sleep, timeout};
+
+use super::Inner;
+
+/// Time for an answer.
+const TIMEOUT: Duration = Duration::from_secs(10);
+/// How long `Call::HandOver` waits for its end: some rounds.
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(6);
+const HANDOVER_POLL: Duration = Duration::from_millis(100);
+
+/// A call to another host.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Call {
+    /// The caller has this much of a trace log. How much do you have?
+    Compare { origin: HostId, lengths: Vec<(Stream, u64)>, coverage: Option<Coverage> },
+    /// Store the lines that follow.
+    Append(Piece),
+    /// Which trace logs do you have?
+    Holdings,
+    /// Of which period does another host have your records?
+    Kept,
+    /// Send all your trace logs to their replicas.
+    HandOver,
+}
+
+/// The answer.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum CallAnswer {
+    /// Days before `first_us` are not wanted.
+    Compared { first_us: u64, lengths: Vec<(Stream, u64)> },
+    /// This much of the stream survives a power loss.
+    Appended { length: u64 },
+    /// Origin, coverage and number of lines of each.
+    Holdings { trace_logs: Vec<(HostId, Option<Coverage>, u64)> },
+    /// Microseconds since 1970, UTC.
+    Kept { period_us: RangeInclusive<u64> },
+    /// What the handover waits for; `None` if it is done.
+    Waiting { waits_for: Option<String> },
+    /// Nothing was changed.
+    Refused { why: String },
+}
+
+impl CallAnswer {
+    /// The error if this is not the answer to the call.
+    pub(super) fn unexpected(&self) -> String {
+        tracing::debug!(reply = ?self, "unexpected reply");
+        "the reply is of another kind".to_owned()
+    }
+}
+
+impl PeerHandler for Inner {
+    fn answer<'a>(&'a self, _: HostId, body: Vec<u8>, tail: PeerTail) -> BoxFuture<'a, Vec<u8>> {
+        Box::pin(async move {
+            let reply = async {
+                let call = serde_json::from_slice(&body).map_err(|error| error.to_string())?;
+                self.reply(call, read(tail).await?).await
+            };
+            let reply = reply.await.unwrap_or_else(|why| CallAnswer::Refused { why });
+            // Serializing plain values does not fail; an empty body would be rejected.
+            serde_json::to_vec(&reply).unwrap_or_default()
+        })
+    }
+}
+
+async fn read(mut tail: PeerTail) -> Result<Vec<u8>, String> {
+    let mut data = Vec::new();
+    while let Some(piece) = tail.next().await.map_err(|error| error.to_string())? {
+        data.extend_from_slice(&piece);
+        if data.len() > LINES_BYTES_MAX {
+            return Err("the call is too long".to_owned());
+        }
+    }
+    Ok(data)
+}
+
+impl Inner {
+    /// Call a host, which may be this one. `data` follows the call. A refusal is an error.
+    pub(super) async fn ask(
+        &self,
+        host: HostId,
+        call: Call,
+        data: Vec<u8>,
+    ) -> Result<CallAnswer, String> {
+        let silent = || "it does not answer".to_owned();
+        if host == self.node {
+            return timeout(TIMEOUT, self.reply(call, data)).await.map_err(|_| silent())?;
+        }
+        let body = serde_json::to_vec(&call).map_err(|error| error.to_string())?;
+        let tail = (!data.is_empty()).then(|| {
+            let (pieces, tail) = mpsc::channel(1);
+            let _ = pieces.try_send(Bytes::from(data)); // the channel is empty
+            tail
+        });
+        let asked = timeout(TIMEOUT, self.cluster.ask_peer(host, Topic::TRACE_LOG, body, tail));
+        let answer = tokio::select! {
+            answer = asked => answer.map_err(|_| silent())?,
+            () = self.cluster.silence(host) => return Err(silent()),
+        };
+        let answer = answer.map_err(|error| match error {
+            PeerError::Refused(why) => why,
+            PeerError::Unreachable(_) | PeerError::Unknown(_) => silent(),
+        })?;
+        match serde_json::from_slice(&answer) {
+            Ok(CallAnswer::Refused { why }) => Err(why),
+            answer => answer.map_err(|error| error.to_string()),
+        }
+    }
+
+    async fn reply(&self, call: Call, data: Vec<u8>) -> Result<CallAnswer, String> {
+        match call {
+            Call::Compare { origin, lengths, coverage } => {
+                self.check_replica(origin)?;
+                let other = Holding { lengths: lengths.into_iter().collect(), coverage };
+                let compared = self.blocking(move |trace| trace.logs().compare(origin, &other));
+                let (first_us, lengths) = compared.await?;
+                Ok(CallAnswer::Compared { first_us, lengths: lengths.into_iter().collect() })
+            }
+            Call::Append(piece) => {
+                self.check_replica(piece.origin)?;
+                if piece.erased != self.cluster.view().trace_log().last_erasure() {
+                    return Err("an address has yet to be erased on one of the hosts".to_owned());
+                }
+                let length = self.blocking(move |trace| trace.logs().append(piece, &data));
+                Ok(CallAnswer::Appended { length: length.await? })
+            }
+            Call::Holdings => {
+                let all = self.blocking(|trace| Ok(trace.logs().holdings())).await?.into_iter();
+                let all = all.map(|(of, one)| (of, one.coverage, one.lengths.values().sum()));
+                Ok(CallAnswer::Holdings { trace_logs: all.collect() })
+            }
+            // The last process may have ended before it wrote its last records.
+            Call::Kept => {
+                Ok(CallAnswer::Kept { period_us: self.started_us..=self.progress.lock().kept_us })
+            }
+            Call::HandOver => {
+                let since = Instant::now();
+                while self.waits_for(since).is_some() && since.elapsed() < HANDOVER_TIMEOUT {
+                    sleep(HANDOVER_POLL).await;
+                }
+                Ok(CallAnswer::Waiting { waits_for: self.waits_for(since) })
+            }
+        }
+    }
+
+    /// A host that is no replica may delete the trace log at any time.
+    fn check_replica(&self, origin: HostId) -> Result<(), String> {
+        match self.cluster.view().trace_log().replicas(origin).contains(&self.node) {
+            true => Ok(()),
+            false => Err("the two hosts do not have the same replicated state yet".to_owned()),
+        }
+    }
+}

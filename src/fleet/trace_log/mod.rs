@@ -1,0 +1,152 @@
+//! Keeps the trace of every host on two hosts in service, so that it outlives its host.
+//!
+//! One rule covers normal operation, drains, losses and new hosts: each host sends every trace log
+//! that it has to the replicas of that trace log, which follow from the replicated state. It
+//! deletes one that it is no replica of when they all have it.
+//!
+//! **Invariant:** a drained host is not retired before the replicas have all of its trace logs.
+
+mod calls;
+mod housekeeping;
+mod push;
+mod round;
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
+
+use futures_util::future::join_all;
+use mxfleet_base::system::clock::wall_us;
+use mxfleet_cluster::{Cluster, HostId, Topic};
+use mxfleet_reports::stats::Stats;
+use mxfleet_reports::trace::{Coverage, Trace};
+use parking_lot::Mutex;
+use tokio_util::sync::CancellationToken;
+
+use self::calls::{Call, CallAnswer};
+
+/// The pause between two rounds of each task.
+const EVERY: Duration = Duration::from_secs(1);
+
+/// Exchanges the trace logs with other hosts. Clones share it.
+#[derive(Clone)]
+pub struct TraceReplicator {
+    inner: Arc<Inner>,
+}
+
+struct Inner {
+    cluster: Cluster,
+    trace: Trace,
+    stats: Stats,
+    /// The ID of this host.
+    node: HostId,
+    /// The start of this process: microseconds since 1970, UTC.
+    started_us: u64,
+    progress: Mutex<Progress>,
+}
+
+#[derive(Default)]
+struct Progress {
+    /// Another host has this host's records until this time: microseconds since 1970, UTC.
+    kept_us: u64,
+    /// The replicas have all that this host had at this time.
+    handed_over: Option<Instant>,
+    /// Somebody waits until `handed_over` has reached this time.
+    wanted: Option<Instant>,
+    /// Why the last round did not achieve that.
+    obstacle: Option<String>,
+}
+
+/// The host that has the most of another one's records.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Source {
+    /// Its ID.
+    pub replica: HostId,
+    /// The period of which it has all records; `None` if it has only some.
+    pub coverage: Option<Coverage>,
+}
+
+impl TraceReplicator {
+    /// For the host with the ID `node`.
+    pub fn new(cluster: Cluster, trace: Trace, stats: Stats, node: HostId) -> Self {
+        let progress = Mutex::default();
+        Self {
+            inner: Arc::new(Inner { cluster, trace, stats, node, started_us: wall_us(), progress }),
+        }
+    }
+
+    /// Run until `stop`.
+    pub async fn run(self, stop: CancellationToken) {
+        let inner = &self.inner;
+        let handler: Weak<Inner> = Arc::downgrade(inner);
+        inner.cluster.answer_peers(Topic::TRACE_LOG, handler);
+        let work = async {
+            tokio::join!(
+                round::run(inner),
+                housekeeping::watch_owners(inner),
+                housekeeping::tidy(inner)
+            )
+        };
+        stop.run_until_cancelled(work).await;
+    }
+
+    /// What this host waits for until others have all records that it had at `since`; `None` if
+    /// they do, or if the fleet has programs that exchange none.
+    pub fn waits_for(&self, since: Instant) -> Option<String> {
+        self.inner.waits_for(since)
+    }
+
+    /// Let a host hand over its records now. Returns what it still waits for after some seconds.
+    pub async fn hand_over(&self, host: HostId) -> Option<String> {
+        match self.inner.ask(host, Call::HandOver, Vec::new()).await {
+            Ok(CallAnswer::Waiting { waits_for }) => waits_for,
+            Ok(other) => Some(other.unexpected()),
+            Err(why) => Some(format!("its own answer: {why}")),
+        }
+    }
+
+    /// Who has the records of the hosts that are `absent`, by their IDs.
+    pub async fn sources(&self, absent: &[HostId]) -> BTreeMap<HostId, Source> {
+        let (inner, state) = (&self.inner, self.inner.cluster.view());
+        if absent.is_empty() {
+            return BTreeMap::new();
+        }
+        let hosts = state.hosts().iter().map(|host| host.id).filter(|id| !absent.contains(id));
+        let ask = |host| async move { (host, inner.ask(host, Call::Holdings, Vec::new()).await) };
+        let mut all = Vec::new();
+        // A search names the hosts that do not answer.
+        for (replica, answer) in join_all(hosts.map(ask)).await {
+            if let Ok(CallAnswer::Holdings { trace_logs }) = answer {
+                all.extend(trace_logs.into_iter().map(|trace_log| (replica, trace_log)));
+            }
+        }
+        all.sort_by_key(|(_, (_, coverage, lines))| (coverage.map(Coverage::rank), *lines));
+        let source = |(replica, (origin, coverage, _))| (origin, Source { replica, coverage });
+        all.into_iter().map(source).collect()
+    }
+}
+
+impl Inner {
+    fn waits_for(&self, since: Instant) -> Option<String> {
+        let (mut progress, state) = (self.progress.lock(), self.cluster.view());
+        if progress.handed_over >= Some(since) {
+            let lacks_stats =
+                !state.trace_log().replicas(self.node).is_empty() && !self.stats.is_copied(since);
+            return lacks_stats.then(|| "another host to store its statistics".to_owned());
+        }
+        progress.wanted = progress.wanted.max(Some(since));
+        let usual = || "other hosts to store its trace".to_owned();
+        Some(progress.obstacle.clone().unwrap_or_else(usual))
+    }
+
+    /// Do work with files.
+    async fn blocking<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Trace) -> io::Result<T> + Send + 'static,
+    ) -> Result<T, String> {
+        let trace = self.trace.clone();
+        let done = tokio::task::spawn_blocking(move || work(&trace)).await;
+        done.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
+    }
+}

@@ -1,0 +1,102 @@
+//! Sends one trace log to one of its replicas.
+
+use std::time::{Duration, Instant};
+
+use mxfleet_cluster::HostId;
+use mxfleet_reports::trace::{Holding, Lengths};
+
+use super::Inner;
+use super::calls::{Call, CallAnswer};
+
+/// How often a replica learns that it is up to date. If the origin is lost, `mxfleet trace` reports
+/// its records as missing from the last such time on.
+const COMPARE_EVERY: Duration = Duration::from_secs(5);
+/// The time for sending in one round, so that a large trace log leaves room for mail.
+const SENDING_MAX: Duration = Duration::from_secs(2);
+
+/// What a replica has of a trace log.
+pub(super) struct Known {
+    /// It does not want earlier days.
+    first_us: u64,
+    lengths: Lengths,
+    compared: Instant,
+}
+
+/// A trace log on its way to a replica.
+pub(super) struct Push<'a> {
+    pub(super) inner: &'a Inner,
+    pub(super) origin: HostId,
+    pub(super) replica: HostId,
+    /// What this host has.
+    pub(super) holding: &'a Holding,
+}
+
+impl Push<'_> {
+    /// Send what the replica lacks. `known`: the result of the last round. `is_thorough`: confirm
+    /// the result with the replica. Returns what it has, and the number of lines that it lacks.
+    pub(super) async fn run(
+        &self,
+        known: Option<Known>,
+        is_thorough: bool,
+    ) -> Result<(Known, u64), String> {
+        let is_new = known.is_none();
+        let mut known = match known {
+            Some(known) => known,
+            None => self.compare().await?,
+        };
+        let start = Instant::now();
+        let has_sent = self.lacking(&known) > 0;
+        while start.elapsed() < SENDING_MAX && self.send(&mut known).await? {}
+        let is_due = is_thorough || known.compared.elapsed() >= COMPARE_EVERY;
+        if if is_new { has_sent } else { is_due } {
+            known = self.compare().await?;
+        }
+        let lacking = self.lacking(&known);
+        Ok((known, lacking))
+    }
+
+    fn lacking(&self, known: &Known) -> u64 {
+        let streams = self.holding.beyond(known.first_us, &known.lengths);
+        streams.map(|(_, lines)| lines.end - lines.start).sum()
+    }
+
+    async fn compare(&self) -> Result<Known, String> {
+        let (origin, coverage) = (self.origin, self.holding.coverage);
+        let lengths = self.holding.lengths.clone().into_iter().collect();
+        let call = Call::Compare { origin, lengths, coverage };
+        let reply = self.inner.ask(self.replica, call, Vec::new()).await?;
+        let CallAnswer::Compared { first_us, lengths } = reply else {
+            return Err(reply.unexpected());
+        };
+        let lengths: Lengths = lengths.into_iter().collect();
+        self.check(lengths.clone()).await?;
+        Ok(Known { first_us, lengths, compared: Instant::now() })
+    }
+
+    /// Send the next piece. Returns whether there was one.
+    async fn send(&self, known: &mut Known) -> Result<bool, String> {
+        let Some((stream, lines)) = self.holding.beyond(known.first_us, &known.lengths).next()
+        else {
+            return Ok(false);
+        };
+        let origin = self.origin;
+        let read = self.inner.blocking(move |t| t.logs().read(origin, stream, lines.start));
+        let (piece, data) = read.await.map_err(|why| format!("cannot read it: {why}"))?;
+        let reply = self.inner.ask(self.replica, Call::Append(piece), data).await?;
+        let CallAnswer::Appended { length } = reply else { return Err(reply.unexpected()) };
+        known.lengths.insert(stream, length);
+        self.check([(stream, length)].into()).await?;
+        Ok(true)
+    }
+
+    async fn check(&self, lengths: Lengths) -> Result<(), String> {
+        if self.origin != self.inner.node {
+            return Ok(());
+        }
+        let check = self.inner.blocking(move |trace| {
+            trace.logs().check_lengths(&lengths);
+            Ok(())
+        });
+        check.await
+    }
+}

@@ -1,0 +1,193 @@
+//! Sends all trace logs on this host to their replicas, once a second.
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::time::{Duration, Instant};
+
+use futures_util::future::join_all;
+use mxfleet_cluster::{Host, HostId, State};
+use mxfleet_reports::trace::{Holding, address_hash};
+use tokio::time::sleep;
+
+use super::push::{Known, Push};
+use super::{EVERY, Inner};
+use crate::peers::QUERY_TIMEOUT;
+
+/// The time for exporting earlier records in one round.
+const EXPORT_MAX: Duration = Duration::from_secs(1);
+/// How long a handover waits until the last rejections are written.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
+/// An obstacle is logged when it has lasted this long, which a restart of a replica does not.
+const LOG_AFTER: Duration = Duration::from_mins(1);
+
+/// What is carried from one round to the next.
+struct Rounds<'a> {
+    inner: &'a Inner,
+    /// By origin and replica.
+    known: HashMap<(HostId, HostId), Known>,
+    /// When this host last had carried out all erasures; `None` until then.
+    erased: Option<Instant>,
+}
+
+pub(super) async fn run(inner: &Inner) {
+    let mut rounds = Rounds { inner, known: HashMap::new(), erased: None };
+    let (mut worked, mut is_logged) = (Instant::now(), false);
+    loop {
+        let start = Instant::now();
+        let is_thorough = {
+            let progress = inner.progress.lock();
+            progress.wanted > progress.handed_over
+        };
+        let obstacle = rounds.round(is_thorough).await.err();
+        match &obstacle {
+            None => (worked, is_logged) = (start, false),
+            Some(what) if !is_logged && worked.elapsed() >= LOG_AFTER => {
+                tracing::warn!("records of the trace lack a copy; this host waits for {what}");
+                is_logged = true;
+            }
+            Some(_) => {}
+        }
+        {
+            let mut progress = inner.progress.lock();
+            if is_thorough && obstacle.is_none() {
+                progress.handed_over = Some(start);
+            }
+            progress.obstacle = obstacle;
+        }
+        sleep(EVERY).await;
+    }
+}
+
+impl Rounds<'_> {
+    /// `is_thorough`: this host is about to leave. The error is what it waits for.
+    async fn round(&mut self, is_thorough: bool) -> Result<(), String> {
+        let (inner, state) = (self.inner, self.inner.cluster.view());
+        if state.trace_log().tenures().nth(1).is_none() {
+            return Ok(());
+        }
+        let is_witness = !inner.trace.witnessed().is_empty();
+        let prepared = self.prepare(is_thorough).await;
+        let erased = self.erase(&state, prepared.is_ok()).await;
+        let holdings = inner.blocking(|trace| Ok(trace.logs().holdings())).await?;
+        let pushed = self.push(&state, &holdings, is_thorough).await;
+        prepared.and(erased).and(pushed)?;
+        if is_thorough && state.trace_log().replicas(inner.node).is_empty() {
+            return Err("another host in service, to store its trace".to_owned());
+        }
+        if is_thorough && is_witness {
+            return Err("other hosts to confirm the last results that it has witnessed".to_owned());
+        }
+        Ok(())
+    }
+
+    /// Complete this host's own trace log.
+    async fn prepare(&self, is_thorough: bool) -> Result<(), String> {
+        let node = self.inner.node;
+        let complete = self.inner.blocking(move |trace| {
+            trace.share(node)?;
+            if is_thorough && !trace.flush(FLUSH_TIMEOUT) {
+                return Ok(false);
+            }
+            let (until_us, start) = (trace.sync()?, Instant::now());
+            while !trace.logs().export()? && start.elapsed() < EXPORT_MAX {}
+            Ok(trace.logs().cover(until_us))
+        });
+        match complete.await {
+            Ok(true) => Ok(()),
+            Ok(false) => Err("its earlier trace to be prepared for other hosts".to_owned()),
+            Err(why) => Err(format!("its trace to be prepared for other hosts: {why}")),
+        }
+    }
+
+    /// Erase the addresses whose `mxfleet forget` did not reach this host. They are found in the
+    /// trace logs, so these must be complete.
+    async fn erase(&mut self, state: &State, is_complete: bool) -> Result<(), String> {
+        let done = self.inner.blocking(|trace| Ok(trace.logs().erased())).await?;
+        let last = state.trace_log().last_erasure();
+        if done != last {
+            // The command itself may be on its way, and wants to count the records.
+            let is_missed = self.erased.is_none_or(|at| at.elapsed() > QUERY_TIMEOUT);
+            if !is_missed || !is_complete || (done > last && !self.inner.cluster.is_current()) {
+                return Err("an address to be erased".to_owned());
+            }
+            let hashes: HashSet<_> = state.trace_log().erased_after(done).collect();
+            let state = state.clone();
+            let erase = self.inner.blocking(move |trace| {
+                let is_erased =
+                    |address: &str| hashes.contains(&address_hash(&state.mailbox_of(address)));
+                let found = trace.logs().find(is_erased)?;
+                for mailbox in found.iter().map(|one| state.mailbox_of(one)).collect::<HashSet<_>>()
+                {
+                    trace.erase(&state.person(&mailbox), None)?;
+                }
+                trace.logs().set_erased(last)
+            });
+            erase.await.map_err(|why| format!("an address to be erased: {why}"))?;
+        }
+        self.erased = Some(Instant::now());
+        Ok(())
+    }
+
+    async fn push(
+        &mut self,
+        state: &State,
+        holdings: &BTreeMap<HostId, Holding>,
+        is_thorough: bool,
+    ) -> Result<(), String> {
+        let (inner, mut before) = (self.inner, std::mem::take(&mut self.known));
+        let mut pushes = Vec::new();
+        let mut surplus = BTreeMap::new();
+        for origin in state.trace_log().tenures().map(|tenure| tenure.id) {
+            let Some(holding) = holdings.get(&origin) else { continue };
+            let is_surplus = is_surplus(state, inner.node, origin);
+            surplus.extend(is_surplus.then_some((origin, holding)));
+            for replica in
+                state.trace_log().replicas(origin).into_iter().filter(|id| *id != inner.node)
+            {
+                let known = before.remove(&(origin, replica));
+                pushes.push(async move {
+                    let push = Push { inner, origin, replica, holding };
+                    (push.run(known, is_thorough || is_surplus).await, push)
+                });
+            }
+        }
+        let mut result = Ok(());
+        for (pushed, Push { origin, replica, holding, .. }) in join_all(pushes).await {
+            let name = state.hosts().get(replica).map_or("a host", |host| host.name.as_str());
+            let obstacle = match pushed {
+                Ok((known, lacking)) => {
+                    self.known.insert((origin, replica), known);
+                    (lacking > 0).then(|| format!("{name} to store {lacking} records of the trace"))
+                }
+                Err(why) => Some(format!("{name} to store the trace: {why}")),
+            };
+            if let Some(obstacle) = obstacle {
+                surplus.remove(&origin);
+                result = result.and(Err(obstacle));
+            } else if let Some(coverage) = holding.coverage.filter(|_| origin == inner.node) {
+                inner.progress.lock().kept_us = coverage.until_us;
+            }
+        }
+        for (origin, holding) in surplus {
+            self.discard(origin, holding.clone()).await;
+        }
+        result
+    }
+
+    async fn discard(&self, origin: HostId, holding: Holding) {
+        let inner = self.inner;
+        // The replicas may have changed, and rely on this host now.
+        if is_surplus(&inner.cluster.view(), inner.node, origin)
+            && let Err(why) = inner.blocking(move |t| t.logs().discard(origin, &holding)).await
+        {
+            tracing::warn!(origin, "cannot delete a trace log that other hosts keep now: {why}");
+        }
+    }
+}
+
+/// Whether `node` can delete the trace log of `origin` once its replicas have it. A host that is
+/// out of service deletes nothing: it may be needed again.
+fn is_surplus(state: &State, node: HostId, origin: HostId) -> bool {
+    let serves = state.hosts().get(node).is_some_and(Host::is_in_service);
+    let is_needed = origin == node || state.trace_log().replicas(origin).contains(&node);
+    serves && state.losses().epoch(node).is_none() && !is_needed
+}

@@ -1,0 +1,59 @@
+//! Counts what a client has sent without a message, as Postfix does.
+
+use mxfleet_base::config::Limits;
+use mxfleet_base::smtp::command::Command;
+
+/// Recipients beyond the limit of a message before each further one counts as an error. The same as
+/// `smtpd_recipient_overshoot_limit` in Postfix.
+const OVERSHOOT_MAX: u32 = 1000;
+
+/// The counts since the last accepted message. Each method returns whether the session must end.
+#[derive(Debug, Default)]
+pub(super) struct Tally {
+    errors: u32,
+    junk: u32,
+    overshoot: u32,
+}
+
+impl Tally {
+    pub(super) fn error(&mut self, limits: &Limits) -> bool {
+        exceeds(&mut self.errors, limits.session_errors_max)
+    }
+
+    pub(super) fn command(&mut self, command: &Command, limits: &Limits) -> bool {
+        is_junk(command)
+            && exceeds(&mut self.junk, limits.session_junk_commands_max)
+            && self.error(limits)
+    }
+
+    pub(super) fn overshoot(&mut self, limits: &Limits) -> bool {
+        exceeds(&mut self.overshoot, OVERSHOOT_MAX) && self.error(limits)
+    }
+}
+
+fn exceeds(count: &mut u32, limit: u32) -> bool {
+    *count = count.saturating_add(1);
+    *count > limit
+}
+
+/// Whether a command can succeed again and again without bringing a message nearer.
+fn is_junk(command: &Command) -> bool {
+    match command {
+        Command::Noop
+        | Command::Rset
+        | Command::Vrfy
+        | Command::Help
+        | Command::Etrn(_)
+        | Command::Ehlo(_)
+        | Command::Helo(_) => true,
+        Command::Bdat(chunk) => chunk.bytes == 0 && !chunk.last,
+        Command::Mail(_)
+        | Command::Rcpt(_)
+        | Command::Data
+        | Command::StartTls
+        | Command::Quit
+        | Command::BdatBroken
+        | Command::Unsupported
+        | Command::Foreign => false,
+    }
+}

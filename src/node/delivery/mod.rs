@@ -1,0 +1,131 @@
+//! Connects the queue manager with what follows a delivery: bounces, the blacklist, return paths
+//! and the mailboxes of the operators.
+
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+
+use mxfleet_base::authentication::Authenticator;
+use mxfleet_base::config::Limits;
+use mxfleet_base::store::Store;
+use mxfleet_base::system::queue_clock::QueueClock;
+use mxfleet_base::telemetry::delivery_log::DeliveryLog;
+use mxfleet_cluster::Cluster;
+use mxfleet_delivery::client::Client;
+use mxfleet_delivery::route::Router;
+use mxfleet_delivery::worker::{self, Crashes, Holders, QueueManager};
+use mxfleet_fleet::connections::FleetConnections;
+use mxfleet_reports::blacklist::EventRecorder;
+use mxfleet_reports::bounce::verp::{ProcessedBounces, VerpReceiver, VerpRecords, VerpSender};
+use mxfleet_reports::bounce::{
+    CrashRecovery, GeneratedMail, LocalDomains, Notifier, NotifierParts, ResultReporter,
+};
+use mxfleet_reports::trace::Trace;
+use mxfleet_service::operators::Webhook;
+use mxfleet_service::operators::inbox::Inbox;
+use mxfleet_service::operators::local::LocalMail;
+use mxfleet_spool::Spool;
+use tokio_util::sync::CancellationToken;
+
+/// What deliveries work with.
+pub(crate) struct Parts {
+    pub(crate) spool: Spool,
+    pub(crate) cluster: Cluster,
+    pub(crate) router: Router,
+    pub(crate) client: Client,
+    pub(crate) authenticator: Authenticator,
+    pub(crate) hostname: String,
+    pub(crate) blacklist: EventRecorder,
+    pub(crate) verp_records: VerpRecords,
+    pub(crate) webhook: Option<Webhook>,
+    pub(crate) store: Store,
+    pub(crate) trace: Trace,
+    pub(crate) holders: Arc<dyn Holders>,
+    pub(crate) crashes: Crashes,
+    pub(crate) clock: Arc<QueueClock>,
+    pub(crate) log: DeliveryLog,
+    pub(crate) limits: Arc<Limits>,
+}
+
+/// The outbound side of a node. Clones share it.
+#[derive(Clone)]
+pub(crate) struct Delivery {
+    pub(crate) queue: QueueManager,
+    pub(crate) inbox: Arc<Inbox>,
+
+    verp: Arc<VerpReceiver>,
+    connections: Arc<FleetConnections>,
+}
+
+impl Delivery {
+    pub(crate) fn new(parts: Parts) -> Self {
+        let Parts { spool, cluster, router, client, blacklist, trace, log, limits, .. } = parts;
+        let domains = LocalDomains::new(cluster.clone(), vec![parts.hostname.clone()]);
+        let generated = Arc::new(GeneratedMail::default());
+        let notifier = Arc::new(Notifier::new(NotifierParts {
+            spool: spool.clone(),
+            cluster: cluster.clone(),
+            authenticator: parts.authenticator,
+            trace: trace.clone(),
+            hostname: parts.hostname,
+            domains: domains.clone(),
+            generated: Arc::clone(&generated),
+        }));
+        let (webhook, store) = (parts.webhook, parts.store);
+        let inbox =
+            Inbox::new(Arc::clone(&notifier), webhook, store.clone(), trace, Arc::clone(&limits));
+        let inbox = Arc::new(inbox);
+        let verp = Arc::new(VerpReceiver {
+            notifier: Arc::clone(&notifier),
+            records: parts.verp_records.clone(),
+            bounces: ProcessedBounces::new(store),
+            blacklist: blacklist.clone(),
+            router: router.clone(),
+            limits: Arc::clone(&limits),
+        });
+
+        let connections = Arc::new(FleetConnections::new(cluster.clone()));
+        let queue = QueueManager::new(worker::Parts {
+            connections: Arc::<FleetConnections>::clone(&connections),
+            reporter: Arc::new(ResultReporter {
+                notifier: Arc::clone(&notifier),
+                blacklist: blacklist.clone(),
+                cluster: cluster.clone(),
+            }),
+            recovery: Arc::new(CrashRecovery {
+                spool: spool.clone(),
+                cluster: cluster.clone(),
+                blacklist: blacklist.clone(),
+                domains,
+                generated,
+            }),
+            local: Arc::new(LocalMail { inbox: Arc::clone(&inbox), verp: Arc::clone(&verp) }),
+            return_paths: Arc::new(VerpSender { notifier, records: parts.verp_records, blacklist }),
+            spool,
+            cluster,
+            router,
+            client,
+            holders: parts.holders,
+            crashes: parts.crashes,
+            clock: parts.clock,
+            log,
+            limits,
+        });
+        Self { queue, inbox, verp, connections }
+    }
+
+    /// Deliver nothing until `stop`.
+    pub(crate) async fn pause(self, stop: CancellationToken) {
+        self.queue.pause(stop).await;
+    }
+
+    /// Deliver until `stop`.
+    pub(crate) async fn run(self, stop: CancellationToken) {
+        tokio::join!(
+            self.queue.run(stop.clone()),
+            self.verp.run(stop.clone()),
+            self.connections.run(&self.queue, stop),
+        );
+    }
+}

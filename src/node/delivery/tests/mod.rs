@@ -1,0 +1,287 @@
+//! Deliveries from a real spool to customers' servers on loopback, with bounces and operator mail.
+
+mod basics;
+mod customer;
+mod next_server;
+mod queue;
+mod reports;
+mod returns;
+mod roles;
+mod scenarios;
+mod shutdown;
+mod trouble;
+
+use std::collections::{BTreeMap, HashSet};
+use std::net::SocketAddr;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use mxfleet_base::authentication::Authenticator;
+use mxfleet_base::resolver::Dns;
+use mxfleet_base::smtp::envelope::Origin;
+use mxfleet_base::smtp::{Address, BodyType, Envelope};
+use mxfleet_base::store::Store;
+use mxfleet_base::system::clock::{wall_ms, wall_us};
+use mxfleet_base::system::random::random_u64;
+use mxfleet_base::telemetry::delivery_log::{Format, Target};
+use mxfleet_base::testing::{self, Lines, wait_until};
+use mxfleet_cluster::{
+    Command, Customer, CustomerCommand, CustomerStatus, Domain, DomainCommand, Request,
+    SettingCommand, TlsPolicy, settings,
+};
+use mxfleet_delivery::client::Roots;
+use mxfleet_delivery::queue::{DestinationState, RecipientStatus};
+use mxfleet_delivery::route::HostIdentity;
+use mxfleet_delivery::worker::testing::Absent;
+use mxfleet_delivery::worker::{OperateError, TakeError};
+use mxfleet_reports::blacklist::EventRecorder;
+use mxfleet_reports::bounce::verp::VerpRecords;
+use mxfleet_reports::trace::{Trace, TraceLimits};
+use mxfleet_service::operators::Webhook;
+use mxfleet_spool::{EntryId, OsFs, Queued, SpoolConfig, SpoolFs};
+use parking_lot::Mutex;
+use tokio::net::TcpSocket;
+use tokio::task::JoinHandle;
+
+use self::customer::{CustomerServer, Manners};
+use super::*;
+
+/// The operator in the log.
+const OPERATOR: &str = "jane as root at mx1";
+/// The file in the directory of a [`World`] that contains the URL of its webhook.
+const WEBHOOK_FILE: &str = "webhook";
+
+/// A node's delivering half.
+struct World {
+    dir: Arc<tempfile::TempDir>,
+    cluster: Cluster,
+    spool: Spool,
+    deliveries: QueueManager,
+    delivery: Delivery,
+    blacklist: EventRecorder,
+    trace: Trace,
+    verp_records: VerpRecords,
+    store: Store,
+    lines: Lines,
+    log: DeliveryLog,
+    stop: CancellationToken,
+    running: Option<JoinHandle<()>>,
+    requests: u128,
+}
+
+fn limits() -> Limits {
+    Limits {
+        probe_pause_min: Duration::from_millis(60),
+        probe_pause_max: Duration::from_millis(120),
+        connection_idle_timeout: Duration::from_millis(300),
+        shutdown_timeout: Duration::from_millis(3000),
+        reply_timeout: Duration::from_millis(5000),
+        dns_timeout: Duration::from_millis(300),
+        ..Limits::default()
+    }
+}
+
+fn domain(name: &str, route: &str) -> Domain {
+    Domain::new(name, "acme", route.parse().unwrap())
+}
+
+fn blacklist(dir: &tempfile::TempDir, spool: &Spool, limits: &Limits) -> EventRecorder {
+    EventRecorder::open(&dir.path().join("outbox"), 1, &spool.ids(), limits).unwrap()
+}
+
+impl World {
+    async fn new(domains: &[(&str, String)]) -> Self {
+        Self::with(domains, limits()).await
+    }
+
+    async fn with(domains: &[(&str, String)], limits: Limits) -> Self {
+        let dir = Arc::new(tempfile::tempdir().unwrap());
+        let mut world = Self::on(Arc::new(OsFs), dir, Cluster::detached(), limits);
+        let customer = Customer {
+            id: "acme".into(),
+            name: "Acme".into(),
+            contacts: vec!["ops@acme.test".into()],
+            status: CustomerStatus::Active,
+        };
+        world.propose(Command::Customer(CustomerCommand::Add(customer))).await;
+        for (name, route) in domains {
+            world.propose(Command::Domain(DomainCommand::Add(domain(name, route)))).await;
+        }
+        world.set("queue.retry_min", "100ms").await;
+        world
+    }
+
+    /// A new node with its spool on this file system.
+    fn on(
+        fs: Arc<dyn SpoolFs>,
+        dir: Arc<tempfile::TempDir>,
+        cluster: Cluster,
+        limits: Limits,
+    ) -> Self {
+        let store = Store::temporary(Arc::new(wall_ms), &limits);
+        Self::start(fs, dir, cluster, limits, store)
+    }
+
+    /// What a start of the node does.
+    fn start(
+        fs: Arc<dyn SpoolFs>,
+        dir: Arc<tempfile::TempDir>,
+        cluster: Cluster,
+        limits: Limits,
+        store: Store,
+    ) -> Self {
+        let limits = Arc::new(limits);
+        let (spool, recovered) = open_spool(fs, &dir.path().join("spool"), &limits);
+        let lines = Lines::default();
+        let target = Target::Stream(Box::new(lines.clone()));
+        let log = DeliveryLog::start(Format::Text, "mx1", target, 10_000).unwrap();
+        let trace_limits = TraceLimits { events_max: 10_000, bytes_max: 1 << 30, reserve_bytes: 0 };
+        let [days, trace_logs] = ["trace", "trace-log"].map(|name| dir.path().join(name));
+        let trace = Trace::start(&days, &trace_logs, trace_limits).unwrap();
+        let log = log.with_observer(Arc::new(trace.clone()));
+        let own =
+            HostIdentity { names: HashSet::new(), allow_loopback: true, ..HostIdentity::default() };
+        let name_server = "127.0.0.1:1".parse().unwrap();
+        let dns = Dns::new(&[name_server], &limits);
+        let authenticator =
+            Authenticator::new(cluster.clone(), dns.clone(), "mx1.relay.test", Arc::clone(&limits));
+        let client =
+            Client::new("mx1.relay.test".into(), Arc::clone(&limits), &Roots::System).unwrap();
+        let blacklist = blacklist(&dir, &spool, &limits);
+        let returns = dir.path().join("returns");
+        let verp_records = VerpRecords::open(&returns, Arc::new(wall_ms));
+        let delivery = Delivery::new(Parts {
+            spool: spool.clone(),
+            router: Router::new(cluster.clone(), dns, own, 25, &limits).with_verification(false),
+            client: client.with_store(store.clone()),
+            authenticator,
+            hostname: "mx1.relay.test".into(),
+            cluster: cluster.clone(),
+            blacklist: blacklist.clone(),
+            trace: trace.clone(),
+            webhook: Webhook::open(&dir.path().join(WEBHOOK_FILE), &Roots::System).ok(),
+            store: store.clone(),
+            verp_records: verp_records.clone(),
+            holders: Arc::new(Absent),
+            crashes: Crashes::open(&dir.path().join("crashes"), worker::Exit::Unexplained),
+            clock: Arc::new(QueueClock::open(&dir.path().join("time"), spool.newest_id_time())),
+            log: log.clone(),
+            limits,
+        });
+        let deliveries = delivery.queue.clone();
+        deliveries.recover(recovered);
+        let stop = CancellationToken::new();
+        let running = {
+            let (delivery, stop) = (delivery.clone(), stop.clone());
+            tokio::spawn(async move { delivery.run(stop).await })
+        };
+        let running = Some(running);
+        Self {
+            dir,
+            cluster,
+            spool,
+            deliveries,
+            delivery,
+            blacklist,
+            trace,
+            verp_records,
+            store,
+            lines,
+            log,
+            stop,
+            running,
+            requests: 0,
+        }
+    }
+
+    async fn propose(&mut self, command: Command) {
+        self.requests += 1;
+        let id = self.requests + u128::from(random_u64());
+        let request = Request::new(id, "test", 1, command);
+        self.cluster.propose(request).await.unwrap().unwrap();
+    }
+
+    async fn set(&mut self, name: &str, value: &str) {
+        let (name, value) = (name.to_owned(), Some(value.to_owned()));
+        self.propose(Command::Setting(SettingCommand::Set { name, value })).await;
+    }
+
+    async fn send(&self, recipients: &[&str], text: &str) -> EntryId {
+        self.send_as(envelope(recipients), text).await
+    }
+
+    async fn send_as(&self, envelope: Envelope, text: &str) -> EntryId {
+        let queued = self.store(envelope, text).await;
+        let id = queued.id;
+        self.deliveries.accept(queued);
+        id
+    }
+
+    /// As if the process had ended right after the message was stored.
+    async fn store(&self, envelope: Envelope, text: &str) -> Queued {
+        let envelope = envelope.with_owners(&self.cluster.view(), None);
+        let mut draft = self.spool.begin(0).unwrap();
+        draft.push(text.as_bytes()).await.unwrap();
+        draft.commit(envelope).await.unwrap()
+    }
+
+    /// End this life, and begin the next one with these limits.
+    async fn restart(mut self, limits: Limits) -> Self {
+        self.stop().await;
+        assert!(self.trace.flush(Duration::from_secs(20)));
+        self.spool.close().await.unwrap();
+        let (dir, cluster, store) =
+            (Arc::clone(&self.dir), self.cluster.clone(), self.store.clone());
+        drop(self);
+        Self::start(Arc::new(OsFs), dir, cluster, limits, store)
+    }
+
+    /// Wait until nothing is queued.
+    async fn empty(&self) {
+        wait_until("the queue is empty", || self.spool.stats().messages == 0).await;
+    }
+
+    async fn stop(&mut self) {
+        self.stop.cancel();
+        self.running.take().unwrap().await.unwrap();
+    }
+
+    fn log(&self) -> String {
+        self.log.flush(Duration::from_secs(20));
+        self.lines.text()
+    }
+
+    fn log_lines(&self, with: &str) -> usize {
+        self.log().lines().filter(|line| line.contains(with)).count()
+    }
+}
+
+fn open_spool(
+    fs: Arc<dyn SpoolFs>,
+    dir: &Path,
+    limits: &Arc<Limits>,
+) -> (Spool, mxfleet_spool::Recovered) {
+    let usual = Limits::default().disk_reserve_bytes;
+    let reserve = if limits.disk_reserve_bytes == usual { 0 } else { limits.disk_reserve_bytes };
+    let limits = Limits { disk_reserve_bytes: reserve, ..Limits::clone(limits) };
+    let config = SpoolConfig { dir: dir.to_owned(), node_id: 1, limits: Arc::new(limits) };
+    Spool::open(config, fs).unwrap()
+}
+
+fn envelope(recipients: &[&str]) -> Envelope {
+    let mail_from = Some(Address::parse("sender@elsewhere.test", false).unwrap());
+    let origin =
+        Origin { helo: "client.test".into(), received_at_us: wall_us(), ..Origin::default() };
+    Envelope { mail_from, origin, ..testing::envelope(recipients) }
+}
+
+/// A loopback address where nobody listens and that no other test of this program gets.
+fn free_address() -> SocketAddr {
+    let socket = TcpSocket::new_v4().unwrap();
+    socket.set_reuseaddr(true).unwrap();
+    socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+    let address = socket.local_addr().unwrap();
+    // A socket that does not listen reserves the port, also after a server there has closed.
+    std::mem::forget(socket);
+    address
+}

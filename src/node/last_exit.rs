@@ -1,0 +1,65 @@
+//! Finds out whether the previous process has crashed, or was ended from outside.
+//!
+//! A panic, a stack overflow, a failed allocation and systemd's watchdog all end in SIGABRT, whose
+//! handler appends a byte to a file. The OOM killer sends SIGKILL, as an operator would, but the
+//! kernel counts its victims. So the file begins with that count at the start of the process.
+
+use std::fs::File;
+use std::io::{self, Read as _, Seek as _, Write as _};
+use std::path::Path;
+use std::sync::Arc;
+
+use mxfleet_delivery::worker::Exit;
+use signal_hook::consts::SIGABRT;
+
+/// How the previous process has ended. From now on, the file records that for this one.
+pub(super) fn replace(path: &Path) -> Exit {
+    try_replace(path).unwrap_or_else(|error| {
+        tracing::warn!(%error, "cannot record crashes, so a poison message is held later");
+        Exit::Unexplained
+    })
+}
+
+fn try_replace(path: &Path) -> io::Result<Exit> {
+    let mut file =
+        File::options().read(true).write(true).create(true).truncate(false).open(path)?;
+    let (mut record, oom_kills) = (Vec::new(), oom_kills().unwrap_or(0));
+    file.read_to_end(&mut record)?;
+    // In place, which also works on a full disk.
+    file.rewind()?;
+    file.write_all(&oom_kills.to_le_bytes())?;
+    file.set_len(size_of::<u64>() as u64)?;
+    signal_hook::low_level::pipe::register(SIGABRT, file)?;
+    signal_hook::flag::register_conditional_default(SIGABRT, Arc::new(true.into()))?;
+    Ok(judge(&record, oom_kills))
+}
+
+fn judge(record: &[u8], oom_kills: u64) -> Exit {
+    match record.split_first_chunk() {
+        Some((before, aborts)) if !aborts.is_empty() || oom_kills > u64::from_le_bytes(*before) => {
+            Exit::Crash
+        }
+        Some(_) | None => Exit::Unexplained,
+    }
+}
+
+/// Since the machine has started, also for the limits of control groups (proc_vmstat(5)).
+fn oom_kills() -> Option<u64> {
+    let counts = std::fs::read_to_string("/proc/vmstat").ok()?;
+    counts.lines().find_map(|line| line.strip_prefix("oom_kill ")?.parse().ok())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_abort_or_a_new_victim_of_the_oom_killer_is_a_crash() {
+        let started = 3_u64.to_le_bytes();
+        assert_eq!(judge(&[&started[..], b"X"].concat(), 3), Exit::Crash);
+        assert_eq!(judge(&started, 4), Exit::Crash);
+        assert_eq!(judge(&started, 3), Exit::Unexplained);
+        assert_eq!(judge(&started, 0), Exit::Unexplained, "the machine has restarted");
+        assert_eq!(judge(b"", 4), Exit::Unexplained);
+    }
+}

@@ -1,0 +1,151 @@
+//! Deletes from trace logs, and from the databases that were made of them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+
+use mxfleet_base::system::clock::wall_us;
+use mxfleet_base::telemetry::metrics::METRICS;
+use mxfleet_cluster::{HostId, Person};
+
+use super::super::day::{self, Day};
+use super::super::{ErasedRecords, days, lines};
+use super::store::Store;
+use super::{Holding, TraceLogs};
+
+impl TraceLogs {
+    /// The number of the last erasure that was carried out here.
+    pub fn erased(&self) -> u64 {
+        self.store.lock().manifest.erased
+    }
+
+    /// All erasures up to this one were carried out.
+    pub fn set_erased(&self, number: u64) -> io::Result<()> {
+        self.store.lock().update(|manifest| manifest.erased = number)
+    }
+
+    /// Erase an address. `own` does that in this host's databases. No record moves meanwhile.
+    /// `number`: that of this erasure in the replicated state.
+    pub(in super::super) fn erase(
+        &self,
+        person: &Person,
+        number: Option<u64>,
+        own: impl FnOnce() -> io::Result<ErasedRecords>,
+    ) -> io::Result<ErasedRecords> {
+        let (mut unpacked, mut store) = (self.unpacked.lock(), self.store.lock());
+        let mut erased = own()?;
+        for (origin, day_us) in store.files() {
+            let mut count = 0;
+            let change = |text: &[u8]| {
+                let found = lines::erase(text, person)?;
+                Ok(found.inspect(|(_, lines)| count += lines).map(|(text, _)| text))
+            };
+            match store.with(origin, day_us, |trace_log| trace_log.rewrite(change)) {
+                Ok(()) if store.manifest.own == Some(origin) => {} // they were counted
+                Ok(()) => erased.records += count,
+                Err(error) if error.kind() == io::ErrorKind::InvalidData => {} // it was deleted
+                Err(error) => return Err(error),
+            }
+        }
+        for origin in store.origins() {
+            for (day_us, path) in days::all(&store.folder(origin))? {
+                let day = Day::open(&path, day_us, self.limits.bytes_max);
+                match day.and_then(|mut day| day.erase(person)) {
+                    Ok(_) => {}
+                    Err(error) if day::is_damage(&error) => {
+                        unpacked.done.remove(&(origin, day_us));
+                        days::remove(&path)?;
+                    }
+                    Err(error) => return Err(io::Error::other(error)),
+                }
+            }
+        }
+        if let Some(number) = number.filter(|number| *number == store.manifest.erased + 1) {
+            store.update(|manifest| manifest.erased = number)?;
+        }
+        Ok(erased)
+    }
+
+    /// The wanted addresses in all trace logs.
+    pub fn find(&self, is_wanted: impl Fn(&str) -> bool) -> io::Result<BTreeSet<String>> {
+        let mut found = BTreeSet::new();
+        for (origin, holding) in self.holdings() {
+            for (stream, length) in holding.lengths {
+                let mut at = 0;
+                while at < length {
+                    let (text, next) = self.lines(origin, stream, at)?;
+                    lines::find(&text, &is_wanted, &mut found)
+                        .map_err(|_| io::ErrorKind::InvalidData)?;
+                    at = next;
+                }
+            }
+        }
+        Ok(found)
+    }
+
+    /// Delete the days before this one, and accept them no more.
+    pub(in super::super) fn expire(&self, first_us: u64) -> io::Result<()> {
+        let (mut unpacked, mut store) = (self.unpacked.lock(), self.store.lock());
+        store.expired_us = first_us;
+        store.manifest.coverage.retain(|_, coverage| coverage.until_us >= first_us);
+        unpacked.done.retain(|(_, day_us), _| *day_us >= first_us);
+        store.origins().into_iter().try_for_each(|origin| remove(&mut store, origin, first_us))
+    }
+
+    /// Delete the oldest days while all are larger than the limit, but never today.
+    pub fn make_room(&self) -> io::Result<()> {
+        let (mut unpacked, mut store) = (self.unpacked.lock(), self.store.lock());
+        let mut sizes: BTreeMap<u64, u64> = BTreeMap::new();
+        for (origin, day_us) in store.files() {
+            *sizes.entry(day_us).or_default() += store.size(origin, day_us);
+        }
+        let mut total: u64 = sizes.values().sum();
+        for (day_us, size) in sizes.range(..days::day_start(wall_us())) {
+            if total <= self.limits.bytes_max {
+                break;
+            }
+            let first_us = day_us + days::DAY_US;
+            store.update(|manifest| manifest.evicted_us = manifest.evicted_us.max(first_us))?;
+            unpacked.done.retain(|(_, day_us), _| *day_us >= first_us);
+            for origin in store.origins() {
+                remove(&mut store, origin, first_us)?;
+            }
+            total -= size;
+            METRICS.trace_files_evicted_total.inc();
+            tracing::warn!(
+                "the trace_logs of the trace are full, so {} was deleted early \
+                 (limits.trace_bytes_max)",
+                days::name(*day_us)
+            );
+        }
+        Ok(())
+    }
+
+    /// Delete a trace log that other hosts have, unless it has grown beyond `known`.
+    pub fn discard(&self, origin: HostId, known: &Holding) -> io::Result<()> {
+        let (mut unpacked, mut store) = (self.unpacked.lock(), self.store.lock());
+        if store.lengths.get(&origin).is_some_and(|lengths| *lengths != known.lengths) {
+            return Ok(());
+        }
+        store.update(|manifest| _ = manifest.coverage.remove(&origin))?;
+        unpacked.done.retain(|(of, _), _| *of != origin);
+        remove(&mut store, origin, u64::MAX)
+    }
+}
+
+/// Delete the files of an origin's days before `first_us`.
+fn remove(store: &mut Store, origin: HostId, first_us: u64) -> io::Result<()> {
+    let folder = store.folder(origin);
+    if !folder.exists() {
+        return Ok(());
+    }
+    for (_, path) in days::all(&folder)?.iter().filter(|(day_us, _)| *day_us < first_us) {
+        days::remove(path)?;
+    }
+    for (_, day_us) in store.files().into_iter().filter(|file| file.0 == origin) {
+        if day_us < first_us {
+            store.remove(origin, day_us)?;
+        }
+    }
+    let _ = std::fs::remove_dir(folder); // only if it is empty
+    Ok(())
+}

@@ -1,0 +1,92 @@
+//! This host's own trace log.
+
+use std::io;
+
+use mxfleet_base::system::clock::wall_us;
+use mxfleet_cluster::HostId;
+
+use super::super::batch::DayRecords;
+use super::super::{day, days, lines, search};
+use super::{Coverage, Lengths, Stream, TraceLogs, export};
+
+impl TraceLogs {
+    /// Write a trace log from now on, and after restarts. Earlier records have to be exported.
+    pub(in super::super) fn begin(&self, own: HostId) -> io::Result<()> {
+        let mut store = self.store.lock();
+        if store.manifest.own == Some(own) {
+            return Ok(());
+        }
+        // Records that are being written may begin a day.
+        let days = days::all(&self.trace_dir)?.into_iter().map(|(start_us, _)| start_us);
+        let days = days.chain([days::day_start(wall_us())]).collect();
+        store.exporting = None;
+        store.update(|manifest| (manifest.own, manifest.unexported) = (Some(own), days))
+    }
+
+    /// Add records, unless there is no trace log. After a failure, the day is exported again.
+    pub(in super::super) fn record(&self, day_us: u64, records: &DayRecords) {
+        let mut store = self.store.lock();
+        let Some(own) = store.manifest.own.filter(|_| day_us >= store.first_us()) else { return };
+        let stream = Stream { day_us, number: store.live };
+        if let Err(error) = store.append(own, stream, None, &lines::encode(records)) {
+            if !store.manifest.unexported.contains(&day_us) {
+                tracing::error!(%error, "cannot write the trace log of the trace for other hosts");
+            }
+            store.doubt(own, day_us);
+        }
+    }
+
+    /// Add some of the records that only the databases have. Returns whether there are no more.
+    /// Records that were being written when the trace log began must have been written.
+    pub fn export(&self) -> io::Result<bool> {
+        let mut store = self.store.lock();
+        let (Some(own), Some(day_us)) =
+            (store.manifest.own, store.manifest.unexported.last().copied())
+        else {
+            return Ok(true);
+        };
+        let begun = store.exporting.filter(|(stream, _)| stream.day_us == day_us);
+        let new = (Stream { day_us, number: wall_us() }, export::Cursor::default());
+        let (stream, before) = begun.unwrap_or(new);
+        let (path, mut cursor) = (days::path(&self.trace_dir, day_us), before);
+        if day_us >= store.first_us() && path.exists() {
+            match search::open(&path).and_then(|db| export::next(&db, day_us, &mut cursor)) {
+                Ok(_) if cursor == before => {}
+                Ok(records) => {
+                    days::check_space(&self.trace_dir, self.limits.reserve_bytes)?;
+                    store.append(own, stream, None, &lines::encode(&records))?;
+                    store.exporting = Some((stream, cursor));
+                    return Ok(false);
+                }
+                Err(error) if day::is_damage(&error) => {
+                    tracing::error!(%error, "other hosts do not get {}", path.display());
+                }
+                Err(error) => return Err(io::Error::other(error)),
+            }
+        }
+        store.update(|manifest| _ = manifest.unexported.remove(&day_us))?;
+        store.exporting = None;
+        Ok(store.manifest.unexported.is_empty())
+    }
+
+    /// All records until this time were written. Returns whether the trace log has them.
+    pub fn cover(&self, until_us: u64) -> bool {
+        let manifest = &mut self.store.lock().manifest;
+        let own = manifest.own.filter(|_| manifest.unexported.is_empty());
+        own.inspect(|own| _ = manifest.coverage.insert(*own, Coverage { since_us: 0, until_us }))
+            .is_some()
+    }
+
+    /// Another host has this much of this host's trace log. If that is more than this process has
+    /// written, it went back in time with its machine, and its new lines need other positions.
+    pub fn check_lengths(&self, other: &Lengths) {
+        let mut store = self.store.lock();
+        let Some(own) = store.manifest.own else { return };
+        let length = |stream| store.lengths.get(&own).and_then(|lengths| lengths.get(stream));
+        let is_longer =
+            |(stream, other): &(_, _)| length(*stream).is_some_and(|length| length < *other);
+        let live = other.iter().filter(|(stream, _)| stream.number == store.live);
+        let days: Vec<u64> = live.filter(is_longer).map(|(stream, _)| stream.day_us).collect();
+        days.into_iter().for_each(|day_us| store.doubt(own, day_us));
+    }
+}

@@ -1,0 +1,214 @@
+//! The trace logs on this host: a folder for each origin, with a file for each day.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::path::{Path, PathBuf};
+
+use mxfleet_base::system::clock::wall_us;
+use mxfleet_base::system::private;
+use mxfleet_base::telemetry::metrics::METRICS;
+use mxfleet_cluster::HostId;
+use serde::{Deserialize, Serialize};
+
+use super::super::days;
+use super::file::{TraceLog, TraceLogError};
+use super::{Coverage, Lengths, Stream};
+
+const SUFFIX: &str = ".trace_log";
+const FACTS: &str = "trace_logs.json";
+
+/// What the files of the trace logs do not show.
+#[derive(Default, Clone, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Manifest {
+    /// The ID of this host, once it writes a trace log.
+    pub(super) own: Option<HostId>,
+    /// Days whose database has records that this host's trace log lacks.
+    pub(super) unexported: BTreeSet<u64>,
+    /// The number of the last erasure that was carried out here.
+    pub(super) erased: u64,
+    /// Days before this one were deleted for lack of space.
+    pub(super) evicted_us: u64,
+    pub(super) coverage: BTreeMap<HostId, Coverage>,
+}
+
+/// All trace logs.
+pub(super) struct Store {
+    dir: PathBuf,
+    pub(super) manifest: Manifest,
+    pub(super) lengths: BTreeMap<HostId, Lengths>,
+    /// The stream to which this process adds its records.
+    pub(super) live: u64,
+    /// Days before this one have expired.
+    pub(super) expired_us: u64,
+    /// The limit `trace_bytes_max`.
+    bytes_max: u64,
+    /// The day that is being exported: its stream, and where that continues.
+    pub(super) exporting: Option<(Stream, super::export::Cursor)>,
+}
+
+impl Store {
+    /// What cannot be read is logged and left out: other hosts have it, too.
+    pub(super) fn open(dir: &Path, bytes_max: u64) -> Self {
+        let manifest = match std::fs::read(dir.join(FACTS)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Manifest::default()),
+            read => read.and_then(|json| Ok(serde_json::from_slice(&json)?)),
+        };
+        let manifest = manifest.unwrap_or_else(|error| {
+            tracing::error!(%error, "cannot read {FACTS} in {}", dir.display());
+            Manifest::default()
+        });
+        let mut store = Self {
+            dir: dir.to_owned(),
+            manifest,
+            lengths: BTreeMap::new(),
+            live: wall_us(),
+            expired_us: 0,
+            bytes_max,
+            exporting: None,
+        };
+        for (origin, day_us) in store.files() {
+            if let Err(error) = store.reload(origin, day_us) {
+                tracing::error!(%error, origin, "cannot read a trace log of the trace");
+                store.doubt(origin, day_us);
+            }
+        }
+        store
+    }
+
+    /// Read the lengths of a day's streams from its file.
+    pub(super) fn reload(&mut self, origin: HostId, day_us: u64) -> io::Result<()> {
+        let found = match self.path(origin, day_us).exists() {
+            true => self.with(origin, day_us, TraceLog::lengths)?,
+            false => Vec::new(),
+        };
+        let found: Lengths =
+            found.into_iter().map(|(number, lines)| (Stream { day_us, number }, lines)).collect();
+        let lengths = self.lengths.entry(origin).or_default();
+        let known: Lengths = lengths.extract_if(.., |stream, _| stream.day_us == day_us).collect();
+        lengths.extend(&found);
+        self.lengths.retain(|_, lengths| !lengths.is_empty());
+        if known.iter().any(|(stream, length)| found.get(stream) < Some(length)) {
+            self.doubt(origin, day_us); // somebody else has deleted the file
+        }
+        Ok(())
+    }
+
+    /// Change the manifest, if that can be stored.
+    pub(super) fn update(&mut self, change: impl FnOnce(&mut Manifest)) -> io::Result<()> {
+        let mut manifest = self.manifest.clone();
+        change(&mut manifest);
+        std::fs::create_dir_all(&self.dir)?;
+        private::write_json(&self.dir.join(FACTS), &manifest)?;
+        self.manifest = manifest;
+        Ok(())
+    }
+
+    /// The first day that is kept.
+    pub(super) fn first_us(&self) -> u64 {
+        self.expired_us.max(self.manifest.evicted_us)
+    }
+
+    pub(super) fn folder(&self, origin: HostId) -> PathBuf {
+        self.dir.join(origin.to_string())
+    }
+
+    /// The origins with a folder.
+    pub(super) fn origins(&self) -> Vec<HostId> {
+        let entries = std::fs::read_dir(&self.dir).into_iter().flatten().flatten();
+        entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect()
+    }
+
+    /// Origin and day of each trace log.
+    pub(super) fn files(&self) -> Vec<(HostId, u64)> {
+        let of = |origin| {
+            let days = days::with_suffix(&self.folder(origin), SUFFIX).unwrap_or_default();
+            days.into_iter().map(move |(day_us, _)| (origin, day_us))
+        };
+        self.origins().into_iter().flat_map(of).collect()
+    }
+
+    pub(super) fn path(&self, origin: HostId, day_us: u64) -> PathBuf {
+        self.folder(origin).join(days::name(day_us) + SUFFIX)
+    }
+
+    /// The size of a trace log, with the database that was made of it.
+    pub(super) fn size(&self, origin: HostId, day_us: u64) -> u64 {
+        let database = days::path(&self.folder(origin), day_us);
+        days::size(&self.path(origin, day_us)) + days::size(&database)
+    }
+
+    /// Fail if today's files alone exceed the limit, so that deleting earlier days does not help.
+    /// This is measured before each write: a whole day may arrive within seconds.
+    pub(super) fn check_size(&self) -> io::Result<()> {
+        let today = Stream { day_us: days::day_start(wall_us()), number: 0 };
+        let mut files = BTreeSet::new();
+        for (origin, lengths) in &self.lengths {
+            files.extend(lengths.range(today..).map(|(stream, _)| (*origin, stream.day_us)));
+        }
+        let total: u64 = files.into_iter().map(|(origin, day_us)| self.size(origin, day_us)).sum();
+        match total > self.bytes_max {
+            true => Err(io::Error::other("the trace logs have reached limits.trace_bytes_max")),
+            false => Ok(()),
+        }
+    }
+
+    /// Use a trace log. A damaged one is deleted, so that it is written or received again.
+    pub(super) fn with<T>(
+        &mut self,
+        origin: HostId,
+        day_us: u64,
+        work: impl FnOnce(&TraceLog) -> Result<T, TraceLogError>,
+    ) -> io::Result<T> {
+        let path = self.path(origin, day_us);
+        match TraceLog::open(&path).and_then(|trace_log| work(&trace_log)) {
+            Ok(done) => Ok(done),
+            Err(TraceLogError::Io(error)) => Err(error),
+            Err(error @ TraceLogError::Damaged(_)) => {
+                tracing::error!("deleted {}: {error}", path.display());
+                METRICS.trace_files_damaged_total.inc();
+                self.doubt(origin, day_us);
+                self.remove(origin, day_us)?;
+                Err(io::Error::new(io::ErrorKind::InvalidData, error))
+            }
+        }
+    }
+
+    /// A trace log lacks records.
+    pub(super) fn doubt(&mut self, origin: HostId, day_us: u64) {
+        let mut is_new = self.manifest.coverage.remove(&origin).is_some();
+        if self.manifest.own == Some(origin) {
+            // Other hosts may have more lines of the streams so far.
+            (self.live, self.exporting) = (wall_us(), None);
+            is_new |= self.manifest.unexported.insert(day_us);
+        }
+        if is_new && let Err(error) = self.update(|_| {}) {
+            tracing::warn!(%error, "cannot record that a trace log of the trace is incomplete");
+        }
+    }
+
+    /// See [`TraceLog::append`].
+    pub(super) fn append(
+        &mut self,
+        origin: HostId,
+        stream: Stream,
+        first: Option<u64>,
+        lines: &[u8],
+    ) -> io::Result<u64> {
+        self.check_size()?;
+        std::fs::create_dir_all(self.folder(origin))?;
+        let append = |trace_log: &TraceLog| trace_log.append(stream.number, first, lines);
+        let length = self.with(origin, stream.day_us, append)?;
+        self.lengths.entry(origin).or_default().insert(stream, length);
+        Ok(length)
+    }
+
+    /// Delete a trace log.
+    pub(super) fn remove(&mut self, origin: HostId, day_us: u64) -> io::Result<()> {
+        if let Some(lengths) = self.lengths.get_mut(&origin) {
+            lengths.retain(|stream, _| stream.day_us != day_us);
+        }
+        self.lengths.retain(|_, lengths| !lengths.is_empty());
+        days::remove(&self.path(origin, day_us))
+    }
+}

@@ -1,0 +1,102 @@
+//! Turns the trace log of another host into databases, which are searched like this host's own.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::ops::RangeInclusive;
+use std::path::PathBuf;
+use std::time::Instant;
+
+use mxfleet_cluster::HostId;
+
+use super::super::day::{self, Day};
+use super::super::{days, lines};
+use super::{Lengths, TraceLogs};
+
+/// What has been unpacked.
+#[derive(Default)]
+pub(super) struct Unpacked {
+    /// The streams that each origin and day had when it was last unpacked completely.
+    pub(super) done: BTreeMap<(HostId, u64), Lengths>,
+    /// Origins that somebody has searched.
+    wanted: BTreeSet<HostId>,
+}
+
+impl TraceLogs {
+    /// The folder with the databases of an origin.
+    pub(in super::super) fn folder(&self, origin: HostId) -> PathBuf {
+        self.store.lock().folder(origin)
+    }
+
+    /// Unpack the days of a period, the newest first. Returns the day at which `deadline` passed.
+    pub fn unpack(
+        &self,
+        origin: HostId,
+        period_us: &RangeInclusive<u64>,
+        deadline: Instant,
+    ) -> io::Result<Option<u64>> {
+        let mut unpacked = self.unpacked.lock();
+        unpacked.wanted.insert(origin);
+        let mut days: BTreeMap<u64, Lengths> = BTreeMap::new();
+        for (stream, length) in self.store.lock().lengths.get(&origin).into_iter().flatten() {
+            days.entry(stream.day_us).or_default().insert(*stream, *length);
+        }
+        let period_us = days::day_start(*period_us.start())..=*period_us.end();
+        for (day_us, lengths) in days.into_iter().rev().filter(|day| period_us.contains(&day.0)) {
+            if unpacked.done.get(&(origin, day_us)) == Some(&lengths) {
+                continue;
+            }
+            if !self.unpack_day(origin, day_us, &lengths, deadline)? {
+                return Ok(Some(day_us));
+            }
+            unpacked.done.insert((origin, day_us), lengths);
+        }
+        Ok(None)
+    }
+
+    /// Returns whether the time was sufficient.
+    fn unpack_day(
+        &self,
+        origin: HostId,
+        day_us: u64,
+        lengths: &Lengths,
+        deadline: Instant,
+    ) -> io::Result<bool> {
+        let path = days::path(&self.folder(origin), day_us);
+        // The next attempt begins anew if the database is damaged.
+        let failed = |error: rusqlite::Error| match day::is_damage(&error) {
+            true => days::remove(&path).err().unwrap_or_else(|| io::Error::other(error)),
+            false => io::Error::other(error),
+        };
+        days::create(&path)?;
+        let mut day = Day::open(&path, day_us, self.limits.bytes_max).map_err(failed)?;
+        for (stream, length) in lengths {
+            let mut at = day.replayed(stream.number).map_err(failed)?;
+            while at < *length {
+                if Instant::now() >= deadline {
+                    return Ok(false);
+                }
+                days::check_space(&self.trace_dir, self.limits.reserve_bytes)?;
+                self.store.lock().check_size()?;
+                let (text, next) = self.lines(origin, *stream, at)?;
+                let records = lines::decode(&text).map_err(|_| io::ErrorKind::InvalidData)?;
+                day.replay(&records, stream.number, next).map_err(failed)?;
+                at = next;
+            }
+        }
+        Ok(true)
+    }
+
+    /// Whether somebody has searched the records of this origin.
+    pub fn is_wanted(&self, origin: HostId) -> bool {
+        self.unpacked.lock().wanted.contains(&origin)
+    }
+
+    /// Delete the databases of an origin that answers for itself. Its trace log stays.
+    pub fn pack(&self, origin: HostId) -> io::Result<()> {
+        let mut unpacked = self.unpacked.lock();
+        unpacked.wanted.remove(&origin);
+        unpacked.done.retain(|(of, _), _| *of != origin);
+        let found = days::all(&self.folder(origin)).unwrap_or_default(); // there may be no folder
+        found.iter().try_for_each(|(_, path)| days::remove(path))
+    }
+}

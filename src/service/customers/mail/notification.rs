@@ -1,0 +1,131 @@
+//! A notification as a message (RFC 5322). Pure.
+
+use data_encoding::BASE64_MIME;
+use mxfleet_base::smtp::{Address, field, is_unprintable};
+
+/// Paragraphs are wrapped at this many characters.
+const COLUMNS: usize = 72;
+
+/// A notification in plain text.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Notification {
+    /// One line.
+    pub subject: String,
+    /// Its Message-ID, to which [`Mailer::queue`](super::Mailer::queue) adds the domain:
+    /// notifications, digits, dots and hyphens.
+    pub id: String,
+    /// Lines of any length.
+    pub body: String,
+}
+
+impl Notification {
+    /// The whole message with CRLF and stuffed dots, as the spool stores it. A body that is not
+    /// ASCII is encoded in base64, so that any server accepts it.
+    pub fn render(&self, service: &str, from: &Address, to: &[Address], now_ms: u64) -> Vec<u8> {
+        let mut text = self.header(service, from, to, now_ms);
+        if self.body.is_ascii() {
+            text.push_str("Content-Transfer-Encoding: 7bit\r\n\r\n");
+            field::write_lines(&mut text, &self.body);
+        } else {
+            text.push_str("Content-Transfer-Encoding: base64\r\n\r\n");
+            text.push_str(BASE64_MIME.encode(plain(&self.body).as_bytes()).trim_end());
+            text.push_str("\r\n");
+        }
+        text.into_bytes()
+    }
+
+    fn header(&self, service: &str, from: &Address, to: &[Address], now_ms: u64) -> String {
+        let utf8 = needs_smtputf8(from, to);
+        let to: Vec<&str> =
+            to.iter().map(Address::as_str).filter(|to| utf8 || to.is_ascii()).collect();
+        let from = &format!("{} <{from}>", display_name(service));
+        let subject = &match field::clean(&self.subject, true) {
+            subject if subject.is_ascii() => subject,
+            subject => field::encoded_words(&subject),
+        };
+        let (id, at_us) = (&self.id, now_ms.saturating_mul(1000));
+        let mut out = String::new();
+        field::Header { from, to: &to, subject, at_us, id, is_reply: false, utf8 }.write(&mut out);
+        // For autoresponders that do not know `Auto-Submitted`.
+        out + "Precedence: bulk\r\nContent-Type: text/plain; charset=utf-8\r\n"
+    }
+}
+
+/// A name in an address field (RFC 5322 section 3.4).
+fn display_name(name: &str) -> String {
+    let name = field::clean(name, true);
+    if !name.is_ascii() {
+        return field::encoded_words(&name);
+    }
+    format!("\"{}\"", name.replace('\\', "\\\\").replace('"', "\\\""))
+}
+
+/// Whether a notification needs SMTPUTF8 (RFC 6531). If only some of the recipients do, they are
+/// left out of the header, so that the others get the notification.
+pub(super) fn needs_smtputf8(from: &Address, to: &[Address]) -> bool {
+    !from.is_ascii() || to.iter().all(|address| !address.is_ascii())
+}
+
+/// The lines without characters that control a terminal.
+fn plain(body: &str) -> String {
+    let mut text = String::with_capacity(body.len());
+    for line in body.lines() {
+        text.extend(line.chars().map(|c| match c {
+            '\t' => ' ',
+            c if is_unprintable(c) => '?',
+            c => c,
+        }));
+        text.push_str("\r\n");
+    }
+    text
+}
+
+/// Words as a paragraph of short lines.
+pub fn paragraph(text: &str) -> String {
+    let (mut paragraph, mut column) = (String::with_capacity(text.len()), 0);
+    for word in text.split_whitespace() {
+        let width = word.chars().count();
+        if column > 0 {
+            let is_full = column + 1 + width > COLUMNS;
+            paragraph.push(if is_full { '\n' } else { ' ' });
+            column = if is_full { 0 } else { column + 1 };
+        }
+        paragraph.push_str(word);
+        column += width;
+    }
+    paragraph
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn notification(to: &[&str], body: &str) -> String {
+        let address = |text: &&str| Address::parse(text, true).unwrap();
+        let to: Vec<Address> = to.iter().map(address).collect();
+        let notification =
+            Notification { subject: "S".to_owned(), id: "i".to_owned(), body: body.to_owned() };
+        String::from_utf8(notification.render("Relay \"A\"", &address(&"us@relay.test"), &to, 0))
+            .unwrap()
+    }
+
+    #[test]
+    fn a_notification_is_ascii_unless_all_recipients_need_smtputf8() {
+        let body = "Liebe Firma Müller,\n.a dot and a \u{1b} that a terminal obeys.";
+        let text = notification(&["é@acme.test", "ops@acme.test"], body);
+        assert!(text.is_ascii() && text.contains("To: <ops@acme.test>\r\n"), "{text}");
+        assert!(text.contains(r#"From: "Relay \"A\"" <us@relay.test>"#), "{text}");
+        let message = mail_parser::MessageParser::default().parse(text.as_bytes()).unwrap();
+        let read = message.body_text(0).unwrap().replace("\r\n", "\n");
+        assert_eq!(read, body.replace('\u{1b}', "?") + "\n");
+        let text = notification(&["é@acme.test"], "Hello.");
+        assert!(text.contains("To: <é@acme.test>\r\n"), "{text}");
+        assert!(text.contains("Content-Transfer-Encoding: 7bit\r\n\r\nHello.\r\n"), "{text}");
+    }
+
+    #[test]
+    fn a_paragraph_is_wrapped_between_words() {
+        let text = paragraph(&format!("{} second third\nfourth", "x".repeat(60)));
+        assert_eq!(text, format!("{} second\nthird fourth", "x".repeat(60)));
+    }
+}

@@ -1,0 +1,67 @@
+//! What the notifications contain to a customer whose server fails, and works again. Pure.
+
+use std::collections::BTreeSet;
+
+use mxfleet_base::system::clock::millis;
+use mxfleet_cluster::{Cause, Customer, Incident, ProblemKind, State, spell_duration};
+
+use crate::customers::mail::variables::{self, HostAddress, Incidents, KindVariables, Time};
+use crate::customers::mail::{Draft, NotificationKind};
+
+/// Domains that are listed; a customer with more sees the pattern.
+const DOMAINS_MAX: usize = 20;
+
+/// The notification when incidents have started. They are not empty.
+pub fn start(state: &State, customer: &Customer, incidents: &[Incident<'_>]) -> Draft {
+    let kinds: BTreeSet<ProblemKind> = incidents.iter().map(|incident| incident.kind).collect();
+    let since_ms = incidents.iter().map(|incident| incident.since_ms).min().unwrap_or_default();
+    let lifetimes =
+        incidents.iter().map(|i| state.incidents().lifetime(state.domains().get(i.domain)));
+    let lifetime = lifetimes.min().unwrap_or_default();
+    let listed = incidents.iter().take(DOMAINS_MAX).map(|incident| variables::Incident {
+        domain: incident.domain.to_owned(),
+        problem: incident.kind.as_str(),
+        since: Time(incident.since_ms),
+        details: incident.reply.to_owned(),
+    });
+    let addresses = state.hosts().delivering().flat_map(|(host, addresses)| {
+        let addresses = addresses.into_iter().map(|address| address.to_string());
+        addresses.map(|address| HostAddress { address, host: host.name.clone() })
+    });
+    let facts = KindVariables::Incident(Incidents {
+        incidents: listed.collect(),
+        more_domains: incidents.len().saturating_sub(DOMAINS_MAX),
+        problems: kinds.into_iter().map(ProblemKind::as_str).collect(),
+        is_partial: incidents.iter().any(|incident| incident.cause == Cause::Path),
+        addresses: addresses.collect(),
+        lifetime: spell_duration(millis(lifetime)),
+        lifetime_hours: lifetime.as_secs() / 3600,
+        expires: Time(since_ms.saturating_add(millis(lifetime))),
+    });
+    let id = format!("incident-{since_ms}.{}", customer.id);
+    Draft::new(NotificationKind::Incident, id, state, customer, facts)
+}
+
+/// The notification when the incidents of these domains have ended.
+pub(super) fn end(state: &State, customer: &Customer, domains: &[String]) -> Draft {
+    let facts = KindVariables::IncidentEnded {
+        domains: domains.iter().take(DOMAINS_MAX).cloned().collect(),
+        more_domains: domains.len().saturating_sub(DOMAINS_MAX),
+    };
+    let notifications = state.incidents().notifications(&customer.id);
+    let sent_ms = notifications.sent_ms.last().copied().unwrap_or_default();
+    let id = format!("incident-end-{sent_ms}.{}.{}", domains.len(), customer.id);
+    Draft::new(NotificationKind::IncidentEnded, id, state, customer, facts)
+}
+
+/// What is wrong, as customers read it on their page.
+pub fn words(kind: ProblemKind) -> &'static str {
+    match kind {
+        ProblemKind::Down => "the server cannot be reached",
+        ProblemKind::RejectsRelay => "the server rejects mail from us",
+        ProblemKind::RejectsRecipients => "the server rejects all recipients",
+        ProblemKind::Slow => "the server is very slow",
+        ProblemKind::Incompatible => "the server lacks a required feature",
+        ProblemKind::Loop => "the mail is routed back to us",
+    }
+}

@@ -1,0 +1,152 @@
+//! The housekeeping thread: removes segments that are no longer needed, writes sidecars and
+//! compacts.
+
+use std::io;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, mpsc};
+use std::time::Duration;
+
+use mxfleet_base::system::clock::{micros, wall_us};
+use mxfleet_base::telemetry::metrics::METRICS;
+
+use super::compact;
+use super::item;
+use super::queue::Request;
+use super::scan::{Depth, Scan, ScannedPart};
+use super::shared::Shared;
+use super::sidecar::Sidecar;
+
+/// Interval between two runs without a request.
+const TICK: Duration = Duration::from_secs(1);
+
+/// Run until the spool is closed.
+pub(super) fn run(shared: &Arc<Shared>) {
+    while shared.housekeeping.wait(TICK) {
+        publish(shared);
+        loop {
+            match step(shared) {
+                Ok(true) => {}
+                Ok(false) => break,
+                // The next run tries again.
+                Err(error) => {
+                    tracing::warn!(%error, "housekeeping of the spool failed");
+                    break;
+                }
+            }
+        }
+    }
+}
+
+/// Do one task. Returns `false` if there is none.
+pub(super) fn step(shared: &Arc<Shared>) -> io::Result<bool> {
+    let done = shared.index.lock().segments.done();
+    if let Some(number) = done {
+        let is_newest = || shared.index.lock().segments.newest() == Some(number);
+        // The newest segment keeps the latest ID. Without a successor, the next start would take
+        // the spool for a new one.
+        if is_newest() {
+            seal(shared, number);
+        }
+        if is_newest() {
+            return Ok(false); // the spool is closed, or the disk is full
+        }
+        remove(shared, number)?;
+        return Ok(true);
+    }
+    let bare = shared.index.lock().segments.without_sidecar();
+    if let Some(number) = bare {
+        write_sidecar(shared, number)?;
+        return Ok(true);
+    }
+    if shared.handing_out.load(Ordering::Acquire) {
+        return Ok(false);
+    }
+    let now_us = wall_us();
+    let age_us = micros(shared.limits.delivered_text_retention);
+    let overdue = shared.index.lock().segments.overdue(now_us, age_us);
+    let overdue = match overdue {
+        Some((number, false)) => return Ok(seal(shared, number)),
+        overdue => overdue.map(|(number, _)| number),
+    };
+    let wasteful = shared.index.lock().segments.wasteful(shared.limits.compact_live_percent);
+    let Some(number) = wasteful.or(overdue) else { return Ok(false) };
+    let compacted = compact::compact(shared, number);
+    if !matches!(compacted, Ok(true)) {
+        shared.index.lock().segments.postpone(number, now_us);
+    }
+    compacted
+}
+
+/// Make the writer start a new segment, so that this one can be compacted. Returns `false` if the
+/// writer has ended.
+fn seal(shared: &Shared, segment: u32) -> bool {
+    let (answer, answered) = mpsc::channel();
+    shared.queue.push(Request::Seal { segment, answer });
+    answered.recv().is_ok()
+}
+
+/// Remove a segment. Other segments may depend on its absence, so the directory is synced first.
+fn remove(shared: &Shared, number: u32) -> io::Result<()> {
+    let removed = shared.fs.remove(&shared.segment_path(number));
+    ignore_missing(removed)?;
+    ignore_missing(shared.fs.remove(&shared.sidecar_path(number)))?;
+    shared.fs.sync_dir(&shared.dir)?;
+    shared.index.lock().segments.remove(number);
+    shared.space.forget();
+    Ok(())
+}
+
+fn ignore_missing(removed: io::Result<()>) -> io::Result<()> {
+    match removed {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed,
+    }
+}
+
+/// Write the sidecar of a sealed segment. A damaged segment gets none, so that the next start scans
+/// the segment itself.
+fn write_sidecar(shared: &Shared, number: u32) -> io::Result<()> {
+    let (salt, end) = {
+        let mut index = shared.index.lock();
+        let Some(segment) = index.segments.get_mut(number) else { return Ok(()) };
+        // It is tried once. Without a sidecar, the next start only takes longer.
+        segment.has_sidecar = true;
+        (segment.salt, segment.end)
+    };
+    let file = shared.open_segment(number)?;
+    let mut scan = Scan::new(file, salt, u64::from(end), Depth::Meta);
+    let mut sidecar = Sidecar::new(number, salt, end);
+    while let Some(found) = scan.next()? {
+        let ScannedPart::Record { at, header, meta } = found else { return Ok(()) };
+        sidecar.id_max = sidecar.id_max.max(header.id.micros());
+        match item::read(at, &header, &meta) {
+            Ok(Some(item)) => sidecar.push(&item),
+            Ok(None) => {}
+            Err(item::Invalid) => return Ok(()),
+        }
+    }
+    if scan.tail().end != end || scan.tail().is_torn() {
+        return Ok(());
+    }
+    shared.write_file(&shared.sidecar_path(number), &sidecar.encode())
+}
+
+/// Update the metrics.
+pub(super) fn publish(shared: &Shared) {
+    let stats = shared.index.lock().stats();
+    let quarantined = shared.quarantined.load(Ordering::Relaxed);
+    let states = [
+        ("queued", stats.messages - stats.held),
+        ("held", stats.held),
+        ("quarantined", quarantined),
+    ];
+    for (state, count) in states {
+        METRICS.spool_messages.with_label_values(&[state]).set(gauge(count));
+    }
+    METRICS.spool_bytes.set(gauge(stats.segment_bytes));
+    shared.space.publish();
+}
+
+fn gauge(count: u64) -> i64 {
+    i64::try_from(count).unwrap_or(i64::MAX)
+}

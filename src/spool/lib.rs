@@ -1,0 +1,266 @@
+//! The durable queue of one host.
+//!
+//! One writer thread appends messages to segment files and syncs once for all waiting messages
+//! (group commit). Changes of state are appended as well and are covered by the next sync. Memory
+//! holds a small index; envelopes and texts stay on disk. New small messages are also passed on in
+//! memory. A second thread removes segments whose messages have all left, and compacts those where
+//! most have.
+//!
+//! **Invariant:** [`Draft::commit`] returns `Ok` only after a sync that covers the whole message
+//! with its envelope. From then on the message survives any crash until each recipient has a final
+//! update. A message for which it returned an error never reappears. With a [`Replica`], it is on
+//! stable storage of another host as well.
+
+mod active;
+mod codec;
+mod compact;
+mod copying;
+mod draft;
+mod ends;
+mod error;
+mod failure;
+mod format;
+mod fresh;
+mod fs;
+mod hold;
+mod housekeeping;
+mod id;
+mod index;
+mod item;
+mod message;
+mod quarantine;
+mod queue;
+mod read;
+#[cfg(test)]
+mod reader;
+mod record;
+mod recover;
+mod recovered;
+mod replica;
+mod scan;
+mod segments;
+mod shared;
+mod sidecar;
+pub mod sim_fs;
+mod space;
+mod state;
+mod totals;
+mod transfer;
+mod writer;
+
+#[cfg(test)]
+mod tests;
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::thread::{self, JoinHandle};
+
+use mxfleet_cluster::HostId;
+use parking_lot::Mutex;
+use tokio::sync::oneshot;
+
+pub use draft::Draft;
+pub use error::{Full, OpenError, ReadError, SpoolError};
+pub use fs::{OsFs, SpoolFile, SpoolFs};
+pub use hold::Hold;
+pub use id::{EntryId, IdError};
+pub use message::{Message, TextReader};
+#[cfg(test)]
+pub use reader::{SegmentContent, read_segment};
+pub use recover::RecoveryReport;
+pub use recovered::Recovered;
+pub use replica::{Replica, TextStream};
+pub use state::{
+    MessageCopy, Outcome, Queued, RecipientState, RecoveredDestination, RecoveredEntry, Stats,
+    StatusUpdate,
+};
+
+use mxfleet_base::config::Limits;
+use mxfleet_base::system::clock::wall_us;
+use mxfleet_base::system::queue_clock::QueueTime;
+
+use self::id::IdSource;
+use self::queue::Request;
+use self::record::EntryChange;
+use self::shared::Shared;
+use self::writer::Writer;
+
+/// Directory and limits of a spool.
+#[derive(Debug, Clone)]
+pub struct SpoolConfig {
+    /// Its directory, which is created if missing.
+    pub dir: PathBuf,
+    /// The number of the node, which is part of each queue ID.
+    pub node_id: HostId,
+    /// Limits of the node.
+    pub limits: Arc<Limits>,
+}
+
+/// A spool. Clones are handles to the same one.
+#[derive(Clone)]
+pub struct Spool {
+    handle: Arc<Handle>,
+}
+
+struct Handle {
+    shared: Arc<Shared>,
+    threads: Mutex<Vec<JoinHandle<()>>>,
+}
+
+impl Spool {
+    /// Open the spool in `config.dir` and recover its entries. Blocks for some seconds if there are
+    /// very many.
+    pub fn open(config: SpoolConfig, fs: Arc<dyn SpoolFs>) -> Result<(Self, Recovered), OpenError> {
+        let (spool, recovered) = Self::open_quiet(config, fs)?;
+        let shared = Arc::clone(&spool.handle.shared);
+        spool.start("spool-housekeeping", move || housekeeping::run(&shared))?;
+        Ok((spool, recovered))
+    }
+
+    /// Open without the housekeeping thread, so that tests control housekeeping.
+    fn open_quiet(
+        config: SpoolConfig,
+        fs: Arc<dyn SpoolFs>,
+    ) -> Result<(Self, Recovered), OpenError> {
+        let dir = config.dir.clone();
+        let quarantine = dir.join("quarantine");
+        make_dir(fs.as_ref(), &dir)?;
+        make_dir(fs.as_ref(), &quarantine)?;
+        let lock = fs.lock(&dir.join("lock")).map_err(|source| match source.kind() {
+            io::ErrorKind::WouldBlock => OpenError::InUse(dir.clone()),
+            _ => recover::io_error("lock", &dir)(source),
+        })?;
+        let found = recover::recover(fs.as_ref(), &dir)?;
+        let report = found.report;
+        tracing::info!(?report, "spool recovered");
+        let quarantined = quarantine::names(fs.as_ref(), &quarantine)
+            .map_err(recover::io_error("list", &quarantine))?;
+        let ids = IdSource::new(config.node_id, found.id_floor);
+        let recovered = (found.index, ids, quarantined);
+        let shared = Arc::new(Shared::new(config, fs, lock, recovered));
+        let entries = Recovered::new(&shared, report, found.writers);
+        let mut writer = Writer::new(Arc::clone(&shared), found.next_segment, found.cuts);
+        // This fails on a full disk, where the queue must still be delivered.
+        writer.reopen();
+        let handle = Handle { shared, threads: Mutex::default() };
+        let spool = Self { handle: Arc::new(handle) };
+        spool.start("spool-writer", move || writer.run())?;
+        housekeeping::publish(&spool.handle.shared);
+        Ok((spool, entries))
+    }
+
+    fn start(&self, name: &str, run: impl FnOnce() + Send + 'static) -> Result<(), OpenError> {
+        let thread = thread::Builder::new().name(name.to_owned()).spawn(run);
+        let thread = thread.map_err(OpenError::Thread)?;
+        self.handle.threads.lock().push(thread);
+        Ok(())
+    }
+
+    /// Begin a message. `declared_bytes` is the SIZE parameter, 0 if missing.
+    pub fn begin(&self, declared_bytes: u64) -> Result<Draft, Full> {
+        let shared = &self.handle.shared;
+        if !shared.is_writable() {
+            return Err(Full);
+        }
+        shared.space.check(declared_bytes)?;
+        Ok(Draft::new(shared, shared.ids.next(wall_us()), self.replica()))
+    }
+
+    /// Give new messages IDs later than this time.
+    pub fn skip_ids_to(&self, time: QueueTime) {
+        self.handle.shared.ids.skip_to(time.us);
+    }
+
+    /// The time in the newest ID.
+    pub fn newest_id_time(&self) -> QueueTime {
+        QueueTime { us: self.handle.shared.ids.floor() }
+    }
+
+    /// Read an entry; `None` if there is none with this ID. Blocks for one or two disk reads.
+    pub fn load(&self, id: EntryId) -> Result<Option<Message>, ReadError> {
+        message::load(&self.handle.shared, id)
+    }
+
+    /// Record results of an entry's recipients. The entry is removed when all are final. Does not
+    /// wait: updates are synced with the next message, at the latest after a second.
+    pub fn record(&self, id: EntryId, updates: Vec<StatusUpdate>) {
+        for update in updates {
+            self.handle
+                .shared
+                .queue
+                .push(Request::Change { id, change: EntryChange::Update(update) });
+        }
+    }
+
+    /// Statistics of the spool.
+    pub fn stats(&self) -> Stats {
+        let shared = &self.handle.shared;
+        let quarantined = shared.quarantined.load(std::sync::atomic::Ordering::Relaxed);
+        Stats { quarantined, ..shared.index.lock().stats() }
+    }
+
+    /// All entries, oldest first.
+    pub fn ids(&self) -> Vec<EntryId> {
+        self.handle.shared.index.lock().ids()
+    }
+
+    /// Wait until everything recorded so far is on stable storage.
+    pub async fn flush(&self) -> Result<(), SpoolError> {
+        self.ask(Request::Flush).await
+    }
+
+    /// Whether a message can be stored now.
+    pub fn is_writable(&self) -> bool {
+        let shared = &self.handle.shared;
+        shared.is_writable() && shared.space.check(0).is_ok()
+    }
+
+    /// Disk space available for messages.
+    pub fn room_bytes(&self) -> u64 {
+        self.handle.shared.space.room_bytes()
+    }
+
+    /// Sync, stop the threads and release the directory. Incoming messages fail.
+    pub async fn close(&self) -> Result<(), SpoolError> {
+        let closed = self.ask(Request::Close).await;
+        let shared = &self.handle.shared;
+        shared.housekeeping.stop();
+        let threads = &self.handle.threads;
+        let threads = std::mem::take(&mut *threads.lock());
+        let join = move || threads.into_iter().for_each(|thread| drop(thread.join()));
+        let _ = tokio::task::spawn_blocking(join).await;
+        drop(shared.lock.lock().take());
+        closed
+    }
+
+    async fn ask(
+        &self,
+        request: impl FnOnce(oneshot::Sender<Result<(), SpoolError>>) -> Request,
+    ) -> Result<(), SpoolError> {
+        let (answer, answered) = oneshot::channel();
+        self.handle.shared.queue.push(request(answer));
+        answered.await.map_err(|_| SpoolError::Closed)?
+    }
+}
+
+/// Create a directory and sync its parent, since a crash could otherwise lose it with all mail.
+fn make_dir(fs: &dyn SpoolFs, dir: &Path) -> Result<(), OpenError> {
+    match fs.list(dir) {
+        Ok(_) => return Ok(()),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+        Err(error) => return Err(recover::io_error("list", dir)(error)),
+    }
+    fs.create_dir(dir).map_err(recover::io_error("create", dir))?;
+    let parent = dir.parent().filter(|parent| !parent.as_os_str().is_empty());
+    let parent = parent.unwrap_or(Path::new("."));
+    fs.sync_dir(parent).map_err(recover::io_error("sync", parent))
+}
+
+impl Drop for Handle {
+    fn drop(&mut self) {
+        let (answer, _) = oneshot::channel();
+        self.shared.queue.push(Request::Close(answer));
+        self.shared.housekeeping.stop();
+    }
+}

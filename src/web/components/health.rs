@@ -1,0 +1,102 @@
+//! The one status of a domain, on all pages. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use maud::Markup;
+use mxfleet_cluster::{AgreedTime, CustomerStatus, Domain, Incident, ProblemKind, State};
+
+use super::layout::Level;
+use super::parts::status;
+
+/// How mail to a domain fares, the worst first. That of a customer is the worst of its domains.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Health {
+    /// Its server has an incident.
+    Failing(ProblemKind),
+    /// All its mail is deferred, but there is no incident, or not yet.
+    Deferred,
+    /// Its customer is suspended.
+    Suspended,
+    /// Mail waits until announced work on its server has ended.
+    Maintenance,
+    /// No problem is known.
+    Ok,
+}
+
+impl Health {
+    pub(crate) fn level(self) -> Level {
+        match self {
+            Self::Failing(_) => Level::Issue,
+            Self::Deferred | Self::Suspended => Level::Reduced,
+            Self::Maintenance => Level::Planned,
+            Self::Ok => Level::Good,
+        }
+    }
+
+    pub(crate) fn words(self) -> &'static str {
+        match self {
+            Self::Failing(ProblemKind::Down) => "server down",
+            Self::Failing(ProblemKind::RejectsRelay) => "server rejects us",
+            Self::Failing(ProblemKind::RejectsRecipients) => "server rejects all recipients",
+            Self::Failing(ProblemKind::Slow) => "server slow",
+            Self::Failing(ProblemKind::Loop) => "mail loop",
+            Self::Failing(ProblemKind::Incompatible) => "server incompatible",
+            Self::Deferred => "mail deferred",
+            Self::Suspended => "suspended",
+            Self::Maintenance => "maintenance",
+            Self::Ok => "ok",
+        }
+    }
+
+    pub(crate) fn status(self) -> Markup {
+        status(self.level(), self.words())
+    }
+}
+
+/// Finds the health of many domains, each with a few lookups.
+pub(crate) struct Healths<'a> {
+    state: &'a State,
+    now: AgreedTime,
+    incidents: BTreeMap<&'a str, Incident<'a>>,
+    deferred: BTreeSet<&'a str>,
+}
+
+impl<'a> Healths<'a> {
+    /// `deferred`: the domains to which a host gets no mail through. An incident begins only after
+    /// `incident.after`, and until then such a domain must not look healthy.
+    pub(crate) fn new(
+        state: &'a State,
+        now: AgreedTime,
+        deferred: impl IntoIterator<Item = &'a str>,
+    ) -> Self {
+        let incidents = state.incidents().open(now).into_iter().map(|one| (one.domain, one));
+        Self {
+            state,
+            now,
+            incidents: incidents.collect(),
+            deferred: deferred.into_iter().collect(),
+        }
+    }
+
+    /// An alias has the health of its target.
+    pub(crate) fn of(&self, domain: &Domain) -> Health {
+        let name = domain.alias_of().unwrap_or(&domain.name);
+        let customer = self.state.customers().get(&domain.customer);
+        if let Some(incident) = self.incidents.get(name) {
+            Health::Failing(incident.kind)
+        } else if self.state.incidents().maintenance_until(name, self.now).is_some() {
+            Health::Maintenance
+        } else if self.deferred.contains(name) {
+            Health::Deferred
+        } else if customer.is_some_and(|row| row.status == CustomerStatus::Suspended) {
+            Health::Suspended
+        } else {
+            Health::Ok
+        }
+    }
+
+    /// The incident behind [`Health::Failing`].
+    pub(crate) fn incident(&self, domain: &Domain) -> Option<&Incident<'a>> {
+        self.incidents.get(domain.alias_of().unwrap_or(&domain.name))
+    }
+}

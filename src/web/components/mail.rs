@@ -1,0 +1,200 @@
+//! The search for mail: its form and its results.
+
+use maud::{Markup, html};
+use mxfleet_admin::protocol::OnHost;
+use mxfleet_admin::trace::{FleetTrace, TraceCall, is_queue_id};
+use mxfleet_reports::trace::{Outcome, TraceRow};
+use serde::Deserialize;
+
+use super::form::Field;
+use super::layout::{Level, exact_time, query_value};
+use super::parts::{alert, empty, incomplete, number, status};
+use super::table::{Listing, Table};
+use super::when::rfc3339;
+
+/// Results of one search, the newest. They are sorted and cut into pages; a link finds older ones.
+const LIMIT: usize = 250;
+
+/// The periods of the form: value and label.
+const PERIODS: &[(&str, &str)] = &[
+    ("", "any time"),
+    ("today", "today"),
+    ("yesterday", "since yesterday"),
+    ("7d", "last 7 days"),
+];
+
+/// The results of the form: value, label and outcomes.
+const RESULTS: &[(&str, &str, &[Outcome])] = &[
+    ("", "any", &[]),
+    ("delivered", "delivered", &[Outcome::Delivered]),
+    ("waiting", "queued or deferred", &[Outcome::Queued, Outcome::Deferred]),
+    ("failed", "bounced or failed", &[Outcome::Bounced, Outcome::Failed]),
+    ("removed", "removed", &[Outcome::Removed]),
+    ("rejected", "rejected", &[Outcome::Rejected]),
+];
+
+/// The fields of a search.
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct MailForm {
+    from: String,
+    to: String,
+    message_id: String,
+    since: String,
+    result: String,
+    /// Set by the link to older mail.
+    until: String,
+    sort: String,
+    page: String,
+}
+
+impl MailForm {
+    /// Whether no field has a value.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.fields().iter().all(|(_, value)| value.is_empty())
+    }
+
+    fn fields(&self) -> [(&str, &str); 5] {
+        [
+            ("from", &self.from),
+            ("to", &self.to),
+            ("message_id", &self.message_id),
+            ("since", &self.since),
+            ("result", &self.result),
+        ]
+    }
+
+    /// The URL of this search, for mail before `until`.
+    pub(crate) fn href(&self, action: &str, until: &str) -> String {
+        let fields = self.fields().into_iter().chain([("until", until)]);
+        let filled = fields.filter(|(_, value)| !value.is_empty());
+        let query: Vec<_> = filled.map(|(name, v)| format!("{name}={}", query_value(v))).collect();
+        if query.is_empty() { action.to_owned() } else { format!("{action}?{}", query.join("&")) }
+    }
+
+    /// The ID of a message, whose page is better than a search.
+    pub(crate) fn queue_id(&self) -> Option<&str> {
+        Some(self.message_id.trim()).filter(|text| is_queue_id(text))
+    }
+
+    /// The search that it stands for.
+    pub(crate) fn call(&self) -> TraceCall {
+        let filled = |text: &String| Some(text.trim().to_owned()).filter(|text| !text.is_empty());
+        let result = RESULTS.iter().find(|(value, _, _)| *value == self.result);
+        TraceCall {
+            from: filled(&self.from),
+            to: filled(&self.to),
+            message_id: filled(&self.message_id),
+            since: filled(&self.since),
+            until: filled(&self.until),
+            status: result.map_or(Vec::new(), |(_, _, outcomes)| outcomes.to_vec()),
+            limit: LIMIT,
+            ..TraceCall::default()
+        }
+    }
+
+    /// The form with these values.
+    pub(crate) fn render(&self, action: &str) -> Markup {
+        let results: Vec<_> = RESULTS.iter().map(|(value, label, _)| (*value, *label)).collect();
+        html! {
+            form .search .toolbar role="search" action=(action) method="get" {
+                (Field::new("from", "Sender", &self.from).input())
+                (Field::new("to", "Recipient", &self.to).input())
+                (Field::new("message_id", "Message-ID or queue ID", &self.message_id).input())
+                (Field::new("since", "Received", &self.since).select(PERIODS))
+                (Field::new("result", "Status", &self.result).select(&results))
+                button { "Search" }
+            }
+        }
+    }
+
+    /// What this search has `found`. `link`: the page about a result.
+    pub(crate) fn results(
+        &self,
+        action: &str,
+        found: &FleetTrace,
+        link: impl Fn(&TraceRow) -> Option<String>,
+    ) -> Markup {
+        let rows: Vec<&TraceRow> = found.rows.iter().map(|OnHost { row, .. }| row).collect();
+        let listing =
+            Listing { find: String::new(), sort: self.sort.clone(), page: self.page.clone() };
+        // The search takes whole seconds, so the oldest one is repeated.
+        let oldest = rows.iter().map(|row| row.at_us / 1000).min().filter(|_| rows.len() >= LIMIT);
+        let older = oldest.map(|at_ms| rfc3339(at_ms + 1000)).filter(|until| *until != self.until);
+        html! {
+            (incomplete(&found.problems))
+            @if rows.is_empty() {
+                (empty(&nothing(found)))
+            } @else {
+                @if !found.is_found { (alert(Level::Planned, &html! { (nothing(found)) })) }
+                (table(&link).page(rows, &self.href(action, &self.until), &listing))
+            }
+            @if oldest.is_some() {
+                p .aside {
+                    "These are the newest " (LIMIT) " results. "
+                    @if let Some(until) = older {
+                        a href=(self.href(action, &until)) { "Older mail" }
+                    }
+                }
+            }
+        }
+    }
+}
+
+fn nothing(found: &FleetTrace) -> String {
+    let records = found.records().map(|records| format!("; {records}")).unwrap_or_default();
+    let mut text = format!("No mail was found{}{records}.", found.scope());
+    if !found.similar.is_empty() {
+        text += &format!(" Similar addresses: {}.", found.similar.join(", "));
+    }
+    if found.may_be_counted_only {
+        text += " Some rejections have no recorded recipient, because their clients caused many.";
+    }
+    if !found.rows.is_empty() {
+        text += " These rejections are of several senders in that domain, who are not recorded.";
+    }
+    text
+}
+
+fn table<'a>(link: &'a impl Fn(&TraceRow) -> Option<String>) -> Table<'a, &'a TraceRow> {
+    Table::<&TraceRow>::new("Mail", "")
+        .column("Recipient", |row| {
+            let to = row.to.as_deref().unwrap_or("several recipients");
+            html! { @match link(row) { Some(path) => a href=(path) { (to) }, None => (to) } }
+        })
+        .sorted(|a, b| a.to.cmp(&b.to))
+        .column("Sender", |row| html! { (sender(&row.from)) })
+        .sorted(|a, b| a.from.cmp(&b.from))
+        .column("Received", |row| exact_time(row.at_us / 1000))
+        .sorted(|a, b| a.at_us.cmp(&b.at_us))
+        .column("Status", |row| {
+            html! {
+                @if row.is_held { (status(Level::Planned, "held")) } @else { (outcome(row.status)) }
+                @if row.count > 1 { small { (number(row.count)) " times" } }
+            }
+        })
+        .sorted(|a, b| (a.is_held, a.status.as_str()).cmp(&(b.is_held, b.status.as_str())))
+        .text("Last reply", |row| html! { (row.reply.as_deref().unwrap_or_default()) })
+}
+
+/// The envelope sender for people.
+pub(crate) fn sender(from: &str) -> &str {
+    match from {
+        "" => "null sender",
+        "*" => "several senders",
+        from => from,
+    }
+}
+
+pub(super) fn level(outcome: Outcome) -> Level {
+    match outcome {
+        Outcome::Delivered => Level::Good,
+        Outcome::Queued => Level::Planned,
+        Outcome::Deferred | Outcome::Unknown => Level::Reduced,
+        Outcome::Bounced | Outcome::Failed | Outcome::Removed | Outcome::Rejected => Level::Issue,
+    }
+}
+
+fn outcome(outcome: Outcome) -> Markup {
+    status(level(outcome), outcome.as_str())
+}

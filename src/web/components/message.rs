@@ -1,0 +1,80 @@
+//! What happened to a message: its properties, and a timeline for each recipient.
+
+use maud::{Markup, html};
+use mxfleet_admin::trace::FleetTrace;
+use mxfleet_admin::trace::story::{Event, Story};
+use mxfleet_reports::trace::MessageHistory;
+
+use super::layout::{Level, exact_time, mark};
+use super::mail::{level, sender};
+use super::parts::{card, incomplete, number, properties};
+
+/// `None` if there is no record of it.
+pub(crate) fn history(found: &FleetTrace) -> Option<Markup> {
+    let first = found.histories.first()?;
+    let (host, message) =
+        (first.row.accepted_by.as_ref().unwrap_or(&first.host), &first.row.history);
+    let timeline = |events: &[Event]| {
+        html! {
+            ol .timeline {
+                li {
+                    (mark(Level::Planned))
+                    p {
+                        strong { "accepted" } " "
+                        span .aside { (exact_time(message.at_us / 1000)) }
+                    }
+                    p { (host) " accepted message " (message.id) "." }
+                }
+                @for event in events { (step(event)) }
+            }
+        }
+    };
+    Some(html! {
+        (incomplete(&found.problems))
+        div .columns {
+            div {
+                @for (address, events) in &Story::new(found).recipients {
+                    (card(&format!("For {address}"), &timeline(events)))
+                }
+            }
+            div { (card("Details", &details(message))) }
+        }
+    })
+}
+
+fn step(event: &Event) -> Markup {
+    html! {
+        li {
+            (mark(event.outcome.map_or(Level::Planned, level)))
+            @if let Some(times) = event.times {
+                p {
+                    @if let Some(outcome) = event.outcome { strong { (outcome.as_str()) } " " }
+                    span .aside {
+                        @if times.count > 1 { (number(times.count)) " times from " }
+                        (exact_time(times.first_us / 1000))
+                        @if times.count > 1 { " to " (exact_time(times.last_us / 1000)) }
+                    }
+                }
+            }
+            p { (event.what) }
+        }
+    }
+}
+
+fn details(message: &MessageHistory) -> Markup {
+    let text = |text: &Option<String>| html! { (text.as_deref().unwrap_or_default()) };
+    let client =
+        message.client.map(|ip| format!("{} [{ip}]", message.helo.as_deref().unwrap_or("")));
+    let tls = message.client.map(|_| message.tls.as_deref().unwrap_or("none").to_owned());
+    let results = message.authentication.iter().flat_map(|field| field.split(';').skip(1));
+    properties(&[
+        ("Sender", html! { (sender(&message.from)) }),
+        ("From field", text(&message.author)),
+        ("Message-ID", text(&message.message_id)),
+        ("Size", text(&message.bytes.map(|bytes| format!("{} bytes", number(bytes))))),
+        ("Client", text(&client)),
+        ("Encryption", text(&tls)),
+        ("Authentication", html! { @for result in results { div { (result.trim()) } } }),
+        ("Filters", html! { @for report in &message.filters { div { (report) } } }),
+    ])
+}

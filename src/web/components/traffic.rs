@@ -1,0 +1,110 @@
+//! The graphs of the statistics.
+
+use maud::{Markup, html};
+use mxfleet_admin::stats::{FleetStats, Period, Reason, StatsRow};
+use mxfleet_base::system::clock::timestamp;
+
+use super::parts::{empty, incomplete};
+use super::when::{day, moment};
+use super::{Bar, Chart, Series};
+
+/// Accepted, rejected, delivered and queued mail, and what the figures lack.
+pub(crate) fn traffic(stats: &FleetStats) -> Markup {
+    let (total, gaps) = (stats.total(), stats_gaps(stats));
+    let is_idle = total == Default::default() && stats.rows.iter().all(|row| row.queued == 0);
+    html! {
+        (incomplete(&stats.problems))
+        @if is_idle {
+            (empty(&format!("No mail was counted in the last {}.", length(stats.period))))
+        } @else {
+            div .columns { (charts(stats)) }
+        }
+        @if !gaps.is_empty() { p .aside { "Note: " (gaps.join("; ")) "." } }
+    }
+}
+
+fn charts(stats: &FleetStats) -> Markup {
+    let (each, tick) = match stats.period {
+        Period::Day => ("hour", "%H:%M"),
+        Period::Month => ("day", "%-d %b"),
+    };
+    let bar = |row: &StatsRow| Bar {
+        tick: timestamp(row.start_ms).strftime(tick).to_string(),
+        label: interval(stats.period, row.start_ms),
+    };
+    let bars: Vec<Bar> = stats.rows.iter().map(bar).collect();
+    let series = |label, color, value: &dyn Fn(&StatsRow) -> u64| Series {
+        label,
+        color,
+        values: stats.rows.iter().map(value).collect(),
+    };
+    let total = stats.total();
+    let mut rejected: Vec<Series<'_>> = (total.rejected.keys())
+        .map(|reason| {
+            let count = |row: &StatsRow| row.counts.rejected.get(reason).copied().unwrap_or(0);
+            series(reason.label(), color(*reason), &count)
+        })
+        .collect();
+    if rejected.is_empty() {
+        rejected.push(series("Rejected", 8, &|_| 0));
+    }
+    let mut ended = vec![
+        series("Delivered", 2, &|row| row.counts.delivered),
+        series("Bounced or failed", 4, &|row| row.counts.failed),
+    ];
+    ended.extend((total.removed > 0).then(|| series("Removed", 8, &|row| row.counts.removed)));
+    let (unit, peak) =
+        (format!("Recipients per {each}"), format!("Recipients, peak of each {each}"));
+    let sums = |title, series| Chart { title, unit: &unit, bars: &bars, series, has_totals: true };
+    let queued = sums("Queued", vec![series("Queued", 3, &|row| row.queued)]);
+    html! {
+        (sums("Accepted", vec![series("Accepted", 1, &|row| row.counts.accepted)]).render())
+        (sums("Rejected", rejected).render())
+        (sums("Delivered", ended).render())
+        (Chart { unit: &peak, has_totals: false, ..queued }.render())
+    }
+}
+
+fn color(reason: Reason) -> u8 {
+    match reason {
+        Reason::UnknownRecipient => 5,
+        Reason::Blacklisted => 4,
+        Reason::Filter => 7,
+        Reason::RelayDenied => 6,
+        Reason::Temporary => 3,
+        Reason::Other => 8,
+    }
+}
+
+fn length(period: Period) -> &'static str {
+    match period {
+        Period::Day => "24 hours",
+        Period::Month => "30 days",
+    }
+}
+
+/// The name of the hour or day that begins at a time.
+pub fn interval(period: Period, start_ms: u64) -> String {
+    match period {
+        Period::Day => moment(start_ms),
+        Period::Month => day(start_ms),
+    }
+}
+
+/// What the figures lack for good.
+pub fn stats_gaps(stats: &FleetStats) -> Vec<String> {
+    let earlier = |at_ms| format!("mail before {} is not counted, or only in part", moment(at_ms));
+    stats.counted_since_ms.map(earlier).into_iter().chain(stats.gaps.iter().cloned()).collect()
+}
+
+/// Links to the page at `path` with each period.
+pub(crate) fn period_tabs(path: &str, period: Period) -> Markup {
+    html! {
+        nav .tabs aria-label="Period" {
+            @for (one, name) in [(Period::Day, "day"), (Period::Month, "month")] {
+                a href={ (path) "?period=" (name) } aria-current=[(one == period).then_some("true")]
+                    { (length(one)) }
+            }
+        }
+    }
+}

@@ -1,0 +1,159 @@
+//! The HTTP API: the calls of the admin API with a token.
+//!
+//! ```text
+//! POST /api/v1/customer/add
+//! Authorization: Bearer TOKEN
+//!
+//! {"id": "acme", "contacts": ["ops@acme.test"]}
+//! ```
+
+use std::time::Duration;
+
+use axum::body::to_bytes;
+use axum::extract::{Path, Request, State};
+use axum::http::{StatusCode, header};
+use axum::middleware::map_response;
+use axum::response::{IntoResponse as _, Response};
+use axum::routing::{any, get, post};
+use axum::{Json, Router};
+use mxfleet_admin::Answer;
+use mxfleet_admin::call::{Call, PostedCall};
+use mxfleet_admin::credential::{Credential, hash_of};
+use mxfleet_admin::http::Visitor;
+use mxfleet_admin::permission::Permission;
+use mxfleet_admin::protocol::{ApiError, BODY_BYTES_MAX, ErrorKind, IDEMPOTENCY_KEY};
+use mxfleet_admin::server::{options, respond};
+use ring::digest::{SHA256, digest};
+use serde_json::{Map, Value};
+use tokio::time::timeout;
+
+use super::{Console, openapi};
+
+/// Size of a body, except from those who provision domains, whose recipient lists may be long.
+const BYTES_MAX: usize = 1 << 20;
+/// How long it may take to arrive.
+const BODY_TIMEOUT: Duration = Duration::from_secs(60);
+
+pub(super) fn router() -> Router<Console> {
+    Router::new()
+        .route("/api/v1/{subject}", post(simple))
+        .route("/api/v1/{subject}/{verb}", post(full))
+        .route_layer(map_response(super::private))
+        .route(openapi::PATH, get(openapi::describe))
+        .method_not_allowed_fallback(|| async { refuse(StatusCode::METHOD_NOT_ALLOWED) })
+        .route("/api/{*path}", any(|| async { refuse(StatusCode::NOT_FOUND) }))
+}
+
+fn refuse(status: StatusCode) -> Response {
+    let why = format!("send a POST request to a path that {} lists", openapi::PATH);
+    (status, Json(ApiError::not_found(why))).into_response()
+}
+
+async fn simple(
+    State(console): State<Console>,
+    Path(subject): Path<String>,
+    request: Request,
+) -> Response {
+    respond(answer(&console, &subject, None, request).await)
+}
+
+async fn full(
+    State(console): State<Console>,
+    Path((subject, verb)): Path<(String, String)>,
+    request: Request,
+) -> Response {
+    respond(answer(&console, &subject, Some(verb), request).await)
+}
+
+/// The token is checked before the body is read, so that strangers cannot use memory.
+async fn answer(
+    console: &Console,
+    subject: &str,
+    verb: Option<String>,
+    request: Request,
+) -> Answer<Value> {
+    let (parts, body) = request.into_parts();
+    let authorization = parts.headers.get(header::AUTHORIZATION);
+    let token = authorization.and_then(|value| value.to_str().ok()?.split_once(' '));
+    // RFC 9110 section 11.1.
+    let token = token.filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"));
+    let (Some((_, token)), Some(&Visitor(client))) = (token, parts.extensions.get::<Visitor>())
+    else {
+        let why = "the token is missing: send `Authorization: Bearer TOKEN`";
+        return Err(ApiError::new(why, ErrorKind::Unauthorized));
+    };
+    let credential = Credential::Token(hash_of(token.trim()));
+    let operator = console.admin.identify(&credential, client).await?;
+    console.admin.quotas.request(&(&operator).into())?;
+    let key = parts.headers.get(IDEMPOTENCY_KEY).filter(|key| !key.is_empty());
+    let options =
+        options(&parts.headers, key.map(|key| request_id(&operator.name, key.as_bytes())))?;
+    let sends_lists = Permission::Provision.is_granted_to(&operator.role);
+    let bytes_max = if sends_lists { BODY_BYTES_MAX } else { BYTES_MAX };
+    let body = timeout(BODY_TIMEOUT, to_bytes(body, bytes_max)).await;
+    let body = body.map_err(|_| ApiError::invalid("the body took too long to arrive"))?;
+    let body = body.map_err(|error| ApiError::invalid(format!("cannot read the body: {error}")))?;
+    let call = call(subject, verb, &body)?;
+    let actor = format!("{} at {} (API)", operator.name, console.admin.node);
+    let answer =
+        |options| async move { console.admin.answer_to(&credential, call, &options).await };
+    options.numbered(actor, answer).await
+}
+
+/// The request ID from an error stands for itself. Other keys of two operators never collide.
+fn request_id(operator: &str, key: &[u8]) -> u128 {
+    let id = str::from_utf8(key).ok().filter(|text| text.len() == 32);
+    id.and_then(|text| u128::from_str_radix(text, 16).ok()).unwrap_or_else(|| {
+        let hash = digest(&SHA256, &[operator.as_bytes(), b"\n", key].concat());
+        hash.as_ref().iter().take(16).fold(0, |id, byte| (id << 8) | u128::from(*byte))
+    })
+}
+
+/// Put the path into the body.
+pub(super) fn call(subject: &str, verb: Option<String>, body: &[u8]) -> Result<Call, ApiError> {
+    let mut fields: Map<String, Value> = match body.trim_ascii() {
+        [] => Map::new(),
+        body => serde_json::from_slice(body).map_err(|error| {
+            ApiError::invalid(format!("the body is not a JSON object: {error}"))
+        })?,
+    };
+    let path = verb.as_ref().map_or(subject.to_owned(), |verb| format!("{subject}/{verb}"));
+    openapi::check(&path, fields.keys())?;
+    openapi::check_types(&path, &fields)?;
+    fields.insert("call".to_owned(), openapi::of_all_hosts(subject).into());
+    if let Some(verb) = verb {
+        fields.insert("verb".to_owned(), verb.replace('-', "_").into());
+    }
+    let posted: Result<PostedCall, _> = serde_json::from_value(Value::Object(fields));
+    posted.map(|PostedCall(call)| call).map_err(|error| ApiError::invalid(error.to_string()))
+}
+
+#[cfg(test)]
+mod tests {
+    use mxfleet_admin::customers::CustomerCall;
+    use mxfleet_admin::names::{CertificateCall, NameCall};
+    use mxfleet_admin::queue::{QueueCall, QueuesCall};
+
+    use super::*;
+
+    #[test]
+    fn a_path_and_a_body_make_a_call() {
+        let verb = |verb: &str| Some(verb.to_owned());
+        let show = Call::Customer(CustomerCall::Show { id: "acme".to_owned() });
+        assert_eq!(call("customer", verb("show"), br#"{"id":"acme"}"#), Ok(show));
+        let summary = Call::Queues(QueuesCall { host: None, call: QueueCall::Summary });
+        assert_eq!(call("queue", verb("summary"), b" "), Ok(summary));
+        assert!(matches!(call("trace", None, b"{}"), Ok(Call::Trace(_))));
+        let list = Call::Name(NameCall::Cert(CertificateCall::List));
+        assert_eq!(call("name", verb("cert"), br#"{"list":null}"#), Ok(list));
+        let text = br#"{"address":"a@acme.test","reason":"x","until_ms":"30d"}"#;
+        let refused = call("blacklist", verb("allow"), text).unwrap_err().error;
+        assert_eq!(refused, "until_ms: expected integer or null, not string");
+        let typo = r#"{"id":"acme","nmae":"Acme"}"#;
+        for (subject, body) in
+            [("customer", "[]"), ("nothing", "{}"), ("customer", "{}"), ("customer", typo)]
+        {
+            assert!(call(subject, verb("show"), body.as_bytes()).is_err(), "{subject} {body}");
+        }
+    }
+}

@@ -1,0 +1,150 @@
+//! The audit log as a table, and as a file.
+
+use axum::Router;
+use axum::extract::Query;
+use axum::http::header;
+use axum::response::IntoResponse as _;
+use axum::routing::get;
+use maud::{Markup, html};
+use mxfleet_admin::audit::{AuditCall, AuditRow, parse_kind};
+use mxfleet_admin::protocol::ApiError;
+use mxfleet_admin::{Answer, run_blocking};
+use mxfleet_cluster::{AuditEntry, AuditKind, State};
+use serde::Deserialize;
+
+use super::session::Session;
+use super::{Console, Failure, Shown, page};
+use crate::components::{Field, Level, Listing, Table, exact_time, heading, query_value, status};
+
+pub(super) const PATH: &str = "/audit";
+
+pub(super) fn router() -> Router<Console> {
+    Router::new().route(PATH, get(show)).route("/audit.csv", get(download))
+}
+
+#[derive(Deserialize)]
+struct Of {
+    #[serde(default)]
+    kind: String,
+}
+
+/// `GET /audit`
+async fn show(session: Session, Query(listing): Query<Listing>, Query(of): Query<Of>) -> Shown {
+    let content = read(&session, move |state| render(state, listing, &of)).await?;
+    Ok(page(&session, "Audit log", PATH, &content))
+}
+
+/// `GET /audit.csv`: all records that match.
+async fn download(session: Session, Query(listing): Query<Listing>, Query(of): Query<Of>) -> Shown {
+    let file = read(&session, move |state| {
+        let entries = call(&listing, &of).find(state)?;
+        to_csv(&entries).map_err(|error| ApiError::unavailable(error.to_string()))
+    });
+    let headers = [
+        (header::CONTENT_TYPE, "text/csv; charset=utf-8"),
+        (header::CONTENT_DISPOSITION, "attachment; filename=\"audit.csv\""),
+    ];
+    Ok((headers, file.await?).into_response())
+}
+
+/// A session at these paths has the permission to read the log.
+async fn read<T: Send + 'static>(
+    session: &Session,
+    work: impl FnOnce(&State) -> Answer<T> + Send + 'static,
+) -> Result<T, Failure> {
+    session.admin.audit.settled().await;
+    let state = session.admin.cluster.view();
+    run_blocking(move || work(&state))
+        .await
+        .flatten()
+        .map_err(|error| Failure::new(session, &error))
+}
+
+/// An unknown kind in an edited URL stands for all.
+fn call(listing: &Listing, of: &Of) -> AuditCall {
+    let kind = parse_kind(&of.kind).into_iter().collect();
+    AuditCall { kind, contains: Some(listing.needle()), ..AuditCall::default() }
+}
+
+fn label(kind: AuditKind) -> &'static str {
+    match kind {
+        AuditKind::Change => "Change",
+        AuditKind::Login => "Login",
+        AuditKind::FailedLogin => "Failed login",
+        AuditKind::Denied => "Denied",
+        AuditKind::LinkRequest => "Link request",
+        AuditKind::Search => "Search",
+    }
+}
+
+fn render(state: &State, listing: Listing, of: &Of) -> Answer<Markup> {
+    let listing = listing.or_sorted("-time");
+    let table = Table::<&AuditEntry>::new("Audit log", "No record matches.")
+        .column("Time", |entry| exact_time(entry.record.at_ms))
+        .sorted(|a, b| (a.record.at_ms, a.id).cmp(&(b.record.at_ms, b.id)))
+        .column("Kind", |entry| html! { (label(entry.kind)) })
+        .sorted(|a, b| label(a.kind).cmp(label(b.kind)))
+        .column("Actor", |entry| html! { (entry.record.actor) })
+        .sorted(|a, b| a.record.actor.cmp(&b.record.actor))
+        .column("Host", |entry| html! { (entry.record.host.as_deref().unwrap_or_default()) })
+        .sorted(|a, b| a.record.host.cmp(&b.record.host))
+        .text("Action", |entry| {
+            html! {
+                (entry.record.what)
+                @if let Some(values) = &entry.record.before { div { "Before: " (values) } }
+                @if let Some(why) = &entry.record.refused {
+                    div { (status(Level::Issue, "Refused")) " " (why) }
+                }
+            }
+        });
+    let kinds = AuditKind::ALL.map(|kind| (kind.as_str(), label(kind)));
+    let kinds: Vec<_> = [("", "All")].into_iter().chain(kinds).collect();
+    let kind = query_value(&of.kind);
+    let file = format!("/audit.csv?kind={kind}&find={}", query_value(&listing.find));
+    let rows = call(&listing, of).find(state)?;
+    let filter = Field::new("kind", "Kind", &of.kind).select(&kinds);
+    Ok(html! {
+        (heading(&[], "Audit log", &html! { a .button .quiet href=(file) { "Download CSV" } }))
+        (listing.search(PATH, "Actor, domain or action", &filter))
+        (table.page(rows, &format!("{PATH}?kind={kind}"), &listing))
+    })
+}
+
+fn to_csv(entries: &[&AuditEntry]) -> std::io::Result<Vec<u8>> {
+    let mut file = csv::Writer::from_writer(Vec::new());
+    file.write_record(["id", "at", "kind", "actor", "host", "what", "refused", "before"])?;
+    for entry in entries {
+        let AuditRow { id, at, kind, actor, host, what, refused, before, .. } =
+            AuditRow::from(*entry);
+        let [host, refused, before] = [host, refused, before].map(Option::unwrap_or_default);
+        let cells =
+            [id.to_string(), at, kind.as_str().to_owned(), actor, host, what, refused, before];
+        file.write_record(cells.map(|cell| inert(&cell)))?;
+    }
+    file.into_inner().map_err(csv::IntoInnerError::into_error)
+}
+
+/// Spreadsheets run a cell that looks like a formula, and many split cells at a semicolon, too.
+fn inert(cell: &str) -> String {
+    let mut text = String::with_capacity(cell.len());
+    let mut is_start = true;
+    for character in cell.chars() {
+        if is_start && matches!(character, '=' | '+' | '-' | '@') {
+            text.push('\'');
+        }
+        is_start = matches!(character, ';' | '\t' | '\r' | '\n') || is_start && character == '"';
+        text.push(character);
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_cell_is_a_formula() {
+        assert_eq!(inert("=1+1"), "'=1+1");
+        assert_eq!(inert("trace --to a@b;=1+1"), "trace --to a@b;'=1+1");
+    }
+}

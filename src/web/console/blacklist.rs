@@ -1,0 +1,78 @@
+//! The table of blacklisted recipients.
+
+use axum::Router;
+use axum::extract::Query;
+use axum::routing::get;
+use maud::{Markup, html};
+use mxfleet_admin::run_blocking;
+use mxfleet_base::system::clock::wall_ms;
+use mxfleet_cluster::{State, address_of_key, domain_of};
+use serde::Deserialize;
+
+use super::queues::customer_link;
+use super::session::Session;
+use super::{Console, Failure, Shown, page};
+use crate::components::{Level, Listing, Table, alert, heading, query_value, time};
+
+pub(super) fn router() -> Router<Console> {
+    Router::new().route("/blacklist", get(show))
+}
+
+#[derive(Deserialize)]
+struct Of {
+    #[serde(default)]
+    customer: String,
+}
+
+/// `GET /blacklist`
+async fn show(session: Session, Query(listing): Query<Listing>, Query(of): Query<Of>) -> Shown {
+    let state = session.admin.cluster.view();
+    let content = run_blocking(move || render(&state, listing, &of.customer)).await;
+    let content = content.map_err(|error| Failure::new(&session, &error))?;
+    Ok(page(&session, "Blacklist", "/blacklist", &content))
+}
+
+/// Reads the whole blacklist. `customer`: only its recipients, unless it is empty.
+fn render(state: &State, listing: Listing, customer: &str) -> Markup {
+    let (needle, listing, now_ms) = (listing.needle(), listing.or_sorted("-until"), wall_ms());
+    let customer_of = |key: &str| state.domains().get(domain_of(key)).map(|row| &*row.customer);
+    let rows = state.blacklist().listed(now_ms).filter(|(key, _)| {
+        address_of_key(key).contains(&needle)
+            && (customer.is_empty() || customer_of(key) == Some(customer))
+    });
+    let is_all = needle.is_empty() && customer.is_empty();
+    let if_empty =
+        if is_all { "No recipient is blacklisted." } else { "No blacklisted recipient matches." };
+    let table = Table::<(&str, u64)>::new("Blacklist", if_empty)
+        .column("Recipient", |(key, _)| recipient_link(&address_of_key(key)))
+        .sorted(|a, b| a.0.cmp(b.0))
+        .column("Customer", |(key, _)| customer_of(key).map(customer_link).unwrap_or_default())
+        .column("Last rejection", |(key, _)| {
+            state.blacklist().last_rejection(key).map(time).unwrap_or_default()
+        })
+        .column("Until", |(_, until_ms)| time(*until_ms))
+        .sorted(|a, b| a.1.cmp(&b.1));
+    let (title, path) = match customer {
+        "" => ("Blacklist".to_owned(), "/blacklist".to_owned()),
+        id => (format!("Blacklist of {id}"), format!("/blacklist?customer={}", query_value(id))),
+    };
+    let keep = html! {
+        @if !customer.is_empty() { input type="hidden" name="customer" value=(customer); }
+    };
+    let check = html! { a .button .quiet href="/recipients" { "Check a recipient" } };
+    let frozen: Vec<&str> = state.blacklist().frozen(now_ms).map(|row| row.domain).collect();
+    html! {
+        (heading(&[], &title, &check))
+        @if !frozen.is_empty() {
+            (alert(Level::Reduced, &html! {
+                "No more recipients are blacklisted in these frozen domains: " (frozen.join(", "))
+            }))
+        }
+        (listing.search("/blacklist", "Recipient or domain", &keep))
+        (table.page(rows.collect(), &path, &listing))
+    }
+}
+
+fn recipient_link(address: &str) -> Markup {
+    html! { a href={ "/recipients?address=" (query_value(address)) } { (address) } }
+}

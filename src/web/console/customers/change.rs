@@ -1,0 +1,172 @@
+//! The forms that add and change a customer.
+
+use axum::extract::{Path, Request};
+use axum::response::Response;
+use maud::{Markup, html};
+use mxfleet_admin::call::Call;
+use mxfleet_admin::customers::{CustomerArgs, CustomerCall, CustomerRow, CustomerValues, faults};
+use mxfleet_admin::domains::{DomainArgs, DomainValues, check_first};
+use mxfleet_admin::own::Own;
+use mxfleet_admin::protocol::Changed;
+
+use super::super::domains::{self, ROUTE_HINT};
+use super::super::forms::{Form, Frame, Typed, require};
+use super::super::session::Session;
+use super::super::standing::customer_path;
+use super::super::{Shown, done};
+use super::{named, title};
+
+const NEW: &[&str] = &["id", "name", "contacts", "domain", "route"];
+
+pub(super) fn add_call(args: CustomerArgs) -> Call {
+    Call::Customer(CustomerCall::Add(args))
+}
+
+pub(super) fn set_call(args: CustomerArgs) -> Call {
+    Call::Customer(CustomerCall::Set(args))
+}
+
+fn fields(form: &Form) -> Markup {
+    let contacts = "One mail address a line. One should be outside its own domains, so that it can \
+                    be notified while its server is down.";
+    html! {
+        (form.field("name", "Name").input())
+        (form.field("contacts", "Contacts").hint(contacts).textarea())
+    }
+}
+
+/// What was changed in a form. An empty name stands for the ID.
+fn values(form: &Form, id: &str) -> CustomerValues {
+    let addresses = |text: &str| {
+        let words = text.split(|c: char| c.is_whitespace() || c == ',' || c == ';');
+        words.filter(|word| !word.is_empty()).map(str::to_owned).collect()
+    };
+    CustomerValues {
+        name: form.changed("name").map(|name| if name.is_empty() { id } else { name }.to_owned()),
+        contacts: form.changed("contacts").map(addresses),
+        ..CustomerValues::default()
+    }
+}
+
+fn add_page(session: &Session, form: &Form) -> Response {
+    let fields = html! {
+        (form.field("id", "ID").hint("Permanent: lowercase letters, digits and hyphens.").input())
+        (fields(form))
+        h2 { "First domain (optional)" }
+        (form.field("domain", "Domain").input())
+        (form.field("route", "Route").hint(ROUTE_HINT).input())
+    };
+    let (trail, title) = (&[("/customers", "Customers")], "Add a customer");
+    let buttons = html! { button { "Add customer" } };
+    form.page(session, &Frame { trail, title, action: "/add-customer", buttons }, &fields)
+}
+
+/// `GET /add-customer`
+pub(super) async fn blank(session: Session) -> Shown {
+    require(&session, &add_call(CustomerArgs::default()))?;
+    Ok(add_page(&session, &Form::blank(NEW)))
+}
+
+/// The first domain in a form, if it has one. Its faults are marked.
+fn first_domain(session: &Session, form: &mut Form) -> Option<DomainArgs> {
+    form.given("domain").or(form.given("route"))?;
+    form.demand(&["domain", "route"]);
+    let values = DomainValues {
+        customer: Own::given(form.value("id").to_owned()),
+        route: Own::given(form.given("route")?),
+        ..DomainValues::default()
+    };
+    let args = DomainArgs { name: form.given("domain")?, values, ..DomainArgs::default() };
+    if let Err(mut error) = check_first(&session.admin, args.clone()) {
+        // In this form, `name` is that of the customer.
+        if let Some(why) = error.fields.remove("name") {
+            error.fields.insert("domain".to_owned(), why);
+        }
+        form.refuse(&error);
+    }
+    Some(args)
+}
+
+/// `POST /add-customer`. Customer and domain are two calls, so both are checked before the first.
+pub(super) async fn add(session: Session, request: Request) -> Shown {
+    require(&session, &add_call(CustomerArgs::default()))?;
+    let mut form = Form::blank(NEW).filled(&session.fields(request).await?);
+    form.demand(&["id", "contacts"]);
+    let id = form.value("id").to_owned();
+    let values = values(&form, &id);
+    for (field, why) in faults(&session.admin.cluster.view(), Some(&id), &values) {
+        form.mark(&field, &why);
+    }
+    let domain = first_domain(&session, &mut form);
+    if !form.is_valid() {
+        return Ok(add_page(&session, &form));
+    }
+    let call = add_call(CustomerArgs { id: id.clone(), values, version: None });
+    let added: Changed = match session.try_call(call).await {
+        Ok(added) => added,
+        Err(error) => {
+            form.refuse(&error);
+            return Ok(add_page(&session, &form));
+        }
+    };
+    let Some(domain) = domain else {
+        return Ok(done::redirect(&customer_path(&id), "The customer was added.", &added));
+    };
+    // The warning about the contacts is more exact now that the domain is known.
+    Ok(match session.try_call::<Changed>(domains::add_call(domain)).await {
+        Ok(added) => {
+            done::redirect(&customer_path(&id), "The customer and its domain were added.", &added)
+        }
+        Err(error) => {
+            let fields = [("customer", "id"), ("name", "domain"), ("route", "route")];
+            let typed = fields.map(|(there, here)| (there.to_owned(), form.value(here).to_owned()));
+            domains::retry_first(&session, &typed.into(), &error)
+        }
+    })
+}
+
+fn saved_form(customer: &CustomerRow) -> Form {
+    Form::new([("name", customer.name.clone()), ("contacts", customer.contacts.join("\n"))])
+}
+
+fn edit_page(session: &Session, customer: &CustomerRow, form: &Form) -> Response {
+    let path = customer_path(&customer.id);
+    let frame = Frame {
+        trail: &[("/customers", "Customers"), (&path, &customer.id)],
+        title: &format!("Edit {}", title(customer)),
+        action: &format!("{path}/edit"),
+        buttons: html! { button { "Save" } },
+    };
+    let fields = html! {
+        (fields(form))
+        p .hint { "A change of the contacts ends its login links." }
+        (form.saved())
+    };
+    form.page(session, &frame, &fields)
+}
+
+/// `GET /customers/ID/edit`
+pub(super) async fn open(session: Session, Path(id): Path<String>) -> Shown {
+    require(&session, &set_call(CustomerArgs::default()))?;
+    let customer = named(&session, &id).await?;
+    Ok(edit_page(&session, &customer, &saved_form(&customer)))
+}
+
+/// `POST /customers/ID/edit`
+pub(super) async fn save(session: Session, Path(id): Path<String>, request: Request) -> Shown {
+    require(&session, &set_call(CustomerArgs::default()))?;
+    let typed: Typed = session.fields(request).await?;
+    let customer = named(&session, &id).await?;
+    let mut form = saved_form(&customer).filled(&typed);
+    if form.changed("contacts").is_some() {
+        form.demand(&["contacts"]);
+    }
+    if form.is_valid() {
+        let call = set_call(CustomerArgs { values: values(&form, &id), id, version: None });
+        match session.try_call_at::<Changed>(call, Some(customer.version)).await {
+            Ok(changed) => return Ok(done::saved(&customer_path(&customer.id), &changed)),
+            Err(error) => form.refuse(&error),
+        }
+    }
+    Ok(edit_page(&session, &customer, &form))
+}

@@ -1,0 +1,189 @@
+//! The page of a customer.
+
+use axum::extract::{Path, Query};
+use axum::response::Redirect;
+use maud::{Markup, html};
+use mxfleet_admin::call::Call;
+use mxfleet_admin::customers::{CustomerArgs, CustomerCall, CustomerRow, LinkRow};
+use mxfleet_admin::domains::DomainArgs;
+use mxfleet_admin::stats::StatsCall;
+use mxfleet_cluster::CustomerStatus;
+
+use super::super::domains::{self, mail_path};
+use super::super::done::Done;
+use super::super::session::Session;
+use super::super::standing::{Chosen, Standing, customer_path, offer, related};
+use super::super::{Shown, page};
+use super::change::set_call;
+use super::status::Step;
+use super::{list, named, title};
+use crate::components::health::{Health, Healths};
+use crate::components::{
+    Level, Listing, alert, card, copyable, counted, heading, properties, time_of,
+};
+
+/// Problems that are shown with their replies. The table of domains has all.
+const PROBLEMS_MAX: usize = 5;
+/// Fewer domains need no search.
+const SEARCHED_FROM: usize = 10;
+
+/// `GET /customers/ID`
+pub(super) async fn show(
+    session: Session,
+    done: Done,
+    Path(id): Path<String>,
+    Query(listing): Query<Listing>,
+    Query(chosen): Query<Chosen>,
+) -> Shown {
+    let (customer, path) = (named(&session, &id).await?, customer_path(&id));
+    let of = StatsCall { customer: Some(id), ..StatsCall::default() };
+    let (standing, traffic) =
+        tokio::join!(Standing::load(&session), chosen.traffic(&session, &path, of));
+    let name = title(&customer).to_owned();
+    let content = move |standing: &Standing, healths: &Healths<'_>| {
+        let (session, id) = (&standing.session, &customer.id);
+        let sums = standing.state.customers().get(id);
+        let beside = html! {
+            @if let Some(row) = sums { (list::Row::new(standing, healths, row).status()) }
+            (buttons(session, &customer))
+        };
+        let rows = standing.state.domains().of_customer(id);
+        let rows: Vec<_> = rows.map(|row| domains::Row::new(standing, healths, row)).collect();
+        html! {
+            (heading(&[("/customers", "Customers")], title(&customer), &beside))
+            (done.render())
+            (standing.incomplete())
+            (problems(standing, healths, &rows, &path))
+            @if customer.status == CustomerStatus::Suspended {
+                (alert(Level::Reduced, &html! {
+                    "Suspended: new mail is rejected temporarily. Queued mail is still delivered."
+                }))
+            }
+            (card("Domains", &html! {
+                (table(session, rows, &listing.or_sorted("status"), &chosen.href(&path)))
+                @if session.may(&domains::add_call(DomainArgs::default())) {
+                    div .actions {
+                        a .button .quiet href={ "/add-domain?customer=" (id) } { "Add domain" }
+                    }
+                }
+            }))
+            (card("Details", &details(session, &customer)))
+            (traffic)
+        }
+    };
+    standing?.page(&name, "/customers", content).await
+}
+
+fn buttons(session: &Session, customer: &CustomerRow) -> Markup {
+    let (id, path) = (&customer.id, customer_path(&customer.id));
+    let toggle = match customer.status {
+        CustomerStatus::Active => Step::Suspend,
+        CustomerStatus::Suspended => Step::Resume,
+    };
+    html! {
+        (offer(session, &set_call(CustomerArgs::default()), &format!("{path}/edit"), "Edit"))
+        @for step in [toggle, Step::Remove] {
+            (offer(session, &step.call(id), &step.path(id), step.verb()))
+        }
+    }
+}
+
+fn problems(
+    standing: &Standing,
+    healths: &Healths<'_>,
+    rows: &[domains::Row<'_>],
+    path: &str,
+) -> Markup {
+    // An alias would repeat the problem of its target.
+    let failing = rows.iter().filter(|row| row.health <= Health::Deferred);
+    let mut failing: Vec<_> = failing.filter(|row| row.domain.alias_of().is_none()).collect();
+    failing.sort_by_key(|row| (row.health, std::cmp::Reverse(row.queued)));
+    let more = failing.len().saturating_sub(PROBLEMS_MAX) as u64;
+    html! {
+        @for row in failing.iter().take(PROBLEMS_MAX) {
+            (standing.problem(healths, row.domain, false))
+        }
+        @if more > 0 {
+            p {
+                a href={ (path) "?sort=status" } { (counted(more, "more domain")) " with problems" }
+            }
+        }
+    }
+}
+
+fn table(
+    session: &Session,
+    mut rows: Vec<domains::Row<'_>>,
+    listing: &Listing,
+    path: &str,
+) -> Markup {
+    let (needle, is_long) = (listing.needle(), rows.len() >= SEARCHED_FROM);
+    rows.retain(|row| row.domain.name.contains(&needle));
+    let if_empty = if needle.is_empty() { "It has no domains yet." } else { "No domain matches." };
+    let mail = |row: &domains::Row<'_>| {
+        html! {
+            a .button .quiet .small href=(mail_path(&row.domain.name)) {
+                "Mail" span .unseen { " to " (row.domain.name) }
+            }
+        }
+    };
+    let table = domains::table(if_empty);
+    let table = if session.may_open("/mail") { table.actions(mail) } else { table };
+    html! {
+        @if is_long { (listing.search(path, "Domain", &html! {})) }
+        (table.page(rows, path, listing))
+    }
+}
+
+fn details(session: &Session, customer: &CustomerRow) -> Markup {
+    let id = &customer.id;
+    let lines = |all: &[String]| {
+        html! { @for one in all { div { (one) } } @if all.is_empty() { "none" } }
+    };
+    html! {
+        (properties(&[
+            ("ID", html! { (id) }),
+            ("Contacts", lines(&customer.contacts)),
+            ("MX names", lines(&customer.names)),
+        ]))
+        div .actions {
+            @if session.may(&link_call(id)) {
+                form action={ (customer_path(id)) "/link" } method="post" {
+                    button .quiet { "Create a login link" }
+                }
+            }
+            (related(session, &format!("/blacklist?customer={id}"), "Blacklisted recipients"))
+            (related(session, &format!("/audit?find={id}"), "Audit log"))
+        }
+    }
+}
+
+fn link_call(id: &str) -> Call {
+    Call::Customer(CustomerCall::Link { id: id.to_owned() })
+}
+
+/// `POST /customers/ID/link`. It does not redirect, because the link is returned only once.
+pub(super) async fn link(session: Session, Path(id): Path<String>) -> Shown {
+    let row: LinkRow = session.call(link_call(&id)).await?;
+    let is_path = row.link.starts_with('/');
+    let link = html! {
+        p { (copyable(&row.link)) }
+        p .aside {
+            "It is valid until " (time_of(&row.ends)) ". It acts in your name and with your \
+             rights, so do not pass it on: customers request their own on the status page."
+            @if is_path { " Put the address of the status page before it: site.url is not set." }
+        }
+        @if !is_path { div .actions { a .button .quiet href=(row.link) { "Open" } } }
+    };
+    let path = customer_path(&id);
+    let content = html! {
+        (heading(&[("/customers", "Customers"), (&path, &id)], "Login link", &html! {}))
+        (card(&format!("Customer page of {id}"), &link))
+    };
+    Ok(page(&session, "Login link", "/customers", &content))
+}
+
+/// A restarted browser repeats a submitted form as GET.
+pub(super) async fn back(Path(id): Path<String>) -> Redirect {
+    Redirect::to(&customer_path(&id))
+}

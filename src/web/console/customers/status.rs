@@ -1,0 +1,91 @@
+//! Suspending, resuming and removing a customer, each after a confirmation.
+
+use axum::extract::Path;
+use maud::html;
+use mxfleet_admin::call::Call;
+use mxfleet_admin::customers::CustomerCall;
+use mxfleet_admin::protocol::{Changed, word};
+use serde::{Deserialize, Serialize};
+
+use super::super::forms::{Form, Frame, require};
+use super::super::session::Session;
+use super::super::standing::customer_path;
+use super::super::{Shown, done};
+use super::{named, title};
+
+/// The last part of the path.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Step {
+    Suspend,
+    Resume,
+    Remove,
+}
+
+impl Step {
+    pub(super) fn call(self, id: &str) -> Call {
+        let id = id.to_owned();
+        Call::Customer(match self {
+            Self::Suspend => CustomerCall::Suspend { id },
+            Self::Resume => CustomerCall::Resume { id },
+            Self::Remove => CustomerCall::Remove { id },
+        })
+    }
+
+    pub(super) fn path(self, id: &str) -> String {
+        format!("{}/{}", customer_path(id), word(self))
+    }
+
+    pub(super) fn verb(self) -> &'static str {
+        match self {
+            Self::Suspend => "Suspend",
+            Self::Resume => "Resume",
+            Self::Remove => "Remove",
+        }
+    }
+}
+
+async fn page(session: &Session, id: &str, step: Step, form: &Form) -> Shown {
+    require(session, &step.call(id))?;
+    let customer = named(session, id).await?;
+    let has_domains = session.admin.cluster.view().domains().of_customer(id).next().is_some();
+    let is_possible = step != Step::Remove || !has_domains;
+    let effect = match step {
+        Step::Suspend => {
+            "New mail for its domains will be rejected temporarily, so senders keep trying for \
+             some days. Queued mail is still delivered."
+        }
+        Step::Resume => "Mail for its domains will be accepted again.",
+        Step::Remove if has_domains => "It still has domains. Remove them first.",
+        Step::Remove => "Its contacts, login links and API tokens are deleted.",
+    };
+    let frame = Frame {
+        trail: &[("/customers", "Customers"), (&customer_path(id), id)],
+        title: &format!("{} {}?", step.verb(), title(&customer)),
+        action: &step.path(id),
+        buttons: html! {
+            @if is_possible {
+                button .quiet .danger[step != Step::Resume] { (step.verb()) " customer" }
+            }
+        },
+    };
+    Ok(form.page(session, &frame, &html! { p { (effect) } }))
+}
+
+/// `GET /customers/ID/STEP`
+pub(super) async fn confirm(session: Session, Path((id, step)): Path<(String, Step)>) -> Shown {
+    page(&session, &id, step, &Form::blank(&[])).await
+}
+
+/// `POST /customers/ID/STEP`
+pub(super) async fn take(session: Session, Path((id, step)): Path<(String, Step)>) -> Shown {
+    let (path, what) = match step {
+        Step::Suspend => (customer_path(&id), "suspended"),
+        Step::Resume => (customer_path(&id), "resumed"),
+        Step::Remove => ("/customers".to_owned(), "removed"),
+    };
+    match session.try_call::<Changed>(step.call(&id)).await {
+        Ok(changed) => Ok(done::redirect(&path, &format!("Customer {id} was {what}."), &changed)),
+        Err(error) => page(&session, &id, step, &Form::refused(&error)).await,
+    }
+}

@@ -1,0 +1,194 @@
+//! The forms that add, change and remove a domain.
+
+use axum::extract::{Path, Query, Request};
+use axum::response::Response;
+use maud::{Markup, html};
+use mxfleet_admin::call::Call;
+use mxfleet_admin::domain_name;
+use mxfleet_admin::domains::{DEFAULTS, DomainArgs, DomainCall, DomainValues};
+use mxfleet_admin::protocol::{ApiError, Changed};
+use mxfleet_cluster::{Domain, some_of};
+
+use super::super::Shown;
+use super::super::done;
+use super::super::forms::{Form, Frame, Typed, require};
+use super::super::session::Session;
+use super::super::standing::{Standing, customer_path, domain_path};
+use super::{named, options};
+use crate::components::{Level, alert, counted};
+
+pub(in super::super) const ROUTE_HINT: &str = "The customer's server, such as \
+    mail.acme.example:25; several with commas, in order of preference. Enter mx if we are its \
+    backup MX.";
+
+pub(in super::super) fn add_call(args: DomainArgs) -> Call {
+    Call::Domain(DomainCall::Add(Box::new(args)))
+}
+
+pub(super) fn set_call(args: DomainArgs) -> Call {
+    Call::Domain(DomainCall::Set(Box::new(args)))
+}
+
+pub(super) fn remove_call(name: &str) -> Call {
+    Call::Domain(DomainCall::Remove { name: name.to_owned(), yes: true })
+}
+
+fn destination(form: &Form) -> Markup {
+    let alias = "Instead of a route: another domain of the customer, whose options then apply.";
+    html! {
+        (form.field("route", "Route").hint(ROUTE_HINT).input())
+        (form.field("alias_of", "Alias of").hint(alias).input())
+        h2 { "Options" }
+        (options::fields(form))
+    }
+}
+
+/// Make a call with the changes in a form; `None` if the form shows why that failed.
+async fn submit(
+    session: &Session,
+    form: &mut Form,
+    call: impl FnOnce(DomainValues) -> Call,
+    version: Option<u64>,
+) -> Option<Changed> {
+    match (form.given("route"), form.given("alias_of")) {
+        (None, None) => form.demand(&["route"]),
+        (Some(_), Some(_)) => form.mark("alias_of", "An alias has no route. Clear one of the two."),
+        (Some(_), None) | (None, Some(_)) => {}
+    }
+    if !form.is_valid() {
+        return None;
+    }
+    let values = options::changed(form).map_err(|error| form.refuse(&error)).ok()?;
+    session.try_call_at(call(values), version).await.map_err(|error| form.refuse(&error)).ok()
+}
+
+fn new_form() -> Form {
+    Form::new(options::saved(&DEFAULTS).into_iter().chain([("name", String::new())]))
+}
+
+fn add_page(session: &Session, form: &Form, note: &Markup) -> Response {
+    let fields = html! {
+        (note)
+        (form.field("name", "Domain").hint("*.acme.example stands for all subdomains.").input())
+        (form.field("customer", "Customer").hint("The ID of the customer.").input())
+        (destination(form))
+    };
+    let (trail, title) = (&[("/domains", "Domains")], "Add a domain");
+    let buttons = html! { button { "Add domain" } };
+    form.page(session, &Frame { trail, title, action: "/add-domain", buttons }, &fields)
+}
+
+/// `GET /add-domain`, perhaps with a `customer`
+pub(super) async fn blank(session: Session, Query(typed): Query<Typed>) -> Shown {
+    require(&session, &add_call(DomainArgs::default()))?;
+    let customer = typed.into_iter().filter(|(name, _)| name == "customer").collect();
+    Ok(add_page(&session, &new_form().filled(&customer), &html! {}))
+}
+
+/// The form for the first domain of a customer, after only the customer could be added.
+pub(in super::super) fn retry_first(
+    session: &Session,
+    typed: &Typed,
+    error: &ApiError,
+) -> Response {
+    let mut form = new_form().filled(typed);
+    form.refuse(error);
+    let note = html! { "Customer " (form.value("customer")) " was added, but not its domain." };
+    add_page(session, &form, &alert(Level::Reduced, &note))
+}
+
+/// `POST /add-domain`
+pub(super) async fn add(session: Session, request: Request) -> Shown {
+    require(&session, &add_call(DomainArgs::default()))?;
+    let mut form = new_form().filled(&session.fields(request).await?);
+    form.demand(if form.given("alias_of").is_some() { &["name"] } else { &["name", "customer"] });
+    let name = form.value("name").to_owned();
+    let call = |values| add_call(DomainArgs { name: name.clone(), values, ..Default::default() });
+    let Some(added) = submit(&session, &mut form, call, None).await else {
+        return Ok(add_page(&session, &form, &html! {}));
+    };
+    let name = domain_name(&name).unwrap_or(name);
+    Ok(done::redirect(&domain_path(&name), "The domain was added.", &added))
+}
+
+fn saved_form(domain: &Domain) -> Form {
+    let saved = options::saved(&DomainValues::of(domain));
+    Form::new(saved.into_iter().filter(|(name, _)| *name != "customer"))
+}
+
+fn edit_page(session: &Session, name: &str, form: &Form) -> Response {
+    let path = domain_path(name);
+    let frame = Frame {
+        trail: &[("/domains", "Domains"), (&path, name)],
+        title: &format!("Edit {name}"),
+        action: &format!("{path}/edit"),
+        buttons: html! { button { "Save" } },
+    };
+    form.page(session, &frame, &html! { (destination(form)) (form.saved()) })
+}
+
+/// `GET /domains/NAME/edit`
+pub(super) async fn open(session: Session, Path(name): Path<String>) -> Shown {
+    require(&session, &set_call(DomainArgs::default()))?;
+    let state = session.admin.cluster.view();
+    let domain = named(&session, &state, &name)?;
+    Ok(edit_page(&session, &domain.name, &saved_form(domain)))
+}
+
+/// `POST /domains/NAME/edit`
+pub(super) async fn save(session: Session, Path(name): Path<String>, request: Request) -> Shown {
+    require(&session, &set_call(DomainArgs::default()))?;
+    let typed: Typed = session.fields(request).await?;
+    let state = session.admin.cluster.view();
+    let domain = named(&session, &state, &name)?;
+    let (name, mut form) = (&domain.name, saved_form(domain).filled(&typed));
+    let call = |values| set_call(DomainArgs { name: name.clone(), values, ..Default::default() });
+    Ok(match submit(&session, &mut form, call, Some(state.domains().version(name))).await {
+        Some(changed) => done::saved(&domain_path(name), &changed),
+        None => edit_page(&session, name, &form),
+    })
+}
+
+async fn remove_page(session: &Session, name: &str, form: &Form) -> Shown {
+    require(session, &remove_call(name))?;
+    let standing = Standing::load(session).await?;
+    let name = &named(session, &standing.state, name)?.name;
+    let (path, aliases) = (domain_path(name), standing.state.domains().aliases_of(name));
+    let queued = standing.queues.messages(name);
+    let text = html! {
+        @if aliases.is_empty() {
+            p { "Mail to it will be rejected. Its options and its recipient list are deleted." }
+        } @else { p { "Change or remove its aliases first: " (some_of(&aliases)) } }
+        @if queued > 0 {
+            (alert(Level::Issue, &html! {
+                "It has " (counted(queued, "queued message")) ". Mail that is not delivered first \
+                 is bounced when its queue lifetime ends."
+            }))
+        }
+        (standing.incomplete())
+    };
+    let frame = Frame {
+        trail: &[("/domains", "Domains"), (&path, name)],
+        title: &format!("Remove {name}?"),
+        action: &format!("{path}/remove"),
+        buttons: html! { @if aliases.is_empty() { button .quiet .danger { "Remove domain" } } },
+    };
+    Ok(form.page(session, &frame, &text))
+}
+
+/// `GET /domains/NAME/remove`
+pub(super) async fn confirm(session: Session, Path(name): Path<String>) -> Shown {
+    remove_page(&session, &name, &Form::blank(&[])).await
+}
+
+/// `POST /domains/NAME/remove`
+pub(super) async fn remove(session: Session, Path(name): Path<String>) -> Shown {
+    let state = session.admin.cluster.view();
+    let Domain { name, customer, .. } = named(&session, &state, &name)?;
+    match session.try_call::<Changed>(remove_call(name)).await {
+        Ok(changed) => {
+            Ok(done::redirect(&customer_path(customer), &format!("{name} was removed."), &changed))
+        }
+        Err(error) => remove_page(&session, name, &Form::refused(&error)).await,
+    }
+}

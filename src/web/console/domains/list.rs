@@ -1,0 +1,114 @@
+//! The table of domains.
+
+use axum::extract::Query;
+use maud::{Markup, html};
+use mxfleet_admin::domain_name;
+use mxfleet_admin::domains::DomainArgs;
+use mxfleet_cluster::{Domain, Route};
+
+use super::super::Shown;
+use super::super::done::Done;
+use super::super::queues::{customer_link, domain_link};
+use super::super::session::Session;
+use super::super::standing::{Chosen, Standing};
+use super::change::add_call;
+use super::unicode;
+use crate::components::health::{Health, Healths};
+use crate::components::{Listing, Table, heading};
+
+/// A domain in a table.
+pub(in super::super) struct Row<'a> {
+    pub(in super::super) domain: &'a Domain,
+    pub(in super::super) health: Health,
+    pub(in super::super) queued: u64,
+}
+
+impl<'a> Row<'a> {
+    pub(in super::super) fn new(of: &Standing, healths: &Healths<'_>, domain: &'a Domain) -> Self {
+        Self { domain, health: healths.of(domain), queued: of.queues.messages(&domain.name) }
+    }
+}
+
+/// `GET /domains`
+pub(super) async fn show(
+    session: Session,
+    done: Done,
+    Query(listing): Query<Listing>,
+    Query(chosen): Query<Chosen>,
+) -> Shown {
+    let standing = Standing::load(&session).await?;
+    let content = move |standing: &Standing, healths: &Healths<'_>| {
+        render(standing, healths, &listing.or_sorted("domain"), &chosen, &done)
+    };
+    standing.page("Domains", "/domains", content).await
+}
+
+fn render(
+    standing: &Standing,
+    healths: &Healths<'_>,
+    listing: &Listing,
+    chosen: &Chosen,
+    done: &Done,
+) -> Markup {
+    let needle = listing.needle();
+    // An address stands for its domain, and a subdomain for its wildcard.
+    let typed = domain_name(needle.rsplit('@').next().unwrap_or_default()).ok();
+    let exact = typed.and_then(|name| standing.state.row_of(&name));
+    let rows = standing.state.domains().iter().filter(|domain| {
+        exact.is_some_and(|exact| exact.name == domain.name) || matches(domain, &needle)
+    });
+    let rows = rows.map(|domain| Row::new(standing, healths, domain));
+    let rows = rows
+        .filter(|row| chosen.admits(row.health, || standing.is_suspended(&row.domain.customer)));
+    let is_all = needle.is_empty() && !chosen.is_filtered();
+    let table = table(if is_all { "There are no domains yet." } else { "No domain matches." })
+        .column("Customer", |row| customer_link(&row.domain.customer))
+        .sorted(|a, b| a.domain.customer.cmp(&b.domain.customer));
+    let may_add = standing.session.may(&add_call(DomainArgs::default()));
+    let add = html! { @if may_add { a .button href="/add-domain" { "Add domain" } } };
+    html! {
+        (heading(&[], "Domains", &add))
+        (done.render())
+        (standing.incomplete())
+        (listing.search("/domains", "Domain, customer or server", &chosen.filter()))
+        (table.page(rows.collect(), &chosen.href("/domains"), listing))
+    }
+}
+
+fn matches(domain: &Domain, needle: &str) -> bool {
+    let is_in_route = || match &domain.route {
+        Route::Servers(servers) => servers.iter().any(|server| server.host.contains(needle)),
+        Route::MxOf { name, .. } | Route::Alias(name) => name.contains(needle),
+        Route::Mx => false,
+    };
+    match needle.is_ascii() {
+        true => domain.name.contains(needle) || domain.customer.contains(needle) || is_in_route(),
+        false => unicode(&domain.name).is_some_and(|name| name.contains(needle)),
+    }
+}
+
+/// The columns that every table of domains has.
+pub(in super::super) fn table<'a>(if_empty: &'a str) -> Table<'a, Row<'a>> {
+    Table::<Row<'_>>::new("Domains", if_empty)
+        .column("Domain", |row| {
+            html! {
+                (domain_link(&row.domain.name))
+                @if let Some(name) = unicode(&row.domain.name) { small { (name) } }
+            }
+        })
+        .sorted(|a, b| a.domain.name.cmp(&b.domain.name))
+        .column("Status", |row| row.health.status())
+        .sorted(|a, b| a.health.cmp(&b.health).then(b.queued.cmp(&a.queued)))
+        .count("Queued", |row| row.queued)
+        .text("Route", |row| route(&row.domain.route))
+}
+
+pub(super) fn route(route: &Route) -> Markup {
+    html! {
+        @match route {
+            Route::Alias(target) => { "alias of " (domain_link(target)) }
+            Route::Mx => { "mx (backup MX)" }
+            Route::Servers(_) | Route::MxOf { .. } => { (route) }
+        }
+    }
+}

@@ -1,0 +1,91 @@
+//! The form that announces and ends the maintenance of a domain's server.
+
+use axum::extract::{Path, Request};
+use axum::response::Response;
+use maud::html;
+use mxfleet_admin::call::Call;
+use mxfleet_admin::domains::DomainCall;
+use mxfleet_admin::protocol::Changed;
+use mxfleet_cluster::{MaintenanceWindow, State};
+
+use super::super::forms::{Form, Frame, Typed, minute, require};
+use super::super::session::Session;
+use super::super::standing::domain_path;
+use super::super::{Shown, done};
+use super::named;
+
+/// Without an end, it ends the maintenance.
+pub(super) fn call(name: &str, starts_ms: Option<u64>, ends_ms: Option<u64>) -> Call {
+    let (name, over) = (name.to_owned(), ends_ms.is_none());
+    Call::Domain(DomainCall::Maintenance { name, starts_ms, ends_ms, over })
+}
+
+/// The maintenance that is running or announced.
+pub(super) fn window(state: &State, name: &str, now_ms: u64) -> Option<MaintenanceWindow> {
+    state.incidents().maintenance(name).filter(|window| window.ends_ms > now_ms)
+}
+
+fn saved_form(window: Option<MaintenanceWindow>) -> Form {
+    Form::new([
+        ("starts_ms", window.map(|window| minute(window.starts_ms)).unwrap_or_default()),
+        ("ends_ms", window.map(|window| minute(window.ends_ms)).unwrap_or_default()),
+    ])
+}
+
+fn page(session: &Session, name: &str, form: &Form, is_announced: bool) -> Response {
+    let starts = form.field("starts_ms", "Start (UTC)").hint("Leave it empty to begin now.");
+    let fields = html! {
+        p { "During maintenance of its server, mail stays queued and no alerts are sent." }
+        div .fields {
+            (starts.input_of("datetime-local"))
+            (form.field("ends_ms", "End (UTC)").input_of("datetime-local"))
+        }
+        (form.saved())
+    };
+    let path = domain_path(name);
+    let frame = Frame {
+        trail: &[("/domains", "Domains"), (&path, name)],
+        title: &format!("Maintenance of {name}"),
+        action: &format!("{path}/maintenance"),
+        buttons: html! {
+            button { "Save" }
+            @if is_announced { button .quiet name="over" value="yes" { "End maintenance" } }
+        },
+    };
+    form.page(session, &frame, &fields)
+}
+
+/// `GET /domains/NAME/maintenance`
+pub(super) async fn open(session: Session, Path(name): Path<String>) -> Shown {
+    require(&session, &call(&name, None, None))?;
+    let state = session.admin.cluster.view();
+    let name = &state.domains().target(named(&session, &state, &name)?).name;
+    let old = window(&state, name, session.admin.now().ms());
+    Ok(page(&session, name, &saved_form(old), old.is_some()))
+}
+
+/// `POST /domains/NAME/maintenance`
+pub(super) async fn save(session: Session, Path(name): Path<String>, request: Request) -> Shown {
+    require(&session, &call(&name, None, None))?;
+    let typed: Typed = session.fields(request).await?;
+    let state = session.admin.cluster.view();
+    let name = &state.domains().target(named(&session, &state, &name)?).name;
+    let old = window(&state, name, session.admin.now().ms());
+    let mut form = saved_form(old).filled(&typed);
+    let (change, what) = if typed.contains_key("over") {
+        (call(name, None, None), "The maintenance has ended.")
+    } else {
+        form.demand(&["ends_ms"]);
+        let kept = old.filter(|_| form.changed("starts_ms").is_none());
+        let starts_ms = form.time("starts_ms").or(kept.map(|old| old.starts_ms));
+        let ends_ms = form.time("ends_ms").or(old.map(|old| old.ends_ms));
+        (call(name, starts_ms, ends_ms), "The maintenance was saved.")
+    };
+    if form.is_valid() {
+        match session.try_call::<Changed>(change).await {
+            Ok(changed) => return Ok(done::redirect(&domain_path(name), what, &changed)),
+            Err(error) => form.refuse(&error.about("ends_ms")),
+        }
+    }
+    Ok(page(&session, name, &form, old.is_some()))
+}

@@ -1,0 +1,52 @@
+//! Domains: their list, the page of each, and the forms that change them.
+
+mod change;
+mod dns;
+mod list;
+mod maintenance;
+mod options;
+mod show;
+
+use axum::Router;
+use axum::routing::{get, post};
+use mxfleet_cluster::{Domain, State};
+
+pub(super) use self::change::{ROUTE_HINT, add_call, retry_first};
+pub(super) use self::list::{Row, table};
+use mxfleet_admin::domain_name;
+use mxfleet_admin::protocol::ApiError;
+
+use super::session::Session;
+use super::{Console, Failure};
+use crate::components::query_value;
+
+pub(super) fn router() -> Router<Console> {
+    Router::new()
+        .route("/domains", get(list::show))
+        .route("/add-domain", get(change::blank).post(change::add))
+        .route("/domains/{name}", get(show::show))
+        .route("/domains/{name}/deliver", post(show::deliver).get(show::back))
+        .route("/domains/{name}/dns", get(dns::show))
+        .route("/domains/{name}/edit", get(change::open).post(change::save))
+        .route("/domains/{name}/maintenance", get(maintenance::open).post(maintenance::save))
+        .route("/domains/{name}/remove", get(change::confirm).post(change::remove))
+}
+
+/// The domain that a path names, in any spelling.
+fn named<'a>(session: &Session, state: &'a State, name: &str) -> Result<&'a Domain, Failure> {
+    let row = domain_name(name).ok().and_then(|name| state.domains().get(&name));
+    let missing = || ApiError::not_found(format!("There is no domain {name}."));
+    row.ok_or_else(|| Failure::new(session, &missing()))
+}
+
+/// The Unicode form of an internationalized domain (RFC 5890).
+fn unicode(name: &str) -> Option<String> {
+    let (unicode, checked) = name.contains("xn--").then(|| idna::domain_to_unicode(name))?;
+    checked.ok().map(|()| unicode)
+}
+
+/// The search for the mail to a domain. It takes a part of an address, which a wildcard is not.
+pub(super) fn mail_path(name: &str) -> String {
+    let to = name.strip_prefix('*').map_or_else(|| format!("@{name}"), str::to_owned);
+    format!("/mail?to={}", query_value(&to))
+}

@@ -1,0 +1,177 @@
+//! The page of a domain.
+
+use axum::extract::{Path, Query};
+use axum::response::Redirect;
+use maud::{Markup, html};
+use mxfleet_admin::domains::{DomainArgs, DomainValues};
+use mxfleet_admin::protocol::Changed;
+use mxfleet_admin::queue::{FromHosts, QueueChanged};
+use mxfleet_admin::stats::StatsCall;
+use mxfleet_cluster::Domain;
+
+use super::super::Shown;
+use super::super::done::{self, Done};
+use super::super::queue::retry_call;
+use super::super::queues::{customer_link, domain_link};
+use super::super::session::Session;
+use super::super::standing::{Chosen, Standing, domain_path, offer, related};
+use super::change::{remove_call, set_call};
+use super::{dns, list, mail_path, maintenance, named, options, unicode};
+use crate::components::health::Healths;
+use crate::components::when::age;
+use crate::components::{
+    Level, alert, card, counted, empty, heading, number, outages, properties, query_value, time,
+};
+
+/// Aliases that are named. The customer's page has all.
+const ALIASES_MAX: usize = 10;
+
+/// `GET /domains/NAME`
+pub(super) async fn show(
+    session: Session,
+    done: Done,
+    Path(name): Path<String>,
+    Query(chosen): Query<Chosen>,
+) -> Shown {
+    let domain = named(&session, &session.admin.cluster.view(), &name)?.clone();
+    let (name, path) = (domain.name.clone(), domain_path(&domain.name));
+    let of = StatsCall { domain: Some(name.clone()), ..StatsCall::default() };
+    let (standing, traffic) =
+        tokio::join!(Standing::load(&session), chosen.traffic(&session, &path, of));
+    let content = move |standing: &Standing, healths: &Healths<'_>| {
+        let (state, now_ms) = (&standing.state, standing.now.ms());
+        let records = html! {
+            (dns::to_publish(state, &domain, now_ms))
+            div .actions { a .button .quiet href={ (path) "/dns" } { "Check DNS" } }
+        };
+        let beside = html! { (healths.of(&domain).status()) (buttons(&standing.session, &domain)) };
+        html! {
+            (heading(&[("/domains", "Domains")], &domain.name, &beside))
+            (done.render())
+            (standing.incomplete())
+            (standing.problem(healths, &domain, true))
+            (announcements(standing, &domain))
+            div .columns {
+                (card("Details", &details(standing, &domain)))
+                div { (card("Queue", &queue(standing, &domain))) (card("MX records", &records)) }
+            }
+            (traffic)
+            (card("Outages", &outages(state, &domain.name, now_ms)))
+        }
+    };
+    standing?.page(&name, "/domains", content).await
+}
+
+fn buttons(session: &Session, domain: &Domain) -> Markup {
+    let to = |page: &str| format!("{}/{page}", domain_path(&domain.name));
+    let maintain = maintenance::call(&domain.name, None, None);
+    html! {
+        (offer(session, &set_call(DomainArgs::default()), &to("edit"), "Edit"))
+        @if domain.alias_of().is_none() {
+            (offer(session, &maintain, &to("maintenance"), "Maintenance"))
+        }
+        (offer(session, &remove_call(&domain.name), &to("remove"), "Remove"))
+    }
+}
+
+fn announcements(standing: &Standing, domain: &Domain) -> Markup {
+    let server = domain.alias_of().unwrap_or(&domain.name);
+    html! {
+        @if standing.is_suspended(&domain.customer) {
+            (alert(Level::Reduced, &html! {
+                "Its customer is suspended, so new mail is rejected temporarily."
+            }))
+        }
+        @if let Some(window) = maintenance::window(&standing.state, server, standing.now.ms()) {
+            (alert(Level::Planned, &html! {
+                "Maintenance from " (time(window.starts_ms)) " to " (time(window.ends_ms))
+                ". Mail stays queued meanwhile."
+            }))
+        }
+    }
+}
+
+fn details(standing: &Standing, domain: &Domain) -> Markup {
+    let (state, name) = (&standing.state, &domain.name);
+    let target = state.domains().target(domain);
+    let list = state.recipients().list(name).or(state.recipients().list(&target.name));
+    let recipients = html! {
+        @match list {
+            Some(list) => {
+                (counted(list.exact_len() as u64, "recipient"))
+                @let patterns = list.patterns_len() as u64;
+                @if patterns > 0 { ", " (counted(patterns, "pattern")) }
+            }
+            None => { "none" }
+        }
+    };
+    let aliases = state.domains().aliases_of(name);
+    let aliases = html! {
+        @for alias in aliases.iter().take(ALIASES_MAX) { div { (domain_link(alias)) } }
+        @if aliases.len() > ALIASES_MAX { "and " (aliases.len() - ALIASES_MAX) " more" }
+    };
+    let mut rows = vec![
+        ("In Unicode", html! { (unicode(name).unwrap_or_default()) }),
+        ("Customer", customer_link(&domain.customer)),
+        ("Route", list::route(&domain.route)),
+        ("Aliases", aliases),
+        ("Recipient list", recipients),
+    ];
+    // Each domain has its own MX records, and so its own policy.
+    let mta_sts = DomainValues::of(domain).mta_sts;
+    let values = DomainValues { mta_sts, ..DomainValues::of(target) };
+    rows.extend(options::properties(&values));
+    let blacklist = format!("/blacklist?find={}", query_value(target.name.trim_start_matches('*')));
+    html! {
+        (properties(&rows))
+        div .actions {
+            (related(&standing.session, &mail_path(name), "Its mail"))
+            (related(&standing.session, &blacklist, "Blacklisted recipients"))
+            (related(&standing.session, &format!("/audit?find={}", query_value(name)), "Audit log"))
+        }
+    }
+}
+
+fn queue(standing: &Standing, domain: &Domain) -> Markup {
+    let Some(queued) = standing.queued(domain) else {
+        let is_known = standing.queues.problems.is_empty();
+        return empty(if is_known { "No mail is queued." } else { "No queued mail is known." });
+    };
+    let messages = html! {
+        @let count = counted(queued.messages, "message");
+        @if standing.session.may_open("/mail") {
+            a href={ (mail_path(&queued.name)) "&result=waiting" } { (count) }
+        } @else { (count) }
+        @if queued.held > 0 { ", " (number(queued.held)) " held" }
+    };
+    html! {
+        (properties(&[
+            ("Queued", messages),
+            ("Oldest", html! { @if let Some(seconds) = queued.oldest_seconds { (age(seconds)) } }),
+            ("Hosts", html! { (queued.hosts.join(", ")) }),
+        ]))
+        @if standing.session.may(&retry_call(queued.name.clone())) {
+            div .actions {
+                form action={ (domain_path(&domain.name)) "/deliver" } method="post" {
+                    button { "Deliver now" }
+                }
+            }
+        }
+    }
+}
+
+/// `POST /domains/NAME/deliver`
+pub(super) async fn deliver(session: Session, Path(name): Path<String>) -> Shown {
+    let state = session.admin.cluster.view();
+    let domain = named(&session, &state, &name)?;
+    let call = retry_call(state.domains().target(domain).name.clone());
+    let FromHosts { result, problems }: FromHosts<QueueChanged> = session.call(call).await?;
+    let what =
+        format!("Delivery of {} has begun.", counted(result.changed + result.busy, "message"));
+    Ok(done::redirect(&domain_path(&domain.name), &what, &Changed::default().warn(problems)))
+}
+
+/// A restarted browser repeats a submitted form as GET.
+pub(super) async fn back(Path(name): Path<String>) -> Redirect {
+    Redirect::to(&domain_path(&name))
+}

@@ -1,0 +1,170 @@
+//! Hosts and their MX names.
+
+use axum::Router;
+use axum::extract::Path;
+use axum::routing::get;
+use maud::{Markup, html};
+use mxfleet_admin::call::Call;
+use mxfleet_admin::hosts::{DrainRow, DrainStep, HostCall, HostRow, ServiceState, TakeoverRow};
+use mxfleet_admin::names::{NameCall, NameRow};
+use mxfleet_admin::protocol::word;
+use mxfleet_cluster::{MemberState, NameStatus};
+
+use super::session::Session;
+use super::{Console, Failure, Shown, page};
+use crate::components::{
+    Level, Table, alert, card, heading, number, progress, properties, query_value, status, time_of,
+};
+
+pub(super) fn router() -> Router<Console> {
+    Router::new().route("/hosts", get(list)).route("/hosts/{name}", get(show))
+}
+
+pub(super) async fn names(session: &Session) -> Result<Vec<NameRow>, Failure> {
+    session.call(Call::Name(NameCall::List { all: false })).await
+}
+
+/// `GET /hosts`
+async fn list(session: Session) -> Shown {
+    let hosts: Vec<HostRow> = session.call(Call::Host(HostCall::List)).await?;
+    let names = names(&session).await?;
+    let table = table()
+        .column("Addresses", |host| lines(&host.addresses))
+        .column("Zone", |host| html! { (host.zone.as_deref().unwrap_or_default()) })
+        .column("Version", |host| html! { (host.version) });
+    let content = html! {
+        (heading(&[], "Hosts", &html! {}))
+        (table.all(&hosts))
+        (card("MX names", &names_table().all(&names)))
+    };
+    Ok(page(&session, "Hosts", "/hosts", &content))
+}
+
+/// `GET /hosts/NAME`
+async fn show(session: Session, Path(name): Path<String>) -> Shown {
+    let host: HostRow = session.call(Call::Host(HostCall::Show { name })).await?;
+    let mut names = names(&session).await?;
+    names.retain(|row| host.names.contains(&row.name) || row.home == host.name);
+    let queue = html! {
+        @match &host.queue {
+            Some(queue) => {
+                (number(queue.messages))
+                @if queue.without_copy > 0 { ", " (number(queue.without_copy)) " without a copy" }
+            },
+            None => { "unknown, because it does not answer" },
+        }
+    };
+    let facts = properties(&[
+        ("Queued messages", queue),
+        ("Addresses", lines(&host.addresses)),
+        ("Delivers from", lines(&host.delivery_addresses)),
+        ("Zone", html! { (host.zone.as_deref().unwrap_or_default()) }),
+        ("Version", html! { (host.version) }),
+        ("Retired", host.retired.as_deref().map(time_of).unwrap_or_default()),
+    ]);
+    let takeovers = Table::<TakeoverRow>::new("Takeovers", "")
+        .column("Time", |row| time_of(&row.at))
+        .column("From", |row| html! { (row.from) })
+        .column("By", |row| html! { (row.by) })
+        .count("Messages", |row| row.messages)
+        .count("Possible duplicates", |row| row.possible_duplicates);
+    let (level, words) = condition(&host);
+    let content = html! {
+        (heading(&[("/hosts", "Hosts")], &host.name, &status(level, words)))
+        @if let Some(what) = &host.vote_waits_for {
+            @let text = format!("Keep it running: it still votes, and waits for {what}.");
+            (alert(Level::Planned, &html! { (text) }))
+        }
+        @if let Some(row) = &host.drain { (card("Drain", &drain(row))) }
+        (card("Details", &facts))
+        (card("MX names", &names_table().all(&names)))
+        @if !host.takeovers.is_empty() { (card("Takeovers", &takeovers.all(&host.takeovers))) }
+    };
+    Ok(page(&session, &host.name, "/hosts", &content))
+}
+
+/// One word for the state of a host and for whether it answers.
+pub(super) fn condition(host: &HostRow) -> (Level, &'static str) {
+    match (host.state, host.answers) {
+        (ServiceState::Retired, _) => (Level::Planned, "retired"),
+        (ServiceState::Lost, _) => (Level::Issue, "lost"),
+        (ServiceState::InService | ServiceState::Draining, MemberState::Down) => {
+            (Level::Issue, "down")
+        }
+        (ServiceState::Draining, _) => (Level::Planned, "draining"),
+        (ServiceState::InService, MemberState::Unknown) => (Level::Reduced, "unknown"),
+        (ServiceState::InService, MemberState::Up) => (Level::Good, "in service"),
+    }
+}
+
+pub(super) fn link(name: &str) -> Markup {
+    html! { a href={ "/hosts/" (query_value(name)) } { (name) } }
+}
+
+/// Each host with its state and its MX names.
+pub(super) fn table<'a>() -> Table<'a, HostRow> {
+    Table::<HostRow>::new("Hosts", "There are no hosts.")
+        .column("Host", |host| link(&host.name))
+        .column("Status", |host| {
+            let (level, words) = condition(host);
+            status(level, words)
+        })
+        .column("MX names", |host| lines(&host.names))
+}
+
+fn names_table<'a>() -> Table<'a, NameRow> {
+    Table::<NameRow>::new("MX names", "There are no MX names.")
+        .column("Name", |row| html! { (row.name) })
+        .column("Status", |row| match row.state {
+            _ if row.is_down => status(Level::Issue, "host down"),
+            NameStatus::Active => status(Level::Good, &word(row.state)),
+            NameStatus::Planned
+            | NameStatus::Redirected
+            | NameStatus::Retiring
+            | NameStatus::Removed => status(Level::Planned, &word(row.state)),
+        })
+        .column("Host", |row| {
+            html! {
+                @if let Some(host) = &row.points_at { (link(host)) }
+                @if let Some(host) = &row.moves_to { small { "moving to " (host) } }
+            }
+        })
+        .count("Customers", |row| row.customers)
+        .column("Certificate ends", |row| {
+            row.certificate_ends.as_deref().map(time_of).unwrap_or_default()
+        })
+        .text("Remarks", |row| {
+            html! {
+                @if let Some(what) = &row.waits_for { div { "Waits for " (what) } }
+                @if let Some(fault) = &row.dns_fault { div { "DNS: " (fault) } }
+                @if let Some(fault) = &row.certificate_fault { div { "Certificate: " (fault) } }
+            }
+        })
+}
+
+/// The progress of a drain.
+pub(super) fn drain(row: &DrainRow) -> Markup {
+    let step = match row.step {
+        DrainStep::Names => "1 of 4: move its MX names",
+        DrainStep::Mail => "2 of 4: transfer its mail",
+        DrainStep::Votes => "3 of 4: give up its vote",
+        DrainStep::Trace => "4 of 4: hand over its trace",
+    };
+    let mail = row.mail_first.zip(row.mail_left).filter(|(first, _)| *first > 0);
+    let mail = mail.map(|(first, left)| progress(first.saturating_sub(left), first, "messages"));
+    let deadline = html! {
+        @if let Some(deadline) = &row.deadline { (time_of(deadline)) }
+        @if row.late { " " (status(Level::Issue, "late")) }
+    };
+    properties(&[
+        ("Step", html! { (step) }),
+        ("Waits for", html! { (row.waits_for) }),
+        ("Transferred", mail.unwrap_or_default()),
+        ("Since", time_of(&row.since)),
+        ("Deadline", deadline),
+    ])
+}
+
+fn lines(values: &[impl ToString]) -> Markup {
+    html! { @for value in values { div { (value.to_string()) } } }
+}

@@ -1,0 +1,255 @@
+//! Logging in and out, and what a browser presents afterward.
+//!
+//! A login link is exchanged for a session in the replicated state, so the session is valid on all
+//! hosts and the link works once in the whole fleet. With single sign-on, a proxy names the
+//! operator in each request instead.
+
+use std::net::IpAddr;
+use std::time::Instant;
+
+use axum::Router;
+use axum::extract::{Extension, Path, State};
+use axum::http::{HeaderMap, HeaderName, Method, StatusCode, header};
+use axum::response::{IntoResponse as _, Redirect, Response};
+use axum::routing::{get, post};
+use maud::{Markup, html};
+use mxfleet_admin::Answer;
+use mxfleet_admin::audit::Event;
+use mxfleet_admin::credential::{Credential, hash_of};
+use mxfleet_admin::http::{Peer, Visitor};
+use mxfleet_admin::operators::new_secret;
+use mxfleet_admin::permission::await_quorum;
+use mxfleet_admin::protocol::{ApiError, ErrorKind};
+use mxfleet_base::system::clock::wall_ms;
+use mxfleet_cluster::{Operator, OperatorCommand, settings};
+
+use super::Console;
+use crate::components::{Shell, Width, heading};
+
+const COOKIE: &str = "mxfleet_console";
+/// Parts of the `User-Agent` of programs that fetch the links in chats and mail.
+const ROBOTS: [&str; 8] =
+    ["bot", "crawl", "spider", "preview", "externalhit", "whatsapp", "slack", "microsoft office"];
+
+pub(super) fn router() -> Router<Console> {
+    Router::new()
+        .route("/login/{secret}", get(login).post(login))
+        .route("/logout", post(logout))
+        .fallback(nothing)
+}
+
+/// Any other path, with or without a session.
+async fn nothing(State(console): State<Console>) -> Response {
+    let text = html! { p { a href="/" { "Go to the overview" } } };
+    console.outside(StatusCode::NOT_FOUND, "There is no such page", &text)
+}
+
+impl Console {
+    /// The operator at a browser. An `Err` has the page for everybody else.
+    pub(super) async fn authenticate(
+        &self,
+        headers: &HeaderMap,
+        Peer(peer): Peer,
+        client: IpAddr,
+    ) -> Result<(Credential, Operator), Box<Response>> {
+        let session = || cookie(headers).map(|secret| Credential::Session(hash_of(secret)));
+        let Some(credential) = self.identity(headers, peer).or_else(session) else {
+            return Err(self.logged_out("Please log in").into());
+        };
+        match (self.admin.identify(&credential, client).await, &credential) {
+            (Ok(operator), Credential::Identity(name)) => {
+                if self.signed_on.take(name.clone(), Instant::now()).is_ok() {
+                    self.admin.record(&self.actor(&operator), Event::Login);
+                }
+                Ok((credential, operator))
+            }
+            (Ok(operator), _) => Ok((credential, operator)),
+            (Err(error), _) if error.kind == ErrorKind::Unavailable => {
+                Err(self.failed("You cannot log in now", &error).into())
+            }
+            (Err(_), Credential::Identity(name)) => {
+                let text = html! {
+                    p {
+                        "You are signed in as " strong { (name) } ", but no operator of the \
+                         console has this name. An administrator can add one with "
+                        code { "mxfleet operator add" } "."
+                    }
+                };
+                Err(self.outside(StatusCode::FORBIDDEN, "No access", &text).into())
+            }
+            (Err(_), _) => {
+                let page = (self.set_cookie("", 0), self.logged_out("Please log in"));
+                Err(page.into_response().into())
+            }
+        }
+    }
+
+    /// The name that a trusted proxy sends. Several values make a name that no operator has: a
+    /// proxy that appends its own would otherwise let the client choose.
+    fn identity(&self, headers: &HeaderMap, peer: IpAddr) -> Option<Credential> {
+        let name = self.config.identity_header.as_deref()?;
+        self.config.proxies.iter().find(|network| network.contains(&peer.to_canonical()))?;
+        let values = headers.get_all(name).iter();
+        let values: Vec<_> =
+            values.map(|value| String::from_utf8_lossy(value.as_bytes())).collect();
+        Some(values.join(", ")).filter(|name| !name.is_empty()).map(Credential::Identity)
+    }
+
+    /// Exchange a link for a session. Returns the secret of the session.
+    async fn begin_session(&self, operator: &Operator, link: [u8; 32]) -> Answer<String> {
+        // A command that is applied only when the quorum returns would use up the link.
+        await_quorum(&self.admin.cluster).await?;
+        let secret = new_secret()?;
+        let (actor, session) = (self.actor(operator), secret.hash());
+        let login = OperatorCommand::LogIn { link, session };
+        let outcome = self.admin.cluster.change(&actor, wall_ms(), login).await?;
+        outcome.map_err(|why| ApiError::new(why.to_string(), ErrorKind::Unauthorized))?;
+        Ok(secret.reveal())
+    }
+
+    /// The name of an operator in the audit log.
+    pub(super) fn actor(&self, operator: &Operator) -> String {
+        format!("{} at {} (console)", operator.name, self.admin.node)
+    }
+
+    /// `Lax`: other sites can link to the console, but cannot send its forms.
+    fn set_cookie(&self, secret: &str, seconds: u64) -> [(HeaderName, String); 1] {
+        // A reverse proxy may use HTTPS in its place.
+        let view = self.admin.cluster.view();
+        let url = view.settings().get(settings::console::URL).unwrap_or_default();
+        let is_secure = self.config.https || url.starts_with("https://");
+        let secure = if is_secure { "; Secure" } else { "" };
+        let value =
+            format!("{COOKIE}={secret}; Path=/; HttpOnly; SameSite=Lax; Max-Age={seconds}{secure}");
+        [(header::SET_COOKIE, value)]
+    }
+
+    fn logged_out(&self, title: &str) -> Response {
+        let text = html! {
+            p {
+                "Ask an administrator of the fleet for a new login link. The command is "
+                code { "mxfleet operator link" } "."
+            }
+        };
+        self.outside(StatusCode::UNAUTHORIZED, title, &text)
+    }
+
+    fn failed(&self, title: &str, error: &ApiError) -> Response {
+        let text = match error.kind {
+            ErrorKind::TooManyRequests => "Too many logins have failed. Please wait a minute.",
+            _ => {
+                "This host cannot reach a quorum of the fleet. Please try again in a few minutes, \
+                 or on another host."
+            }
+        };
+        error.with_retry_after(self.outside(error.kind.status(), title, &html! { p { (text) } }))
+    }
+
+    /// A page for somebody who is not logged in.
+    fn outside(&self, status: StatusCode, title: &str, text: &Markup) -> Response {
+        let view = self.admin.cluster.view();
+        let shell = Shell {
+            service: view.settings().get(settings::site::TITLE),
+            title,
+            place: "",
+            navigation: &[],
+            width: Width::Text,
+            account: html! {},
+            head: super::head(),
+            footer: html! { p { "Web console" } },
+        };
+        let content = html! { (heading(&[], title, &html! {})) (text) };
+        let kind = [(header::CONTENT_TYPE, "text/html; charset=utf-8")];
+        (status, kind, shell.around(&content).0).into_response()
+    }
+}
+
+fn cookie(headers: &HeaderMap) -> Option<&str> {
+    let cookies = headers.get_all(header::COOKIE).iter().filter_map(|value| value.to_str().ok());
+    let mut cookies = cookies.flat_map(|line| line.split(';'));
+    let secret = cookies.find_map(|cookie| cookie.trim().strip_prefix(COOKIE)?.strip_prefix('='));
+    secret.filter(|secret| !secret.is_empty())
+}
+
+/// Whether a request for a link may have been sent without a person who wants to log in: by a chat
+/// program for a preview, by a browser in advance, or by another site.
+fn needs_confirmation(method: &Method, headers: &HeaderMap) -> bool {
+    let text = |name| headers.get(name).and_then(|value| value.to_str().ok());
+    let agent = text("user-agent").unwrap_or_default().to_ascii_lowercase();
+    *method != Method::POST
+        && (*method == Method::HEAD
+            || ROBOTS.iter().any(|word| agent.contains(word))
+            || text("sec-purpose").or_else(|| text("purpose")).is_some()
+            || text("sec-fetch-site").is_some_and(|site| site != "none"))
+}
+
+/// `GET /login/SECRET`, and `POST` from the page that asks for confirmation.
+async fn login(
+    State(console): State<Console>,
+    Path(secret): Path<String>,
+    Extension(Visitor(client)): Extension<Visitor>,
+    method: Method,
+    headers: HeaderMap,
+) -> Response {
+    let refuse = |error: ApiError| match error.kind {
+        ErrorKind::Unauthorized => console.logged_out("This link was used already, or has expired"),
+        _ => console.failed("You cannot log in now", &error),
+    };
+    let link = hash_of(&secret);
+    let operator = match console.admin.identify(&Credential::Link(link), client).await {
+        Ok(operator) => operator,
+        Err(error) => return refuse(error),
+    };
+    if needs_confirmation(&method, &headers) {
+        let text = html! {
+            p { "This link works once." }
+            form method="post" { button { "Log in as " (operator.name) } }
+        };
+        return console.outside(StatusCode::OK, "Log in to the console", &text);
+    }
+    let view = console.admin.cluster.view();
+    match console.begin_session(&operator, link).await {
+        Ok(secret) => {
+            console.admin.record(&console.actor(&operator), Event::Login);
+            let seconds = view.settings().get(settings::console::SESSION_LIFETIME).as_secs();
+            (console.set_cookie(&secret, seconds), Redirect::to("/")).into_response()
+        }
+        Err(error) => refuse(error),
+    }
+}
+
+/// `POST /logout`. The browser forgets the cookie even if the session cannot be ended.
+async fn logout(
+    State(console): State<Console>,
+    Extension(Visitor(client)): Extension<Visitor>,
+    headers: HeaderMap,
+) -> Response {
+    let page = match end_session(&console, cookie(&headers), client).await {
+        Ok(()) => console.logged_out("You are logged out"),
+        Err(error) => {
+            let text = html! {
+                p {
+                    "This browser is logged out, but this host cannot reach a quorum to end the \
+                     session. If somebody may have a copy of its cookie, ask an administrator to \
+                     run " code { "mxfleet operator logout" } " later."
+                }
+            };
+            console.outside(error.kind.status(), "Your session has not ended", &text)
+        }
+    };
+    (console.set_cookie("", 0), page).into_response()
+}
+
+async fn end_session(console: &Console, secret: Option<&str>, client: IpAddr) -> Answer<()> {
+    let Some(session) = secret.map(hash_of) else { return Ok(()) };
+    let admin = &console.admin;
+    let operator = match admin.identify(&Credential::Session(session), client).await {
+        Ok(operator) => operator,
+        Err(error) if error.kind == ErrorKind::Unavailable => return Err(error),
+        Err(_) => return Ok(()), // it has ended already
+    };
+    let actor = console.actor(&operator);
+    admin.cluster.change(&actor, wall_ms(), OperatorCommand::LogOut { session }).await??;
+    admin.record(&actor, Event::Logout);
+    Ok(())
+}

@@ -1,0 +1,108 @@
+//! Finds mail, and shows what happened to a message.
+
+use axum::Router;
+use axum::extract::{Path, Query};
+use axum::response::{IntoResponse as _, Redirect};
+use axum::routing::{get, post};
+use maud::{Markup, html};
+use mxfleet_admin::call::Call;
+use mxfleet_admin::protocol::ApiError;
+use mxfleet_admin::queue::{FromHosts, QueueCall, QueueChanged, QueuesCall, Selection};
+use mxfleet_admin::trace::{FleetTrace, TraceCall, is_queue_id};
+use mxfleet_reports::trace::TraceRow;
+
+use super::session::Session;
+use super::{Console, Failure, Shown, page};
+use crate::components::mail::MailForm;
+use crate::components::{Level, alert, heading, history, query_value};
+
+pub(super) fn router() -> Router<Console> {
+    Router::new()
+        .route("/mail", get(search))
+        .route("/mail/{id}", get(message))
+        .route("/mail/{id}/{action}", post(operate).get(back))
+}
+
+/// `GET /mail`: without a search, the newest mail.
+async fn search(session: Session, Query(form): Query<MailForm>) -> Shown {
+    if let Some(id) = form.queue_id() {
+        return Ok(Redirect::to(&format!("/mail/{id}")).into_response());
+    }
+    let found = session.try_call::<FleetTrace>(Call::Trace(form.call())).await;
+    let content = html! {
+        (heading(&[], "Mail", &html! {}))
+        (form.render("/mail"))
+        @match &found {
+            Ok(found) => (form.results("/mail", found, link)),
+            Err(error) => (alert(Level::Issue, &html! { (error.error) })),
+        }
+    };
+    let mut response = page(&session, "Mail", "/mail", &content);
+    if let Err(error) = found {
+        *response.status_mut() = error.kind.status();
+    }
+    Ok(response)
+}
+
+/// A rejected recipient has a page that explains it.
+fn link(row: &TraceRow) -> Option<String> {
+    match (&row.id, &row.to) {
+        (Some(id), _) => Some(format!("/mail/{id}")),
+        (None, Some(to)) => Some(format!("/recipients?address={}", query_value(to))),
+        (None, None) => None,
+    }
+}
+
+/// `GET /mail/ID`
+async fn message(session: Session, Path(id): Path<String>) -> Shown {
+    if !is_queue_id(&id) {
+        let error = ApiError::not_found(format!("{} is not a queue ID", id.escape_debug()));
+        return Err(Failure::new(&session, &error));
+    }
+    let call = TraceCall { id: Some(id.clone()), ..TraceCall::default() };
+    let found: FleetTrace = session.call(Call::Trace(call)).await?;
+    let Some(history) = history(&found) else {
+        return Err(Failure::new(&session, &found.no_history(&id)));
+    };
+    let waits = found.histories.iter().flat_map(|host| &host.row.next);
+    let (waits, holds): (Vec<_>, Vec<_>) = waits.partition(|next| !next.is_held);
+    let one = || Selection { ids: vec![id.clone()], ..Selection::default() };
+    let may = |call| session.may(&Call::Queues(QueuesCall { host: None, call }));
+    let buttons = html! {
+        @if !waits.is_empty() && may(QueueCall::Retry(one())) {
+            (action(&id, "retry", "Deliver now"))
+            (action(&id, "hold", "Hold"))
+        }
+        @if !holds.is_empty() && may(QueueCall::Release(one())) {
+            (action(&id, "release", "Release"))
+        }
+    };
+    let title = format!("Message {id}");
+    let content = html! { (heading(&[("/mail", "Mail")], &title, &buttons)) (history) };
+    Ok(page(&session, &title, "/mail", &content))
+}
+
+fn action(id: &str, action: &str, label: &str) -> Markup {
+    html! {
+        form action={ "/mail/" (id) "/" (action) } method="post" { button .quiet { (label) } }
+    }
+}
+
+/// `POST /mail/ID/ACTION`
+async fn operate(session: Session, Path((id, action)): Path<(String, String)>) -> Shown {
+    let selection = Selection { ids: vec![id.clone()], ..Selection::default() };
+    let call = match action.as_str() {
+        "retry" => QueueCall::Retry(selection),
+        "hold" => QueueCall::Hold(selection),
+        "release" => QueueCall::Release(selection),
+        _ => return Err(Failure::new(&session, &ApiError::not_found("There is no such action."))),
+    };
+    let call = Call::Queues(QueuesCall { host: None, call });
+    session.call::<FromHosts<QueueChanged>>(call).await?;
+    Ok(back(Path((id, action))).await.into_response())
+}
+
+/// A restarted browser repeats a submitted form as GET.
+async fn back(Path((id, _)): Path<(String, String)>) -> Redirect {
+    Redirect::to(&format!("/mail/{}", query_value(&id)))
+}

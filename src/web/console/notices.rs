@@ -1,0 +1,217 @@
+//! Notices on the status page: their list, and the forms that post, update and resolve them.
+
+use axum::Router;
+use axum::extract::{Path, Query, Request};
+use axum::response::Response;
+use axum::routing::get;
+use maud::{Markup, html};
+use mxfleet_admin::call::Call;
+use mxfleet_admin::notices::NoticeCall;
+use mxfleet_admin::protocol::{ApiError, Changed, word};
+use mxfleet_cluster::{Notice, NoticeStatus};
+
+use super::done::{self, Done};
+use super::forms::{Form, Frame, Typed, minute, require};
+use super::session::Session;
+use super::{Console, Failure, Shown, page};
+use crate::components::{
+    Level, Listing, Table, card, heading, mark, paragraphs, properties, status, time,
+};
+
+const NEW: &[&str] = &["title", "text", "component", "starts_ms", "ends_ms"];
+const TRAIL: &[(&str, &str)] = &[("/notices", "Notices")];
+
+pub(super) fn router() -> Router<Console> {
+    Router::new()
+        .route("/notices", get(list))
+        .route("/add-notice", get(blank).post(post))
+        .route("/notices/{id}", get(show).post(update))
+}
+
+fn state(notice: &Notice, now_ms: u64) -> Markup {
+    let state = notice.status(now_ms);
+    let level = match state {
+        NoticeStatus::Resolved => Level::Good,
+        NoticeStatus::Open if !notice.is_planned() => Level::Issue,
+        NoticeStatus::Open | NoticeStatus::Planned => Level::Planned,
+    };
+    status(level, &word(state))
+}
+
+fn affected(notice: &Notice) -> Markup {
+    html! { (notice.component.as_deref().unwrap_or("whole service")) }
+}
+
+fn end(notice: &Notice) -> Markup {
+    notice.resolved_ms.or(notice.ends_ms).map(time).unwrap_or_default()
+}
+
+/// `GET /notices`: those that are not resolved first, then the newest.
+async fn list(session: Session, Query(listing): Query<Listing>) -> Shown {
+    let (view, now_ms) = (session.admin.cluster.view(), session.admin.now().ms());
+    let (needle, listing) = (listing.needle(), listing.or_sorted("status"));
+    let rows = view.notices().iter().filter(|row| {
+        let mut texts = std::iter::once(&row.title).chain(&row.component);
+        texts.any(|text| text.to_lowercase().contains(&needle))
+    });
+    let is_resolved = |row: &Notice| row.status(now_ms) == NoticeStatus::Resolved;
+    let if_empty = if needle.is_empty() { "There are no notices." } else { "No notice matches." };
+    let table = Table::<&Notice>::new("Notices", if_empty)
+        .column("Notice", |row| html! { a href={ "/notices/" (row.id) } { (row.title) } })
+        .column("Status", |row| state(row, now_ms))
+        .sorted(|a, b| is_resolved(a).cmp(&is_resolved(b)))
+        .column("Affects", |row| affected(row))
+        .column("Start", |row| time(row.starts_ms))
+        .sorted(|a, b| a.starts_ms.cmp(&b.starts_ms))
+        .column("End", |row| end(row));
+    let may_post = session.may(&open_call(&mut Form::blank(NEW)));
+    let post = html! { @if may_post { a .button href="/add-notice" { "Post a notice" } } };
+    let content = html! {
+        (heading(&[], "Notices", &post))
+        (listing.search("/notices", "Title or affected part", &html! {}))
+        (table.page(rows.collect(), "/notices", &listing))
+    };
+    Ok(page(&session, "Notices", "/notices", &content))
+}
+
+fn open_call(form: &mut Form) -> Call {
+    Call::Notice(NoticeCall::Open {
+        title: form.value("title").to_owned(),
+        text: form.value("text").to_owned(),
+        component: form.given("component"),
+        starts_ms: form.time("starts_ms"),
+        ends_ms: form.time("ends_ms"),
+    })
+}
+
+fn times(form: &Form) -> Markup {
+    let starts = form.field("starts_ms", "Start (UTC)").hint("A later time makes it planned work.");
+    let ends = form.field("ends_ms", "End (UTC)").hint("Optional. It is resolved at that time.");
+    html! { div .fields { (starts.input_of("datetime-local")) (ends.input_of("datetime-local")) } }
+}
+
+fn post_page(session: &Session, form: &Form) -> Response {
+    let component = "A host, an MX name or a domain. Empty for the whole service.";
+    let fields = html! {
+        (form.field("title", "Title").input())
+        (form.field("text", "Text").hint("Everybody can read it on the status page.").textarea())
+        (form.field("component", "Affects").hint(component).input())
+        (times(form))
+    };
+    let (title, buttons) = ("Post a notice", html! { button { "Post notice" } });
+    form.page(session, &Frame { trail: TRAIL, title, action: "/add-notice", buttons }, &fields)
+}
+
+/// `GET /add-notice`
+async fn blank(session: Session) -> Shown {
+    let mut form = Form::blank(NEW);
+    require(&session, &open_call(&mut form))?;
+    Ok(post_page(&session, &form))
+}
+
+/// `POST /add-notice`
+async fn post(session: Session, request: Request) -> Shown {
+    let mut form = Form::blank(NEW).filled(&session.fields(request).await?);
+    form.demand(&["title", "text"]);
+    let call = open_call(&mut form);
+    require(&session, &call)?;
+    if form.is_valid() {
+        match session.try_call::<Changed>(call).await {
+            // The outcome of this call is the number of the notice.
+            Ok(opened) => {
+                let path = format!("/notices/{}", opened.changed);
+                return Ok(done::redirect(&path, "The notice was posted.", &opened));
+            }
+            Err(error) => form.refuse(&error),
+        }
+    }
+    Ok(post_page(&session, &form))
+}
+
+fn named(session: &Session, id: &str) -> Result<Notice, Failure> {
+    let view = session.admin.cluster.view();
+    let row = view.notices().iter().find(|row| id.parse::<u64>() == Ok(row.id)).cloned();
+    row.ok_or_else(|| Failure::new(session, &ApiError::not_found("There is no such notice.")))
+}
+
+fn saved_form(notice: &Notice) -> Form {
+    let ends = notice.ends_ms.map(minute).unwrap_or_default();
+    Form::new([("text", String::new()), ("starts_ms", minute(notice.starts_ms)), ("ends_ms", ends)])
+}
+
+fn notice_page(session: &Session, notice: &Notice, form: &Form, done: &Done) -> Response {
+    let now_ms = session.admin.now().ms();
+    let updates = notice.updates.iter().map(|update| (update.at_ms, &update.text));
+    let history = html! {
+        ol .timeline {
+            @for (at_ms, text) in std::iter::once((notice.opened_ms, &notice.text)).chain(updates) {
+                li { (mark(Level::Planned)) p .aside { (time(at_ms)) } (paragraphs(text)) }
+            }
+        }
+    };
+    let facts =
+        [("Affects", affected(notice)), ("Start", time(notice.starts_ms)), ("End", end(notice))];
+    let may_update = session.may(&Call::Notice(NoticeCall::Resolve { id: notice.id, text: None }));
+    // A refused form keeps its text, even if the notice was resolved in the meantime.
+    let is_open = notice.status(now_ms) != NoticeStatus::Resolved || !form.is_valid();
+    let content = html! {
+        (heading(TRAIL, &notice.title, &state(notice, now_ms)))
+        (done.render())
+        (form.alert())
+        div .columns {
+            div { (card("Details", &properties(&facts))) (card("History", &history)) }
+            @if may_update && is_open {
+                div {
+                    form .card action={ "/notices/" (notice.id) } method="post" {
+                        h2 { "Update" }
+                        (form.field("text", "Text").textarea())
+                        (times(form))
+                        (form.saved())
+                        div .actions {
+                            button { "Add update" }
+                            button .quiet name="resolve" value="yes" { "Resolve" }
+                        }
+                    }
+                }
+            }
+        }
+    };
+    let mut response = page(session, &notice.title, "/notices", &content);
+    *response.status_mut() = form.status();
+    response
+}
+
+/// `GET /notices/ID`
+async fn show(session: Session, done: Done, Path(id): Path<String>) -> Shown {
+    let notice = named(&session, &id)?;
+    Ok(notice_page(&session, &notice, &saved_form(&notice), &done))
+}
+
+/// `POST /notices/ID`
+async fn update(session: Session, Path(id): Path<String>, request: Request) -> Shown {
+    let typed: Typed = session.fields(request).await?;
+    let notice = named(&session, &id)?;
+    let (id, mut form) = (notice.id, saved_form(&notice).filled(&typed));
+    let (call, what) = if typed.contains_key("resolve") {
+        (NoticeCall::Resolve { id, text: form.given("text") }, "The notice was resolved.")
+    } else {
+        form.demand(&["text"]);
+        for name in ["starts_ms", "ends_ms"] {
+            if form.changed(name) == Some("") {
+                form.mark(name, "This time can be changed, but not removed.");
+            }
+        }
+        let (starts_ms, ends_ms) = (form.time("starts_ms"), form.time("ends_ms"));
+        let text = form.value("text").to_owned();
+        (NoticeCall::Update { id, text, starts_ms, ends_ms }, "The update was added.")
+    };
+    let call = Call::Notice(call);
+    require(&session, &call)?;
+    if form.is_valid() {
+        match session.try_call::<Changed>(call).await {
+            Ok(changed) => return Ok(done::redirect(&format!("/notices/{id}"), what, &changed)),
+            Err(error) => form.refuse(&error),
+        }
+    }
+    Ok(notice_page(&session, &notice, &form, &Done::default()))
+}

@@ -1,0 +1,283 @@
+//! The OpenAPI description of the HTTP API, made of the types of its calls.
+
+mod publish;
+
+use std::sync::LazyLock;
+
+use axum::Json;
+use mxfleet_admin::blacklist::BlacklistCall;
+use mxfleet_admin::cluster::ClusterCall;
+use mxfleet_admin::customers::CustomerCall;
+use mxfleet_admin::dispatch::add_schemas;
+use mxfleet_admin::domains::DomainCall;
+use mxfleet_admin::explain::ExplainCall;
+use mxfleet_admin::forget::ForgetCall;
+use mxfleet_admin::hosts::HostCall;
+use mxfleet_admin::migrations::MigrationCall;
+use mxfleet_admin::names::NameCall;
+use mxfleet_admin::notices::NoticeCall;
+use mxfleet_admin::notifications::NotificationCall;
+use mxfleet_admin::operators::OperatorCall;
+use mxfleet_admin::probe::ProbeCall;
+use mxfleet_admin::protocol::ApiError;
+use mxfleet_admin::queue::QueueCall;
+use mxfleet_admin::senders::SenderCall;
+use mxfleet_admin::settings::SettingsCall;
+use mxfleet_admin::stats::StatsCall;
+use mxfleet_admin::survey::SurveyCall;
+use mxfleet_admin::trace::TraceCall;
+use schemars::generate::SchemaSettings;
+use schemars::{JsonSchema, SchemaGenerator};
+use serde_json::{Map, Value, json};
+
+/// Where the description is. It needs no token.
+pub(super) const PATH: &str = "/api/openapi.json";
+
+/// All calls, also those that no token may make: they are forbidden, not unknown.
+static DESCRIPTION: LazyLock<Value> = LazyLock::new(description);
+static PUBLISHED: LazyLock<Value> = LazyLock::new(|| publish::published(DESCRIPTION.clone()));
+
+/// `GET /api/openapi.json`
+pub(super) async fn describe() -> Json<&'static Value> {
+    Json(&PUBLISHED)
+}
+
+fn description() -> Value {
+    // OpenAPI 3.1 uses this version of JSON Schema.
+    let settings = SchemaSettings::draft2020_12()
+        .with(|settings| settings.definitions_path = "/components/schemas".into());
+    let mut paths = Paths { generator: settings.into_generator(), paths: Map::new() };
+    paths.with_verbs::<CustomerCall>("customer");
+    paths.with_verbs::<DomainCall>("domain");
+    paths.with_verbs::<QueueCall>("queue");
+    paths.with_verbs::<BlacklistCall>("blacklist");
+    paths.with_verbs::<SenderCall>("sender");
+    paths.with_verbs::<ExplainCall>("explain");
+    paths.with_verbs::<HostCall>("host");
+    paths.with_verbs::<NameCall>("name");
+    paths.with_verbs::<MigrationCall>("migration");
+    paths.with_verbs::<NotificationCall>("notification");
+    paths.with_verbs::<NoticeCall>("notice");
+    paths.with_verbs::<SettingsCall>("settings");
+    paths.with_verbs::<OperatorCall>("operator");
+    paths.with_verbs::<ClusterCall>("cluster");
+    paths.alone::<TraceCall>("trace", "Find out what happened to mail, on all hosts");
+    paths.alone::<StatsCall>("stats", "Show how much mail there was, by hour or by day");
+    paths.alone::<ProbeCall>("probe", "Test the mail servers of a domain from every host");
+    paths.alone::<SurveyCall>("survey", "Look up the MX records of all domains");
+    paths.alone::<ForgetCall>("forget", "Erase all records about a person on every host");
+    paths.add("/api/v1/top", "Show the load of all hosts", json!({ "type": "object" }));
+    let error = paths.generator.subschema_for::<ApiError>();
+    json!({
+        "openapi": "3.1.0",
+        "info": {
+            "title": "mxfleet",
+            "version": env!("CARGO_PKG_VERSION"),
+            "description": "The operations of the `mxfleet` command line. Answers have the same \
+                            fields as its JSON output. Those about the queues of several hosts \
+                            have them in `result`, and in `problems` what is missing.",
+        },
+        "security": [{ "token": [] }],
+        "paths": paths.paths,
+        "components": {
+            "schemas": paths.generator.take_definitions(true),
+            "securitySchemes": { "token": { "type": "http", "scheme": "bearer" } },
+            "responses": {
+                "Error": {
+                    "description": "The call failed",
+                    "content": { "application/json": { "schema": error } },
+                },
+            },
+        },
+    })
+}
+
+/// The call for a subject of the API. Mail is queued on all hosts, so `queue` stands for all.
+pub(super) fn of_all_hosts(subject: &str) -> &str {
+    if subject == "queue" { "queues" } else { subject }
+}
+
+/// Whether there is a call with this path, such as `queue/list`, and with these fields. Otherwise a
+/// typing error in the name of a field would be ignored.
+pub(super) fn check<'a>(
+    call: &str,
+    mut names: impl Iterator<Item = &'a String>,
+) -> Result<(), ApiError> {
+    let Some(operation) = DESCRIPTION["paths"].get(format!("/api/v1/{call}")) else {
+        let call = call.escape_debug();
+        return Err(ApiError::not_found(format!("there is no call {call}; {PATH} lists all")));
+    };
+    let content = &operation["post"]["requestBody"]["content"]["application/json"];
+    let known = &content["schema"]["properties"];
+    // The type of a call with alternatives refuses unknown names itself.
+    let has_alternatives = content["schema"].get("oneOf").is_some();
+    match names.find(|name| known.get(name.as_str()).is_none() && !has_alternatives) {
+        None => Ok(()),
+        Some(name) => {
+            let (name, known) = (name.escape_debug(), known.as_object());
+            let known: Vec<&str> =
+                known.into_iter().flat_map(Map::keys).map(String::as_str).collect();
+            let known = match known.is_empty() {
+                true => "no fields".to_owned(),
+                false => known.join(", "),
+            };
+            Err(ApiError::invalid(format!("{call} has no field {name}; it has {known}")))
+        }
+    }
+}
+
+/// Whether these fields have the types of the description.
+pub(super) fn check_types(call: &str, fields: &Map<String, Value>) -> Result<(), ApiError> {
+    let operation = &DESCRIPTION["paths"][format!("/api/v1/{call}")]["post"];
+    let known = &operation["requestBody"]["content"]["application/json"]["schema"]["properties"];
+    for (name, value) in fields {
+        let found = match value {
+            Value::Null => "null",
+            Value::Bool(_) => "boolean",
+            Value::Number(number) if number.is_f64() => "number",
+            Value::Number(_) => "integer",
+            Value::String(_) => "string",
+            Value::Array(_) => "array",
+            Value::Object(_) => "object",
+        };
+        let kinds: Vec<&str> = match &known[name.as_str()]["type"] {
+            Value::String(kind) => vec![kind],
+            Value::Array(kinds) => kinds.iter().filter_map(Value::as_str).collect(),
+            _ => continue,
+        };
+        if !kinds.iter().any(|kind| *kind == found || (*kind, found) == ("number", "integer")) {
+            let kinds = kinds.join(" or ");
+            return Err(ApiError::invalid(format!("{name}: expected {kinds}, not {found}")));
+        }
+    }
+    Ok(())
+}
+
+/// Describe times as the API expects them. The command line accepts texts such as `30d`.
+fn describe_milliseconds(fields: &mut Map<String, Value>) {
+    for (name, field) in fields.iter_mut().filter(|(name, _)| name.ends_with("_ms")) {
+        let mut text = field["description"].as_str().unwrap_or_default().to_owned();
+        if let (Some(start), Some(end)) = (text.find(": "), text.find("SSZ")) {
+            text.replace_range(start..end + "SSZ".len(), "");
+        }
+        let unit = match name.as_str() {
+            "life_ms" => "Milliseconds",
+            _ => "Milliseconds since 1970, UTC",
+        };
+        field["description"] = format!("{text} ({unit})").into();
+    }
+}
+
+/// Describe alternatives without fields as the API expects them: `{"list": null}`.
+fn describe_alternatives(schema: &mut Value) {
+    for alternative in schema["oneOf"].as_array_mut().into_iter().flatten() {
+        if let Some(name) = alternative["const"].as_str().map(str::to_owned) {
+            let description = alternative["description"].take();
+            *alternative = json!({
+                "type": "object",
+                "description": description,
+                "properties": { &name: { "type": ["null", "object"], "maxProperties": 0 } },
+                "required": [name],
+            });
+        }
+    }
+}
+
+struct Paths {
+    generator: SchemaGenerator,
+    paths: Map<String, Value>,
+}
+
+impl Paths {
+    /// Add the verbs of a subject, which are the variants of its type.
+    fn with_verbs<T: JsonSchema>(&mut self, subject: &str) {
+        let schema = T::json_schema(&mut self.generator).to_value();
+        let variants = schema["oneOf"].as_array().cloned().unwrap_or_default();
+        for mut variant in variants {
+            self.inline(&mut variant);
+            let verb = variant["properties"]["verb"].take();
+            let verb = verb["const"].as_str().or(verb["enum"][0].as_str()).unwrap_or_default();
+            let path = format!("/api/v1/{subject}/{}", verb.replace('_', "-"));
+            if let Some(properties) = variant["properties"].as_object_mut() {
+                properties.remove("verb");
+                if subject == "queue" {
+                    let host =
+                        json!({ "type": ["string", "null"], "description": "Only on this host" });
+                    properties.insert("host".to_owned(), host);
+                }
+            }
+            if let Some(required) = variant["required"].as_array_mut() {
+                required.retain(|name| name != "verb");
+                if required.is_empty() {
+                    variant.as_object_mut().map(|variant| variant.remove("required"));
+                }
+            }
+            let summary = variant["description"].take();
+            let summary = summary.as_str().unwrap_or_default().lines().next().unwrap_or_default();
+            self.add(&path, summary, variant);
+        }
+    }
+
+    /// Replace a reference to a type by the fields of that type.
+    fn inline(&self, schema: &mut Value) {
+        let Some(reference) = schema.as_object_mut().and_then(|schema| schema.remove("$ref"))
+        else {
+            return;
+        };
+        let name = reference.as_str().and_then(|path| path.rsplit('/').next()).unwrap_or_default();
+        let Some(definition) = self.generator.definitions().get(name) else { return };
+        if let (Some(fields), Some(more)) =
+            (schema["properties"].as_object_mut(), definition["properties"].as_object())
+        {
+            fields.extend(more.clone());
+        }
+        let required = definition["required"].as_array().cloned().unwrap_or_default();
+        match schema["required"].as_array_mut() {
+            Some(names) => names.extend(required),
+            None => schema["required"] = Value::Array(required),
+        }
+    }
+
+    /// Add a subject without verbs.
+    fn alone<T: JsonSchema>(&mut self, subject: &str, summary: &str) {
+        let schema = T::json_schema(&mut self.generator).to_value();
+        self.add(&format!("/api/v1/{subject}"), summary, schema);
+    }
+
+    /// The schema of the answer to a call. Some have several, depending on their fields.
+    fn answer(&mut self, path: &str) -> Value {
+        let call = path.trim_start_matches("/api/v1/").split('/');
+        let words: Vec<&str> = call.map(of_all_hosts).collect();
+        let mut schemas = Vec::new();
+        add_schemas(&words, &mut self.generator, &mut schemas);
+        schemas.dedup();
+        match schemas.as_slice() {
+            [one] => json!(one),
+            several => json!({ "anyOf": several }),
+        }
+    }
+
+    fn add(&mut self, path: &str, summary: &str, mut schema: Value) {
+        describe_alternatives(&mut schema);
+        if let Some(fields) = schema["properties"].as_object_mut() {
+            describe_milliseconds(fields);
+        }
+        if let Some(schema) = schema.as_object_mut() {
+            schema.retain(|_, value| !value.is_null());
+        }
+        let content = json!({ "application/json": { "schema": schema } });
+        let answer = json!({ "application/json": { "schema": self.answer(path) } });
+        let operation = json!({
+            "summary": summary,
+            "requestBody": { "content": content },
+            "responses": {
+                "200": { "description": "The answer", "content": answer },
+                "default": { "$ref": "#/components/responses/Error" },
+            },
+        });
+        self.paths.insert(path.to_owned(), json!({ "post": operation }));
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,134 @@
+//! The first page: what needs attention, the traffic, the hosts, and work in progress.
+
+use axum::Router;
+use axum::extract::Query;
+use axum::response::{IntoResponse as _, Redirect};
+use axum::routing::get;
+use maud::{Markup, html};
+use mxfleet_admin::call::Call;
+use mxfleet_admin::hosts::{HostCall, HostRow};
+use mxfleet_admin::operators::OperatorCall;
+use mxfleet_admin::run_blocking;
+use mxfleet_admin::stats::{FleetStats, Period, StatsCall};
+use mxfleet_cluster::{MigrationStage, State};
+use serde::Deserialize;
+
+use super::attention::{FleetSignals, Problem};
+use super::queues::Queues;
+use super::session::Session;
+use super::{Console, Failure, Shown, hosts, page};
+use crate::components::mail::MailForm;
+use crate::components::{
+    Level, alert, card, heading, incomplete, period_tabs, progress, properties, tiles, time,
+    traffic,
+};
+
+pub(super) fn router() -> Router<Console> {
+    Router::new().route("/", get(show))
+}
+
+/// The period of the graphs.
+#[derive(Deserialize)]
+struct Tab {
+    period: Option<String>,
+}
+
+/// `GET /`
+async fn show(session: Session, Query(search): Query<MailForm>, Query(tab): Query<Tab>) -> Shown {
+    // Tickets have links from the time when this page was the search.
+    if !search.is_empty() {
+        return Ok(Redirect::to(&search.href("/mail", "")).into_response());
+    }
+    let period = if tab.period.as_deref() == Some("month") { Period::Month } else { Period::Day };
+    let (stats, hosts, names, queues) = tokio::try_join!(
+        session.call::<FleetStats>(Call::Stats(StatsCall { period, ..StatsCall::default() })),
+        session.call::<Vec<HostRow>>(Call::Host(HostCall::List)),
+        hosts::names(&session),
+        Queues::load(&session),
+    )?;
+    let (state, now) = (session.admin.cluster.view(), session.admin.now());
+    let is_current = session.admin.cluster.is_current();
+    let shows_tokens = session.may(&Call::Operator(OperatorCall::List));
+    let content = run_blocking(move || {
+        let facts = FleetSignals {
+            state: &state,
+            now,
+            is_current,
+            shows_tokens,
+            hosts: &hosts,
+            names: &names,
+            queues: &queues,
+        };
+        render(&facts, &stats)
+    });
+    let content = content.await.map_err(|error| Failure::new(&session, &error))?;
+    Ok(page(&session, "Overview", "/", &content))
+}
+
+fn render(facts: &FleetSignals<'_>, stats: &FleetStats) -> Markup {
+    let problems = facts.problems();
+    html! {
+        (heading(&[], "Overview", &html! {}))
+        (incomplete(&facts.queues.problems))
+        @if !problems.is_empty() {
+            (card("Needs attention", &html! {
+                ul .problems { @for problem in problems.iter().map(Problem::render) { (problem) } }
+            }))
+        } @else if facts.queues.problems.is_empty() {
+            (alert(Level::Good, &html! { "Nothing needs attention." }))
+        }
+        (card("Traffic", &totals_and_graphs(stats)))
+        div .columns {
+            (card("Hosts", &hosts::table().all(facts.hosts)))
+            @for host in facts.hosts {
+                @if let Some(drain) = &host.drain {
+                    (card(&format!("Drain of {}", host.name), &hosts::drain(drain)))
+                }
+            }
+            @if let Some(progress) = migration(facts.state) { (card("Migration", &progress)) }
+        }
+    }
+}
+
+fn totals_and_graphs(stats: &FleetStats) -> Markup {
+    let total = stats.total();
+    html! {
+        div .actions {
+            (period_tabs("/", stats.period))
+            span .aside { "All figures count recipients, not messages." }
+        }
+        (tiles(&[
+            ("Accepted", total.accepted),
+            ("Rejected", total.rejected_total()),
+            ("Delivered", total.delivered),
+            ("Bounced or failed", total.failed),
+            ("Queued now", stats.queued),
+        ]))
+        (traffic(stats))
+    }
+}
+
+/// The progress of the migration that is planned or announced, if there is one.
+fn migration(state: &State) -> Option<Markup> {
+    let migrations = state.migrations();
+    let row = migrations.newest().filter(|row| row.is_open())?;
+    let (mut concerned, mut notified, mut moved) = (0, 0, 0);
+    for (customer, step) in migrations.steps() {
+        let must_act = migrations.concerns(customer);
+        // One that has changed its records is not concerned any more.
+        if must_act || step.is_notified() {
+            concerned += 1;
+            notified += u64::from(step.is_notified());
+            moved += u64::from(!must_act);
+        }
+    }
+    let stage = if row.stage == MigrationStage::Planned { "planned" } else { "announced" };
+    Some(properties(&[
+        ("State", html! { (stage) }),
+        ("Retires", html! { (row.retire.join(", ")) }),
+        ("Introduces", html! { (row.introduce.join(", ")) }),
+        ("Ends", time(row.ends_ms)),
+        ("Notified", progress(notified, concerned, "customers")),
+        ("Changed their records", progress(moved, concerned, "customers")),
+    ]))
+}

@@ -1,0 +1,144 @@
+//! Queued mail by domain.
+
+use axum::Router;
+use axum::extract::{Query, Request};
+use axum::response::{IntoResponse as _, Redirect};
+use axum::routing::get;
+use maud::{Markup, html};
+use mxfleet_admin::call::Call;
+use mxfleet_admin::queue::{FromHosts, QueueCall, QueueChanged, QueuesCall, Selection};
+use mxfleet_cluster::Domain;
+use serde::Deserialize;
+
+use super::queues::{Queued, Queues, customer_link, domain_link};
+use super::session::Session;
+use super::{Console, Shown, page};
+use crate::components::health::{Health, Healths};
+use crate::components::when::age;
+use crate::components::{
+    Level, Listing, Table, alert, counted, heading, incomplete, number, query_value, tiles,
+};
+
+pub(super) fn router() -> Router<Console> {
+    Router::new().route("/queue", get(show).post(retry))
+}
+
+struct Row<'a> {
+    queued: &'a Queued,
+    domain: Option<&'a Domain>,
+    health: Health,
+}
+
+impl Row<'_> {
+    fn customer(&self) -> &str {
+        self.domain.map_or("", |domain| &domain.customer)
+    }
+}
+
+#[derive(Deserialize)]
+struct Done {
+    /// The number of messages that a form has made due.
+    retried: Option<u64>,
+}
+
+/// `GET /queue`
+async fn show(session: Session, Query(listing): Query<Listing>, done: Query<Done>) -> Shown {
+    let (queues, state) = (Queues::load(&session).await?, session.admin.cluster.view());
+    let healths = Healths::new(&state, session.admin.now(), queues.deferred());
+    let (needle, listing) = (listing.needle(), listing.or_sorted("-messages"));
+    let rows = queues.rows.values().map(|queued| {
+        let domain = state.domains().get(&queued.name).filter(|_| !queued.is_generated);
+        let own = if queued.is_deferred { Health::Deferred } else { Health::Ok };
+        Row { queued, domain, health: domain.map_or(own, |domain| healths.of(domain)) }
+    });
+    let rows =
+        rows.filter(|row| row.queued.name.contains(&needle) || row.customer().contains(&needle));
+    let if_empty =
+        if queues.total.messages == 0 { "The queue is empty." } else { "No queued mail matches." };
+    let total = &queues.total;
+    let content = html! {
+        (heading(&[], "Queue", &html! {}))
+        @if let Some(count) = done.retried {
+            @let text = format!("Delivery of {} has begun.", counted(count, "message"));
+            (alert(Level::Good, &html! { (text) }))
+        }
+        (incomplete(&queues.problems))
+        (tiles(&[
+            ("Messages", total.messages),
+            ("Domains", queues.rows.len() as u64),
+            ("Held by operators", total.held),
+            ("Without a copy", total.without_copy),
+        ]))
+        (listing.search("/queue", "Domain or customer", &html! {}))
+        (table(&session, if_empty).page(rows.collect(), "/queue", &listing))
+    };
+    Ok(page(&session, "Queue", "/queue", &content))
+}
+
+fn table<'a>(session: &Session, if_empty: &'a str) -> Table<'a, Row<'a>> {
+    let shows_mail = session.may_open("/mail");
+    let table = Table::<Row<'_>>::new("Queue", if_empty)
+        .column("Domain", move |row| name(row, shows_mail))
+        .sorted(|a, b| a.queued.name.cmp(&b.queued.name))
+        .column(
+            "Customer",
+            |row| html! { @if row.domain.is_some() { (customer_link(row.customer())) } },
+        )
+        .sorted(|a, b| a.customer().cmp(b.customer()))
+        .column("Status", |row| row.health.status())
+        .sorted(|a, b| a.health.cmp(&b.health))
+        .count("Messages", |row| row.queued.messages)
+        .column("Oldest", |row| html! { @if let Some(s) = row.queued.oldest_seconds { (age(s)) } })
+        .sorted(|a, b| b.queued.oldest_seconds.cmp(&a.queued.oldest_seconds))
+        .column("Hosts", |row| html! { (row.queued.hosts.join(", ")) })
+        .text("Last reply", |row| html! { (row.queued.reply.as_deref().unwrap_or_default()) });
+    if !session.may(&retry_call(String::new())) {
+        return table;
+    }
+    table.actions(|row| {
+        html! {
+            form action="/queue" method="post" {
+                button .quiet .small name="domain" value=(row.queued.name) {
+                    "Deliver now" span .unseen { " to " (row.queued.name) }
+                }
+            }
+        }
+    })
+}
+
+fn name(row: &Row<'_>, shows_mail: bool) -> Markup {
+    let Queued { name, held, .. } = row.queued;
+    // The search takes a part of an address, which a wildcard is not.
+    let to = name.strip_prefix('*').map_or_else(|| format!("@{name}"), str::to_owned);
+    html! {
+        @if row.domain.is_some() {
+            (domain_link(name))
+            @if shows_mail {
+                small {
+                    a href={ "/mail?result=waiting&to=" (query_value(&to)) } {
+                        "messages" span .unseen { " to " (name) }
+                    }
+                    @if *held > 0 { ", " (number(*held)) " held" }
+                }
+            }
+        } @else { (name) }
+    }
+}
+
+pub(super) fn retry_call(domain: String) -> Call {
+    let selection = Selection { domain: Some(domain), ..Selection::default() };
+    Call::Queues(QueuesCall { host: None, call: QueueCall::Retry(selection) })
+}
+
+#[derive(Deserialize)]
+struct Retried {
+    domain: String,
+}
+
+/// `POST /queue`
+async fn retry(session: Session, request: Request) -> Shown {
+    let Retried { domain } = session.fields(request).await?;
+    let done: FromHosts<QueueChanged> = session.call(retry_call(domain)).await?;
+    let count = done.result.changed + done.result.busy;
+    Ok(Redirect::to(&format!("/queue?retried={count}")).into_response())
+}

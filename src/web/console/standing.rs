@@ -1,0 +1,173 @@
+//! How customers and domains fare now: what their lists and pages have in common.
+
+use std::sync::Arc;
+
+use maud::{Markup, html};
+use mxfleet_admin::call::Call;
+use mxfleet_admin::run_blocking;
+use mxfleet_admin::stats::{FleetStats, Period, StatsCall};
+use mxfleet_cluster::{AgreedTime, Cause, Customer, CustomerStatus, Domain, State};
+use serde::Deserialize;
+
+use super::queues::{Queued, Queues, domain_link};
+use super::session::Session;
+use super::{Failure, Shown, page};
+use crate::components::health::{Health, Healths};
+use crate::components::{
+    Field, Level, alert, card, counted, incomplete, period_tabs, query_value, time, traffic,
+};
+
+pub(super) fn customer_path(id: &str) -> String {
+    format!("/customers/{}", query_value(id))
+}
+
+pub(super) fn domain_path(name: &str) -> String {
+    format!("/domains/{}", query_value(name))
+}
+
+/// The state and the queues at one moment.
+pub(super) struct Standing {
+    pub(super) session: Session,
+    pub(super) state: Arc<State>,
+    pub(super) now: AgreedTime,
+    pub(super) queues: Queues,
+}
+
+impl Standing {
+    pub(super) async fn load(session: &Session) -> Result<Self, Failure> {
+        let queues = Queues::load(session).await?;
+        let (state, now) = (session.admin.cluster.view(), session.admin.now());
+        Ok(Self { session: session.clone(), state, now, queues })
+    }
+
+    /// A page whose content may take time in proportion to the number of domains.
+    pub(super) async fn page(
+        self,
+        title: &str,
+        place: &str,
+        render: impl FnOnce(&Self, &Healths<'_>) -> Markup + Send + 'static,
+    ) -> Shown {
+        let session = self.session.clone();
+        let content = run_blocking(move || {
+            let healths = Healths::new(&self.state, self.now, self.queues.deferred());
+            render(&self, &healths)
+        });
+        let content = content.await.map_err(|error| Failure::new(&session, &error))?;
+        Ok(page(&session, title, place, &content))
+    }
+
+    pub(super) fn is_suspended(&self, customer: &str) -> bool {
+        let is_suspended = |row: &Customer| row.status == CustomerStatus::Suspended;
+        self.state.customers().get(customer).is_some_and(is_suspended)
+    }
+
+    /// The mail that waits for the server of a domain. An alias has that of its target.
+    pub(super) fn queued(&self, domain: &Domain) -> Option<&Queued> {
+        self.queues.rows.get(domain.alias_of().unwrap_or(&domain.name))
+    }
+
+    /// Why the mail of a domain waits, with its server's reply; nothing if it does not. The name
+    /// is a link, unless this is its own page.
+    pub(super) fn problem(&self, healths: &Healths<'_>, domain: &Domain, is_own: bool) -> Markup {
+        let (health, incident) = (healths.of(domain), healths.incident(domain));
+        if health > Health::Deferred {
+            return html! {};
+        }
+        let queued = self.queued(domain);
+        let reply = incident.map(|one| one.reply).or(queued.and_then(|row| row.reply.as_deref()));
+        let content = html! {
+            p {
+                strong {
+                    @if is_own { (domain.name) } @else { (domain_link(&domain.name)) }
+                    ": " (health.words())
+                }
+                @if let Some(incident) = incident { " since " (time(incident.since_ms)) }
+                @if let Some(row) = queued { ". " (counted(row.messages, "message")) " queued" }
+                "."
+                @if let Some(one) = incident {
+                    @match one.cause {
+                        Cause::Server => {}
+                        Cause::Path => { " Only from " (one.failing.join(", ")) "." }
+                        Cause::Host => { " The cause is our host " (one.failing.join(", ")) "." }
+                    }
+                }
+            }
+            @if let Some(reply) = reply { p { code { (reply) } } }
+        };
+        alert(health.level(), &content)
+    }
+
+    /// That the hosts' queues are not all known.
+    pub(super) fn incomplete(&self) -> Markup {
+        incomplete(&self.queues.problems)
+    }
+}
+
+/// What a visitor has chosen besides search, order and page.
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Chosen {
+    status: String,
+    period: String,
+}
+
+impl Chosen {
+    /// The field that filters a list by status.
+    pub(super) fn filter(&self) -> Markup {
+        Field::new("status", "Status", &self.status).select(&[
+            ("", "any"),
+            ("problem", "with a problem"),
+            ("suspended", "suspended"),
+            ("maintenance", "maintenance"),
+            ("ok", "ok"),
+        ])
+    }
+
+    /// Whether a row passes that filter. A problem hides the suspension in its health.
+    pub(super) fn admits(&self, health: Health, is_suspended: impl FnOnce() -> bool) -> bool {
+        match self.status.as_str() {
+            "problem" => health <= Health::Deferred,
+            "suspended" => is_suspended(),
+            "maintenance" => health == Health::Maintenance,
+            "ok" => health == Health::Ok,
+            _ => true,
+        }
+    }
+
+    pub(super) fn is_filtered(&self) -> bool {
+        !self.status.is_empty()
+    }
+
+    /// A path with these choices, for the links of a table.
+    pub(super) fn href(&self, path: &str) -> String {
+        let fields = [("status", &self.status), ("period", &self.period)].into_iter();
+        let filled = fields.filter(|(_, value)| !value.is_empty());
+        let query: Vec<_> = filled.map(|(name, v)| format!("{name}={}", query_value(v))).collect();
+        if query.is_empty() { path.to_owned() } else { format!("{path}?{}", query.join("&")) }
+    }
+
+    /// The card with the graphs of the page at `path`.
+    pub(super) async fn traffic(&self, session: &Session, path: &str, of: StatsCall) -> Markup {
+        let period = if self.period == "month" { Period::Month } else { Period::Day };
+        let stats = session.try_call::<FleetStats>(Call::Stats(StatsCall { period, ..of })).await;
+        let content = html! {
+            (period_tabs(path, period))
+            @match &stats {
+                Ok(stats) => { (traffic(stats)) }
+                Err(error) => { (alert(Level::Issue, &html! { (error.error) })) }
+            }
+        };
+        card("Traffic", &content)
+    }
+}
+
+/// A link that looks like a button, if the role allows the call behind it.
+pub(super) fn offer(session: &Session, call: &Call, href: &str, label: &str) -> Markup {
+    html! { @if session.may(call) { a .button .quiet href=(href) { (label) } } }
+}
+
+/// The same for a link to a search on another page.
+pub(super) fn related(session: &Session, href: &str, label: &str) -> Markup {
+    let path = href.split('?').next().unwrap_or_default();
+    html! { @if session.may_open(path) { a .button .quiet href=(href) { (label) } } }
+}

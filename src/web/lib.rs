@@ -1,0 +1,7 @@
+//! The pages: the web console with the HTTP API, and the public site.
+
+mod components;
+pub mod console;
+pub mod site;
+
+pub use components::{interval, stats_gaps};

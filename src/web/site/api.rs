@@ -1,0 +1,81 @@
+//! The first page as JSON.
+
+use mxfleet_admin::hosts::TakeoverRow;
+use mxfleet_admin::notices::{NoticeRow, notice_row};
+use mxfleet_cluster::{Downtime, Notice};
+use serde::Serialize;
+
+use super::board::{Board, Server, describe};
+use super::uptime::Uptime;
+use crate::components::Level;
+use crate::components::when::rfc3339;
+
+/// The newest updates of a notice.
+const UPDATES_MAX: usize = 10;
+
+#[derive(Serialize)]
+struct Status<'a> {
+    service: &'a str,
+    status: Level,
+    summary: &'a str,
+    is_mail_affected: bool,
+    seen_from: &'a str,
+    at: String,
+    /// When a quorum last confirmed this; null: not since the host was started.
+    agreed_seconds_ago: Option<u64>,
+    servers: &'a [Server],
+    takeovers: Vec<TakeoverRow>,
+    open: Vec<NoticeRow>,
+    planned: Vec<NoticeRow>,
+    recent: Vec<NoticeRow>,
+    /// Those that last, or ended recently.
+    outages: Vec<Outage<'a>>,
+    availability: &'a Uptime,
+}
+
+#[derive(Serialize)]
+struct Outage<'a> {
+    id: u64,
+    title: String,
+    /// Null if it concerned the whole service.
+    server: Option<&'a str>,
+    starts: String,
+    /// Null while it lasts.
+    ends: Option<String>,
+}
+
+pub(super) fn render(board: &Board) -> String {
+    let status = Status {
+        service: &board.title,
+        status: board.level,
+        summary: &board.sentence,
+        is_mail_affected: board.is_mail_affected,
+        seen_from: &board.snapshot.from,
+        at: rfc3339(board.snapshot.now_ms),
+        agreed_seconds_ago: board.snapshot.agreed_ms_ago.map(|ms| ms / 1000),
+        servers: &board.servers,
+        takeovers: board.snapshot.copies.takeovers.iter().map(TakeoverRow::from).collect(),
+        open: board.open().map(row).collect(),
+        planned: board.planned().into_iter().map(row).collect(),
+        recent: board.recent().map(row).collect(),
+        outages: board.recent_outages().map(outage).collect(),
+        availability: &board.uptime,
+    };
+    serde_json::json!(status).to_string()
+}
+
+fn row(notice: &Notice) -> NoticeRow {
+    let mut row = notice_row(notice);
+    row.updates.drain(..row.updates.len().saturating_sub(UPDATES_MAX));
+    row
+}
+
+fn outage(row: &Downtime) -> Outage<'_> {
+    Outage {
+        id: row.id,
+        title: describe(row).0,
+        server: row.host.as_ref().map(|(_, name)| name.as_str()),
+        starts: rfc3339(row.starts_ms),
+        ends: row.ends_ms.map(rfc3339),
+    }
+}

@@ -1,0 +1,344 @@
+//! The state of the service for the public, derived from the replicated state. Pure.
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use mxfleet_cluster::{
+    Downtime, HostState, Member, MemberState, NameStatus, Notice, NoticeStatus, State, settings,
+};
+use mxfleet_fleet::copies::CopyStatus;
+use serde::Serialize;
+
+use super::uptime::Uptime;
+use crate::components::Level;
+use crate::components::when::{ago, moment};
+
+/// A state that a quorum confirmed longer ago is shown as outdated.
+pub(super) const STALE_MS: u64 = 60_000;
+/// Notices of one kind that a page shows; the others are in the history.
+pub(super) const NOTICES_SHOWN_MAX: usize = 50;
+/// How long a resolved notice stays on the first page.
+const RECENT_MS: u64 = 14 * 86_400_000;
+const RECENT_MAX: usize = 10;
+
+/// What a node knows about the fleet at a point in time.
+pub(super) struct Snapshot {
+    /// The last applied state.
+    pub(super) state: Arc<State>,
+    /// All members of the fleet.
+    pub(super) members: Vec<Member>,
+    /// Messages without a copy, and takeovers.
+    pub(super) copies: CopyStatus,
+    /// The name of this node.
+    pub(super) from: String,
+    /// When a quorum last confirmed the state, in milliseconds; `None`: not since the start.
+    pub(super) agreed_ms_ago: Option<u64>,
+    /// The time of the snapshot: milliseconds since 1970, UTC.
+    pub(super) now_ms: u64,
+}
+
+/// The state of the service.
+pub(super) struct Board {
+    pub(super) snapshot: Snapshot,
+    pub(super) title: String,
+    pub(super) level: Level,
+    /// A summary in one sentence.
+    pub(super) sentence: String,
+    /// Whether mail may be late.
+    pub(super) is_mail_affected: bool,
+    /// The availability of the service.
+    pub(super) uptime: Uptime,
+    pub(super) servers: Vec<Server>,
+}
+
+/// A host of the fleet.
+#[derive(Debug, PartialEq, Eq, Serialize)]
+pub(super) struct Server {
+    pub(super) name: String,
+    pub(super) level: Level,
+    /// Its condition in a few words.
+    pub(super) condition: &'static str,
+    /// The other hosts cannot reach it.
+    #[serde(skip)]
+    is_down: bool,
+    /// Its queued messages that have no copy on another server.
+    pub(super) messages_without_copy: u64,
+    /// The MX names that point to it.
+    pub(super) names: Vec<Name>,
+    /// Its availability.
+    #[serde(rename = "availability")]
+    pub(super) uptime: Uptime,
+}
+
+/// An entry of the history.
+#[derive(Clone, Copy)]
+pub(super) enum Event<'a> {
+    Notice(&'a Notice),
+    /// The fleet has recorded it by itself.
+    Outage(&'a Downtime),
+}
+
+impl Event<'_> {
+    /// When it was opened or began.
+    pub(super) fn at_ms(self) -> u64 {
+        match self {
+            Self::Notice(notice) => notice.opened_ms,
+            Self::Outage(outage) => outage.starts_ms,
+        }
+    }
+}
+
+impl Snapshot {
+    /// The state may lack what happened after this time.
+    fn confirmed_ms(&self) -> u64 {
+        let confirmed_ms = self.agreed_ms_ago.map(|ms| self.now_ms.saturating_sub(ms));
+        confirmed_ms.unwrap_or_else(|| self.state.changed_ms().min(self.now_ms))
+    }
+}
+
+/// An MX name.
+#[derive(Debug, PartialEq, Eq, Serialize)]
+pub(super) struct Name {
+    pub(super) name: String,
+    /// A remark, for example that it will be removed.
+    pub(super) remark: Option<String>,
+}
+
+impl Board {
+    pub(super) fn new(snapshot: Snapshot) -> Self {
+        let servers: Vec<Server> =
+            snapshot.members.iter().filter_map(|member| server(&snapshot, member)).collect();
+        let title = snapshot.state.settings().get(settings::site::TITLE).to_owned();
+        let uptime = Uptime::of(&snapshot.state, None, snapshot.confirmed_ms(), snapshot.now_ms);
+        let (level, sentence, is_mail_affected) = (Level::Good, String::new(), false);
+        let mut board =
+            Self { snapshot, title, level, sentence, is_mail_affected, uptime, servers };
+        (board.level, board.sentence) = board.overall();
+        board.is_mail_affected = board.may_delay_mail();
+        board
+    }
+
+    /// The answer to the question that visitors come with.
+    pub(super) fn answer(&self) -> &'static str {
+        match (self.is_mail_affected, self.level) {
+            (true, _) => "Your mail may be delayed",
+            (false, Level::Good) => "Mail is flowing normally",
+            (false, Level::Planned | Level::Reduced | Level::Issue) => "Your mail is not affected",
+        }
+    }
+
+    /// Senders try all MX names of a domain, so one server that works is enough for it.
+    fn may_delay_mail(&self) -> bool {
+        let Snapshot { state, members, now_ms, .. } = &self.snapshot;
+        let is_up = |id| members.iter().any(|one| one.id == id && one.state == MemberState::Up);
+        let names =
+            state.names().iter().filter(|row| row.desired_host().is_some_and(|id| !is_up(id)));
+        let silent: BTreeSet<&str> = names.map(|row| row.name.as_str()).collect();
+        let is_cut_off = |names: &[String]| {
+            !names.is_empty() && names.iter().all(|name| silent.contains(name.as_str()))
+        };
+        // Work on the whole service is announced because it has an effect.
+        self.open().any(|notice| !notice.is_planned() || notice.component.is_none())
+            || self.stale().is_some()
+            || state.names().orphaned(*now_ms).next().is_some()
+            || members.iter().any(|one| one.state == MemberState::Unknown)
+            || !state.hosts().iter().any(|host| host.is_in_service() && is_up(host.id))
+            || (!silent.is_empty() && state.names().assignments().any(|(_, all)| is_cut_off(all)))
+    }
+
+    /// All notices and outages, the newest first.
+    pub(super) fn events(&self) -> Vec<Event<'_>> {
+        let state = &self.snapshot.state;
+        let outages = state.availability().downtimes().map(Event::Outage);
+        let mut events: Vec<_> = state.notices().iter().map(Event::Notice).chain(outages).collect();
+        events.sort_by_key(|event| Reverse(event.at_ms()));
+        events
+    }
+
+    /// Outages that last, or ended recently.
+    pub(super) fn recent_outages(&self) -> impl Iterator<Item = &Downtime> {
+        let since_ms = self.snapshot.now_ms.saturating_sub(RECENT_MS);
+        let all = self.snapshot.state.availability().downtimes();
+        all.filter(move |row| row.ends_ms.is_none_or(|ms| ms >= since_ms)).take(RECENT_MAX)
+    }
+
+    /// Those outages with the notices that were resolved recently, the newest first.
+    pub(super) fn recent_events(&self) -> Vec<Event<'_>> {
+        let outages = self.recent_outages().map(Event::Outage);
+        let mut events: Vec<_> = self.recent().map(Event::Notice).chain(outages).collect();
+        events.sort_by_key(|event| Reverse(event.at_ms()));
+        events
+    }
+
+    /// When the state was last confirmed, if that is too long ago.
+    pub(super) fn stale(&self) -> Option<String> {
+        match self.snapshot.agreed_ms_ago {
+            Some(ms) if ms < STALE_MS => None,
+            Some(ms) => Some(format!("last updated {}", ago(ms))),
+            None => Some("last updated before this server was started".to_owned()),
+        }
+    }
+
+    /// Open issues, and work in progress.
+    pub(super) fn open(&self) -> impl Iterator<Item = &Notice> {
+        self.with_status(NoticeStatus::Open).take(NOTICES_SHOWN_MAX)
+    }
+
+    /// Planned work, the next one first.
+    pub(super) fn planned(&self) -> Vec<&Notice> {
+        let mut planned: Vec<_> = self.with_status(NoticeStatus::Planned).collect();
+        planned.sort_by_key(|notice| (notice.starts_ms, notice.id));
+        planned.truncate(NOTICES_SHOWN_MAX);
+        planned
+    }
+
+    /// Notices that were resolved recently.
+    pub(super) fn recent(&self) -> impl Iterator<Item = &Notice> {
+        let since_ms = self.snapshot.now_ms.saturating_sub(RECENT_MS);
+        let resolved = self.with_status(NoticeStatus::Resolved);
+        resolved.filter(move |notice| ended_ms(notice) >= since_ms).take(RECENT_MAX)
+    }
+
+    pub(super) fn status(&self, notice: &Notice) -> NoticeStatus {
+        match notice.status(self.snapshot.now_ms) {
+            // A migration is announced weeks ahead, and changes nothing until then.
+            NoticeStatus::Open if notice.is_decided => NoticeStatus::Planned,
+            status => status,
+        }
+    }
+
+    fn with_status(&self, status: NoticeStatus) -> impl Iterator<Item = &Notice> {
+        self.snapshot.state.notices().iter().filter(move |notice| self.status(notice) == status)
+    }
+
+    fn overall(&self) -> (Level, String) {
+        let mut open = self.open();
+        if let Some(issue) = open.find(|notice| !notice.is_planned()) {
+            return (Level::Issue, issue.title.clone());
+        }
+        if self.stale().is_some() {
+            return (Level::Reduced, "This server cannot reach most other servers".to_owned());
+        }
+        let mut orphans = self.snapshot.state.names().orphaned(self.snapshot.now_ms);
+        if let Some(row) = orphans.next() {
+            return (
+                Level::Reduced,
+                format!("{} points to a server that no longer exists", row.name),
+            );
+        }
+        let down: Vec<&str> = self.named(|server| server.is_down).collect();
+        match down[..] {
+            [] => {}
+            [one] => return (Level::Reduced, format!("{one} is not responding")),
+            _ => return (Level::Reduced, format!("{} servers are not responding", down.len())),
+        }
+        if self.named(|server| server.level == Level::Reduced).next().is_some() {
+            let why = "The state of some servers is unknown";
+            return (Level::Reduced, why.to_owned());
+        }
+        if let Some(outage) = self.open().next() {
+            return (Level::Planned, outage.title.clone());
+        }
+        match self.named(|server| server.level == Level::Planned).next() {
+            Some(one) if self.servers.len() == 1 => {
+                (Level::Planned, format!("{one} is being taken out of service"))
+            }
+            Some(one) => (
+                Level::Planned,
+                format!("{one} is being taken out of service; the others accept mail"),
+            ),
+            None => (Level::Good, "All servers accept mail".to_owned()),
+        }
+    }
+
+    fn named(&self, is_one: impl Fn(&Server) -> bool) -> impl Iterator<Item = &str> {
+        self.servers.iter().filter(move |server| is_one(server)).map(|server| server.name.as_str())
+    }
+}
+
+/// The title of an outage, and what it means for mail.
+pub(super) fn describe(outage: &Downtime) -> (String, &'static str) {
+    match (&outage.host, outage.ends_ms) {
+        (Some((_, name)), None) => {
+            (format!("{name} is down"), "The other servers accept and deliver mail.")
+        }
+        (Some((_, name)), Some(_)) => {
+            (format!("{name} was down"), "The other servers accepted and delivered mail.")
+        }
+        (None, _) => (
+            "The service was interrupted".to_owned(),
+            "Too many servers were down or cut off. Mail may have been delayed.",
+        ),
+    }
+}
+
+/// When a resolved notice ended.
+pub(super) fn ended_ms(notice: &Notice) -> u64 {
+    notice.resolved_ms.or(notice.ends_ms).unwrap_or(notice.opened_ms)
+}
+
+/// A server of the fleet, unless it is retired.
+fn server(snapshot: &Snapshot, member: &Member) -> Option<Server> {
+    let host = snapshot.state.hosts().get(member.id)?;
+    let names: Vec<Name> = snapshot
+        .state
+        .names()
+        .iter()
+        .filter(|row| row.desired_host() == Some(host.id))
+        .filter(|row| !matches!(row.status(), NameStatus::Planned | NameStatus::Removed))
+        .map(|row| Name { name: row.name.clone(), remark: remark(snapshot, row) })
+        .collect();
+    let (level, condition) = match (&host.state, member.state) {
+        (HostState::Retired { .. }, _) => return None,
+        (_, MemberState::Down) if snapshot.state.losses().epoch(host.id).is_some() => {
+            (Level::Reduced, "Not responding; others deliver its mail")
+        }
+        (_, MemberState::Down) => (Level::Reduced, "Not responding"),
+        (_, MemberState::Unknown) => (Level::Reduced, "Unknown"),
+        (HostState::Draining(_), _) => (Level::Planned, "Being taken out of service"),
+        (HostState::InService, _) => (Level::Good, "Accepts mail"),
+    };
+    let is_down = member.state == MemberState::Down;
+    let messages_without_copy = snapshot.copies.without_copy.get(&host.id).copied().unwrap_or(0);
+    let name = host.name.clone();
+    let uptime = Uptime::of(&snapshot.state, Some(host), snapshot.confirmed_ms(), snapshot.now_ms);
+    let mut server =
+        Server { name, level, condition, is_down, messages_without_copy, names, uptime };
+    let about = |notice: &&Notice| {
+        notice.status(snapshot.now_ms) == NoticeStatus::Open
+            && !notice.is_decided
+            && notice.component.as_deref().is_some_and(|component| server.has_component(component))
+    };
+    let (mut planned, mut issue) = (false, false);
+    for notice in snapshot.state.notices().iter().filter(about) {
+        *if notice.is_planned() { &mut planned } else { &mut issue } = true;
+    }
+    if issue {
+        (server.level, server.condition) = (Level::Issue, "Has an issue");
+    } else if planned {
+        // The notice announces that it may be down.
+        (server.level, server.condition, server.is_down) = (Level::Planned, "Planned work", false);
+    }
+    Some(server)
+}
+
+impl Server {
+    /// Whether a component of a notice is this host or one of its names.
+    fn has_component(&self, component: &str) -> bool {
+        let names = self.names.iter().map(|name| name.name.as_str());
+        names.chain([self.name.as_str()]).any(|name| name.eq_ignore_ascii_case(component))
+    }
+}
+
+fn remark(snapshot: &Snapshot, row: &mxfleet_cluster::MxName) -> Option<String> {
+    use mxfleet_cluster::NameStage;
+    match (row.stage, row.status()) {
+        (NameStage::Retiring { at_ms }, _) => Some(format!("works until {}", moment(at_ms))),
+        (_, NameStatus::Redirected) => {
+            let home = snapshot.state.hosts().get(row.home).map(|host| host.name.as_str());
+            Some(format!("usually on {}", home.unwrap_or("another server")))
+        }
+        _ => None,
+    }
+}

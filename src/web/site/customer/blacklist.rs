@@ -1,0 +1,134 @@
+//! Recipients that a customer's server has rejected, and how the customer unblocks them.
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+
+use axum::extract::Request;
+use axum::http::StatusCode;
+use maud::{Markup, html};
+use mxfleet_admin::permission::Permission;
+use mxfleet_base::system::clock::wall_ms;
+use mxfleet_cluster::{RejectedRecipient, address_of_key, domain_of};
+use serde::Deserialize;
+
+use super::Login;
+use super::frame::Done;
+use super::visit::{Shown, Visit};
+use crate::components::{Level, Listing, Table, counted, query_value, status, time};
+
+/// Recipients on the page of a domain.
+const OF_DOMAIN_MAX: usize = 5;
+
+/// `GET /customer/SECRET/blacklist`
+pub(super) async fn show(visit: Visit) -> Shown {
+    let _turn = visit.page_turn().await?;
+    let listing: Listing = visit.query();
+    let content = visit.read(move |login| all(login, &listing, wall_ms())).await?;
+    Ok(visit.page("Blacklist", "/blacklist", &content))
+}
+
+pub(super) fn all(login: &Login, listing: &Listing, now_ms: u64) -> Markup {
+    let names: BTreeSet<&str> = login.domains().map(|domain| domain.name.as_str()).collect();
+    let (needle, path) = (listing.needle(), format!("{}/blacklist", login.path()));
+    let mut rows = rejected(login, &names, now_ms);
+    let has_any = !rows.is_empty();
+    rows.retain(|row| address_of_key(row.address).contains(&needle));
+    let none = if has_any { "No recipient matches." } else { "No recipient is blacklisted." };
+    html! {
+        p .aside {
+            "If your server repeatedly rejects a recipient as unknown, we reject its mail for some \
+             days. Remove a recipient from the list to receive its mail again."
+        }
+        @if has_any { (listing.search(&path, "Recipient or domain", &html! {})) }
+        (table(login, none, "/unblock".to_owned()).page(rows, &path, listing))
+    }
+}
+
+/// The first ones of a domain, with a link to all.
+pub(super) fn of_domain(login: &Login, domain: &str, now_ms: u64) -> Markup {
+    let names = BTreeSet::from([domain]);
+    let rows = rejected(login, &names, now_ms);
+    let first = rows.get(..OF_DOMAIN_MAX).unwrap_or(&rows);
+    let action = format!("/unblock?domain={}", query_value(domain));
+    let find = domain.strip_prefix('*').map_or_else(|| format!("@{domain}"), str::to_owned);
+    html! {
+        (table(login, "No recipient is blacklisted.", action).all(first))
+        @if rows.len() > first.len() {
+            p {
+                a href={ (login.path()) "/blacklist?find=" (query_value(&find)) } {
+                    "All " (counted(rows.len() as u64, "recipient"))
+                }
+            }
+        }
+    }
+}
+
+/// Blacklisted ones first, then the newest.
+fn rejected<'a>(
+    login: &'a Login,
+    domains: &'a BTreeSet<&str>,
+    now_ms: u64,
+) -> Vec<RejectedRecipient<'a>> {
+    let mut rows: Vec<_> = login.tables.blacklist().rejected_in(domains, now_ms).collect();
+    rows.sort_unstable_by_key(|row| (Reverse((row.listed_until_ms, row.last_ms)), row.address));
+    rows
+}
+
+/// `action`: where its buttons lead, after the path of the link.
+fn table<'a>(login: &'a Login, none: &'a str, action: String) -> Table<'a, RejectedRecipient<'a>> {
+    let table = Table::<RejectedRecipient<'a>>::new("Blacklist", none)
+        .column("Recipient", |row| html! { (address_of_key(row.address)) })
+        .sorted(|a, b| a.address.cmp(b.address))
+        .column("Status", |row| match row.listed_until_ms {
+            Some(until_ms) => html! {
+                (status(Level::Issue, "blacklisted")) small { "until " (time(until_ms)) }
+            },
+            None => status(Level::Reduced, "not blacklisted yet"),
+        })
+        .column("Last rejection", |row| time(row.last_ms))
+        .sorted(|a, b| a.last_ms.cmp(&b.last_ms))
+        .count("Rejections", |row| row.times as u64);
+    if !login.may_change(Permission::Support) {
+        return table;
+    }
+    table.actions(move |row| {
+        html! {
+            form action={ (login.path()) (action) } method="post" {
+                button .quiet .small name="address" value=(row.address)
+                    aria-label={ "Remove " (address_of_key(row.address)) } { "Remove" }
+            }
+        }
+    })
+}
+
+#[derive(Deserialize)]
+struct Unblocked {
+    address: String,
+}
+
+/// The domain whose page has the button.
+#[derive(Default, Deserialize)]
+struct Origin {
+    domain: String,
+}
+
+/// `POST /customer/SECRET/unblock`
+pub(super) async fn unblock(visit: Visit, request: Request) -> Shown {
+    let Unblocked { address } = visit.fields(request).await?;
+    let Visit { shared, login, .. } = &visit;
+    if login.domain(domain_of(&address)).is_none() {
+        let why = "This recipient is not in one of your domains.";
+        return Err(visit.stop(StatusCode::NOT_FOUND, why));
+    }
+    // No change of the replicated state if the recipient is not blacklisted.
+    if login.tables.blacklist().has_rejections(&address) {
+        let _turn = visit.change_turn().await?;
+        let unblocked = shared.portal.links.unblock(&login.secret, &login.customer, address).await;
+        unblocked.map_err(|error| visit.not_done(&error))?;
+    }
+    let back = match login.domain(&visit.query::<Origin>().domain) {
+        Some(domain) => login.domain_path(&domain.name),
+        None => format!("{}/blacklist", login.path()),
+    };
+    Ok(visit.done(&back, Done::Unblocked))
+}

@@ -1,0 +1,183 @@
+//! What the forms of `options.rs` do. A refused form is shown again with its error.
+
+use axum::extract::Request;
+use axum::http::StatusCode;
+use jiff::civil::DateTime;
+use jiff::tz::TimeZone;
+use mxfleet_base::system::clock::wall_ms;
+use mxfleet_cluster::{
+    CustomerStatus, DomainChange, MaintenanceWindow, SenderRule, sender_pattern,
+};
+use mxfleet_service::customers::portal::PortalError;
+
+use super::frame::Done;
+use super::options::{self, HOUR_MS, Typed};
+use super::visit::{Shown, Stop, Visit};
+use super::{domain, not_done};
+
+/// A form that was submitted.
+pub(super) struct Submitted {
+    pub(super) visit: Visit,
+    pub(super) typed: Typed,
+}
+
+impl Submitted {
+    pub(super) async fn read(visit: Visit, request: Request) -> Result<Self, Stop> {
+        if visit.login.customer.status == CustomerStatus::Suspended {
+            let why = "Your service is suspended, so nothing can be changed.";
+            return Err(visit.stop(StatusCode::FORBIDDEN, why));
+        }
+        let typed = visit.fields(request).await?;
+        Ok(Self { visit, typed })
+    }
+
+    /// The domains to change. The state machine checks that they are the customer's.
+    fn domains(&self) -> Result<Vec<String>, Stop> {
+        match self.typed.domain.as_deref() {
+            None => Err(self.visit.stop(StatusCode::BAD_REQUEST, "Please fill in the form.")),
+            Some("") => Ok(self.visit.login.targets().map(|row| row.name.clone()).collect()),
+            Some(domain) => Ok(vec![domain.to_owned()]),
+        }
+    }
+
+    fn domain(&self) -> Option<&mxfleet_cluster::Domain> {
+        self.visit.login.domain(self.typed.domain.as_deref()?)
+    }
+
+    /// The page of the form, with the error beside this field.
+    pub(super) async fn refuse(&self, status: StatusCode, field: &'static str, why: &str) -> Shown {
+        let typed = Typed { error: Some((field, why.to_owned())), ..self.typed.clone() };
+        let mut response = match self.domain() {
+            Some(row) => domain::with(&self.visit, row.clone(), typed).await?,
+            None => options::with(&self.visit, typed).await?,
+        };
+        *response.status_mut() = status;
+        Ok(response)
+    }
+
+    async fn invalid(&self, field: &'static str, why: &str) -> Shown {
+        self.refuse(StatusCode::UNPROCESSABLE_ENTITY, field, why).await
+    }
+
+    /// The response to a change. `field`: where the reason is shown if it has failed.
+    async fn finish(
+        &self,
+        changed: Result<(), PortalError>,
+        field: &'static str,
+        done: Done,
+    ) -> Shown {
+        if let Err(error) = changed {
+            let (status, why) = not_done(&error);
+            return self.refuse(status, field, &why).await;
+        }
+        Ok(self.visit.done(&self.path("/options"), done))
+    }
+
+    /// The page of its domain, or `of_all`.
+    fn path(&self, of_all: &str) -> String {
+        let login = &self.visit.login;
+        let of_all = || format!("{}{of_all}", login.path());
+        self.domain().map_or_else(of_all, |row| login.domain_path(&row.name))
+    }
+
+    async fn set_domains(&self, change: DomainChange) -> Result<Result<(), PortalError>, Stop> {
+        let (Visit { shared, login, .. }, domains) = (&self.visit, self.domains()?);
+        let _turn = self.visit.change_turn().await?;
+        Ok(shared.portal.links.set_domains(&login.secret, &login.customer, domains, change).await)
+    }
+
+    async fn set_maintenance(
+        &self,
+        window: Option<MaintenanceWindow>,
+    ) -> Result<Result<(), PortalError>, Stop> {
+        let (Visit { shared, login, .. }, domains) = (&self.visit, self.domains()?);
+        let _turn = self.visit.change_turn().await?;
+        Ok(shared
+            .portal
+            .links
+            .set_maintenance(&login.secret, &login.customer, domains, window)
+            .await)
+    }
+
+    async fn deliver_now(&self) -> Result<(), Stop> {
+        let _turn = self.visit.change_turn().await?;
+        self.visit.shared.portal.deliver_now(&self.visit.login.customer.id).await;
+        Ok(())
+    }
+}
+
+/// `POST /customer/SECRET/deliver`
+pub(super) async fn deliver(visit: Visit, request: Request) -> Shown {
+    let form = Submitted::read(visit, request).await?;
+    form.deliver_now().await?;
+    Ok(form.visit.done(&form.path(""), Done::Delivering))
+}
+
+/// `POST /customer/SECRET/maintenance`
+pub(super) async fn maintenance(visit: Visit, request: Request) -> Shown {
+    let form = Submitted::read(visit, request).await?;
+    let Some(starts_ms) = start(&form.typed.starts) else {
+        return form.invalid("starts", "Please enter the start as date and time.").await;
+    };
+    let Ok(hours) = form.typed.hours.parse::<u64>() else {
+        return form.invalid("hours", "Please choose a duration.").await;
+    };
+    let ends_ms = starts_ms.saturating_add(hours.saturating_mul(HOUR_MS));
+    let window = (hours > 0).then_some(MaintenanceWindow { starts_ms, ends_ms });
+    let changed = form.set_maintenance(window).await?;
+    if changed.is_ok() && window.is_none() {
+        form.deliver_now().await?;
+    }
+    let done = if window.is_some() { Done::Announced } else { Done::Resumed };
+    form.finish(changed, "starts", done).await
+}
+
+/// `POST /customer/SECRET/lifetime`
+pub(super) async fn lifetime(visit: Visit, request: Request) -> Shown {
+    let form = Submitted::read(visit, request).await?;
+    let Ok(days) = form.typed.days.parse::<u64>() else {
+        return form.invalid("days", "Please choose a number of days.").await;
+    };
+    let changed =
+        form.set_domains(DomainChange::option("queue_lifetime", &format!("{days}d"))).await?;
+    form.finish(changed, "days", Done::Lifetime).await
+}
+
+/// `POST /customer/SECRET/senders`
+pub(super) async fn senders(visit: Visit, request: Request) -> Shown {
+    let form = Submitted::read(visit, request).await?;
+    let Ok(sender) = sender_pattern(&form.typed.sender) else {
+        let why = "Please enter an email address, a domain or an IP address.";
+        return form.invalid("sender", why).await;
+    };
+    let rule = match form.typed.rule.as_str() {
+        "allow" => Some(SenderRule::Allow),
+        "block" => Some(SenderRule::Block),
+        "forget" => None,
+        _ => return form.invalid("rule", "Please choose a rule.").await,
+    };
+    let change = DomainChange { senders: vec![(sender, rule)], ..DomainChange::default() };
+    let changed = form.set_domains(change).await?;
+    form.finish(changed, "sender", Done::Sender).await
+}
+
+/// Milliseconds since 1970, UTC. An empty text means now.
+fn start(text: &str) -> Option<u64> {
+    if text.is_empty() {
+        return Some(wall_ms());
+    }
+    let at = text.parse::<DateTime>().ok()?.to_zoned(TimeZone::UTC).ok()?;
+    u64::try_from(at.timestamp().as_millisecond()).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_start_is_read_as_browsers_send_it() {
+        assert_eq!(start("1970-01-02T00:01"), Some(86_460_000));
+        assert!(start("").is_some_and(|at_ms| at_ms > 1_700_000_000_000));
+        assert_eq!(start("soon"), None);
+    }
+}

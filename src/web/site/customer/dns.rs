@@ -1,0 +1,110 @@
+//! Shows the DNS records of a domain: what to publish, and what is wrong. Pure.
+
+use maud::{Markup, html};
+use mxfleet_admin::domains::OwnershipRow;
+use mxfleet_cluster::Domain;
+
+use super::Login;
+use super::records::{Checked, Records};
+use crate::components::health::Health;
+use crate::components::{Level, copyable, mark, query_value, status};
+
+/// The one status of a domain. Wrong records count if nothing worse is known.
+pub(super) fn domain_status(health: Health, records: Option<&Records>) -> Markup {
+    match health == Health::Ok && records.is_some_and(Records::has_wrong_mx) {
+        true => status(Level::Reduced, "wrong MX records"),
+        false => health.status(),
+    }
+}
+
+/// All records, with buttons that copy them.
+pub(super) fn all(login: &Login, domain: &Domain, records: &Records) -> Markup {
+    html! {
+        h3 { "MX" }
+        @match &records.mx {
+            Checked::Compared(changes) if changes.is_none() => {
+                (group(Level::Good, "Its MX records are correct:", &changes.keep, copyable))
+            }
+            Checked::Compared(changes) => {
+                (mx_changes(records, copyable))
+                (group(Level::Good, "Keep:", &changes.keep, copyable))
+            }
+            Checked::Unusable(_) => { (mx_changes(records, copyable)) }
+            Checked::Waiting(why) => { (note(Level::Planned, why)) }
+            Checked::Failed(why) => {
+                (note(Level::Reduced, &format!("Its MX records could not be checked: {why}")))
+            }
+        }
+        p .aside {
+            a href={ "/help/mx?domain=" (query_value(&domain.name)) } { "Help with MX records" }
+        }
+        @if let Some(found) = &records.ownership {
+            h3 { "Verification" }
+            (ownership(found, copyable))
+        }
+        @if !records.mta_sts.is_empty() {
+            h3 { "MTA-STS" }
+            p {
+                "We host its policy, in the mode "
+                code { (login.tables.mta_sts().mode(&domain.name)) } ". It needs these records:"
+            }
+            ul .records {
+                @for row in &records.mta_sts {
+                    @let level = match row.published {
+                        Some(true) => Level::Good,
+                        Some(false) | None => Level::Reduced,
+                    };
+                    li { (copyable(&row.record)) (status(level, row.verdict())) }
+                }
+            }
+        }
+    }
+}
+
+/// Only what the customer must change; empty if there is nothing.
+pub(super) fn to_change(records: &Records) -> Markup {
+    let missing = records.mta_sts.iter().filter(|row| row.published == Some(false));
+    let missing: Vec<String> = missing.map(|row| row.record.clone()).collect();
+    let unverified = records.ownership.as_ref().filter(|found| found.verified == Some(false));
+    html! {
+        (mx_changes(records, plain))
+        @if let Some(found) = unverified { (ownership(found, plain)) }
+        (group(Level::Reduced, "Add for MTA-STS:", &missing, plain))
+    }
+}
+
+fn mx_changes(records: &Records, line: fn(&str) -> Markup) -> Markup {
+    match &records.mx {
+        Checked::Compared(changes) => html! {
+            (group(Level::Reduced, "Add to your DNS:", &changes.add, line))
+            (group(Level::Reduced, "Remove from your DNS:", &changes.remove, plain))
+        },
+        Checked::Unusable(why) => note(Level::Issue, &why.to_string()),
+        Checked::Waiting(_) | Checked::Failed(_) => html! {},
+    }
+}
+
+fn ownership(found: &OwnershipRow, line: fn(&str) -> Markup) -> Markup {
+    match found.missing_record() {
+        Some(record) => group(Level::Reduced, &found.text, &[record.to_owned()], line),
+        None => note(Level::Good, &found.text),
+    }
+}
+
+/// Lines of a zone file below what to do with them; nothing without lines.
+fn group(level: Level, words: &str, lines: &[String], line: fn(&str) -> Markup) -> Markup {
+    html! {
+        @if !lines.is_empty() {
+            (note(level, words))
+            ul .records { @for text in lines { li { (line(text)) } } }
+        }
+    }
+}
+
+fn note(level: Level, words: &str) -> Markup {
+    html! { p { (mark(level)) " " (words) } }
+}
+
+fn plain(text: &str) -> Markup {
+    html! { code { (text) } }
+}

@@ -1,0 +1,138 @@
+//! The page of one domain: its status, its mail, outages, DNS records, recipients and options.
+
+use axum::extract::Path;
+use axum::http::StatusCode;
+use maud::{Markup, html};
+use mxfleet_admin::permission::Permission;
+use mxfleet_admin::stats::Period;
+use mxfleet_base::system::clock::wall_ms;
+use mxfleet_cluster::{AgreedTime, Domain};
+use serde::Deserialize;
+
+use super::super::page;
+use super::options::{self, Typed};
+use super::queued::{Queues, health};
+use super::records::Records;
+use super::visit::{Shown, Visit};
+use super::{Login, blacklist, dns, figures, incidents, overview};
+use crate::components::health::Healths;
+use crate::components::when::age;
+use crate::components::{
+    Listing, card, counted, heading, incomplete, outages, period_tabs, properties, query_value,
+    traffic,
+};
+
+#[derive(Default, Deserialize)]
+struct Wanted {
+    period: Option<Period>,
+}
+
+/// `GET /customer/SECRET/domains/NAME`
+pub(super) async fn show(visit: Visit, Path((_, name)): Path<(String, String)>) -> Shown {
+    let Some(domain) = visit.login.domain(&name) else {
+        return Err(visit.stop(StatusCode::NOT_FOUND, "This is not one of your domains."));
+    };
+    with(&visit, domain.clone(), Typed::default()).await
+}
+
+/// The page, with what was typed into one of its forms.
+pub(super) async fn with(visit: &Visit, domain: Domain, typed: Typed) -> Shown {
+    let Visit { shared, login, .. } = visit;
+    let period = visit.query::<Wanted>().period.unwrap_or(Period::Month);
+    // The mail of an alias is queued for its target, but counted for itself.
+    let target = domain.alias_of().unwrap_or(&domain.name);
+    let lookups = shared.work.checks.look_up(shared, &login.tables, &domain);
+    let (_turn, records) = visit.page_turn_after(lookups).await?;
+    let (stats, queues) = figures::load(shared, login, period, Some(&domain.name)).await;
+    let mail = html! {
+        @if stats.problems.is_empty() { (incomplete(&queues.problems)) }
+        (figures::totals(&stats, period, queues.messages_of(target)))
+        (card("Mail", &html! {
+            (period_tabs(&login.domain_path(&domain.name), period))
+            (traffic(&stats))
+            p .aside {
+                "Junk is the mail that we rejected for good, such as spam and mail for recipients \
+                 that do not exist. It never reached your server."
+            }
+        }))
+    };
+    let (title, now) = (domain.name.clone(), shared.cluster.clock(wall_ms()).agreed());
+    let shown = DomainPage { domain, now, queues, mail, typed, listing: visit.query() };
+    let (head, content) = visit.read(move |login| shown.render(login, &records)).await?;
+    Ok(page(StatusCode::OK, visit.around(&title, "", &head, &content)))
+}
+
+/// What the page shows.
+pub(super) struct DomainPage {
+    pub(super) domain: Domain,
+    pub(super) now: AgreedTime,
+    pub(super) queues: Queues,
+    /// The totals and the graphs.
+    pub(super) mail: Markup,
+    pub(super) typed: Typed,
+    /// The part of its rules for senders.
+    pub(super) listing: Listing,
+}
+
+impl DomainPage {
+    /// The heading, and the rest.
+    pub(super) fn render(&self, login: &Login, records: &Records) -> (Markup, Markup) {
+        let Self { domain, now, queues, mail, typed, listing } = self;
+        let (path, name) = (login.path(), domain.name.as_str());
+        let healths = Healths::new(&login.tables, *now, queues.deferred());
+        let open = Vec::from_iter(healths.incident(domain));
+        let search = name.strip_prefix("*.").map_or_else(|| format!("@{name}"), str::to_owned);
+        let beside = html! {
+            (dns::domain_status(health(&healths, domain), Some(records)))
+            @if login.may(Permission::Inspect) {
+                a .button .quiet href={ (path) "/mail?to=" (search) } { "Find its mail" }
+            }
+            @if login.may(Permission::Assist) {
+                a .button .quiet href={ (path) "/tools/mx?domain=" (query_value(name)) } {
+                    "Test your servers"
+                }
+            }
+        };
+        let content = html! {
+            (typed.summary())
+            (incidents::banner(login, &open, queues, name))
+            @if open.is_empty() { (self.queue(login)) }
+            (mail)
+            (card("Outages of your server", &outages(&login.tables, name, now.ms())))
+            div #dns { (card("DNS records", &dns::all(login, domain, records))) }
+            @if let Some(target) = domain.alias_of() {
+                (card("Blacklist and options", &html! {
+                    p { "It has those of " a href=(login.domain_path(target)) { (target) } "." }
+                }))
+            } @else {
+                @if login.may(Permission::Inspect) {
+                    (card("Blacklist", &blacklist::of_domain(login, name, now.ms())))
+                }
+                (options::cards(login, Some(domain), typed, listing))
+            }
+        };
+        let head = html! {
+            (heading(&[(&path, "Domains")], name, &beside))
+            p .aside { "Its mail is delivered to " (overview::route(domain)) "." }
+        };
+        (head, content)
+    }
+
+    /// The queued mail, if there is any. The box about an incident takes its place.
+    fn queue(&self, login: &Login) -> Markup {
+        let target = self.domain.alias_of().unwrap_or(&self.domain.name);
+        let Some(queued) = self.queues.of(target) else { return html! {} };
+        let amount = html! {
+            (counted(queued.messages, "message"))
+            @if let Some(oldest) = queued.oldest_seconds { ", the oldest for " (age(oldest)) }
+        };
+        let error = html! { (queued.error.as_deref().unwrap_or_default()) };
+        let content = html! {
+            (properties(&[("Queued", amount), ("Last error", error)]))
+            @if login.may_change(Permission::Support) {
+                (incidents::deliver(login, &self.domain.name))
+            }
+        };
+        card("Queue", &content)
+    }
+}

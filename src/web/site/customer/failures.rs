@@ -1,0 +1,73 @@
+//! Mail that a customer's server has rejected, and whose senders got no bounce. Pure.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use maud::{Markup, html};
+use mxfleet_fleet::peers::NodeAnswer;
+use mxfleet_reports::trace::Failure;
+use mxfleet_service::customers::portal::MailSummary;
+
+use super::queued::silent;
+use crate::components::mail::sender;
+use crate::components::{Table, card, empty, incomplete, time, time_of};
+
+/// The newest failures over all hosts.
+const FAILURES_MAX: usize = 20;
+/// Domains that are shown, those with the most failures.
+const COUNTS_MAX: usize = 50;
+
+/// The failures on all hosts.
+pub(super) fn render(replies: &[NodeAnswer<MailSummary>]) -> Markup {
+    let (mut counts, mut lines) = (BTreeMap::<&str, u64>::new(), Vec::<&Failure>::new());
+    for found in replies.iter().filter_map(|one| one.answer.as_ref().ok()) {
+        for (domain, count) in &found.suppressed.counts {
+            *counts.entry(domain).or_default() += count;
+        }
+        lines.extend(&found.suppressed.newest);
+    }
+    let mut counts: Vec<(&str, u64)> = counts.into_iter().collect();
+    counts.sort_by_key(|(_, count)| Reverse(*count));
+    let title = if counts.len() > COUNTS_MAX { "Domains with the most" } else { "By domain" };
+    counts.truncate(COUNTS_MAX);
+    lines.sort_by_key(|failure| Reverse(failure.at_us));
+    lines.truncate(FAILURES_MAX);
+    let by_domain = Table::<(&str, u64)>::new("Failures by domain", "")
+        .column("Domain", |(domain, _)| html! { (domain) })
+        .count("Failed", |(_, count)| *count);
+    let newest = Table::<&Failure>::new("Most recent failures", "")
+        .column("Recipient", |failure| html! { (failure.to) })
+        .column("Sender", |failure| html! { (sender(&failure.from)) })
+        .column("Failed", |failure| time(failure.at_us / 1000))
+        .text("Reply", |failure| html! { (failure.reply) });
+    html! {
+        p .aside {
+            "Most mail that your server rejects has a forged sender, and a bounce would go to a \
+             stranger. So these senders were not notified."
+        }
+        (incomplete(&silent(replies)))
+        @for one in replies { (partly(one)) }
+        @if counts.is_empty() {
+            (empty("No mail has failed without a bounce."))
+        } @else {
+            (card("Most recent", &newest.all(&lines)))
+            (card(title, &by_domain.all(&counts)))
+        }
+    }
+}
+
+/// A note if a host has read only the newest part of a large trace.
+fn partly(one: &NodeAnswer<MailSummary>) -> Markup {
+    html! {
+        @if let Some(since) = one.answer.as_ref().ok().and_then(MailSummary::counted_since) {
+            p .aside {
+                (one.node)
+                @if since.is_empty() {
+                    " did not finish counting, so its failures are not included."
+                } @else {
+                    " counted only failures since " (time_of(since)) "."
+                }
+            }
+        }
+    }
+}

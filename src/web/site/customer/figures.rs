@@ -1,0 +1,41 @@
+//! The counts of a customer's mail, in the customer's words.
+
+use maud::Markup;
+use mxfleet_admin::stats::{self, FleetStats, Period, Reason, StatsCall};
+
+use super::super::Shared;
+use super::Login;
+use super::queued::Queues;
+use crate::components::tiles;
+
+/// The counts and the queues of all hosts. `domain`: count only its mail.
+pub(super) async fn load(
+    shared: &Shared,
+    login: &Login,
+    period: Period,
+    domain: Option<&str>,
+) -> (FleetStats, Queues) {
+    let (customer, domain) = (Some(login.customer.id.clone()), domain.map(str::to_owned));
+    let call = StatsCall { period, customer, domain };
+    tokio::join!(stats::gather(&shared.stats, &call), Queues::load(shared, login))
+}
+
+/// The totals of a period, and the number of messages that are queued now.
+pub(super) fn totals(stats: &FleetStats, period: Period, queued: u64) -> Markup {
+    let (total, period) = (stats.total(), words(period));
+    // Senders try again after a temporary rejection.
+    let junk = total.rejected_total() - total.rejected.get(&Reason::Temporary).unwrap_or(&0);
+    tiles(&[
+        (&format!("Accepted in {period}"), total.accepted),
+        (&format!("Delivered in {period}"), total.delivered),
+        (&format!("Junk kept away in {period}"), junk),
+        ("Queued now", queued),
+    ])
+}
+
+fn words(period: Period) -> &'static str {
+    match period {
+        Period::Day => "24 hours",
+        Period::Month => "30 days",
+    }
+}

@@ -1,0 +1,147 @@
+//! The form that requests a login link. Its response, and the time it takes, do not depend on
+//! whether the customer exists.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use axum::extract::{Extension, Request, State};
+use axum::http::StatusCode;
+use axum::response::Response;
+use maud::{Markup, html};
+use mxfleet_admin::domain_name;
+use mxfleet_admin::http::Visitor;
+use mxfleet_base::smtp::Address;
+use mxfleet_cluster::settings;
+use mxfleet_service::customers::mail::are_notifications_on;
+use mxfleet_service::customers::portal::Recipient;
+use serde::Deserialize;
+
+use super::super::records::wait;
+use super::super::{Shared, page, refusal};
+use super::around;
+use crate::components::{Field, Level, Refused, fields, mark};
+
+#[derive(Deserialize)]
+pub(super) struct LinkForm {
+    of: String,
+}
+
+/// `GET /customer`
+pub(super) async fn show(State(shared): State<Shared>) -> Response {
+    let content = match obstacle(&shared) {
+        None => introduction(&form("", None)),
+        Some((_, why)) => introduction(&html! { p { (mark(Level::Reduced)) " " (why) } }),
+    };
+    page(StatusCode::OK, around(&shared, "Customer page", &content))
+}
+
+/// `POST /customer`
+pub(super) async fn ask(
+    State(shared): State<Shared>,
+    Extension(Visitor(visitor)): Extension<Visitor>,
+    request: Request,
+) -> Response {
+    if let Some((status, why)) = obstacle(&shared) {
+        return refusal(&shared, status, why);
+    }
+    // Checked before the form is read, because slow forms use resources, too.
+    if let Err(busy) = shared.probes.local().limiter.use_once(visitor, Instant::now()) {
+        return wait(&shared, busy);
+    }
+    let LinkForm { of } = match fields(request).await {
+        Ok(fields) => fields,
+        Err((status, why)) => return refusal(&shared, status, why),
+    };
+    let of = of.trim();
+    let Some(recipient) = recipient(of) else {
+        let why = "This is not a valid domain or email address.";
+        let content = introduction(&form(of, Some(why)));
+        return page(StatusCode::UNPROCESSABLE_ENTITY, around(&shared, "Customer page", &content));
+    };
+    let Ok(turn) = Arc::clone(&shared.work.notifications).try_acquire_owned() else {
+        let why = "Too many requests for links. Please try again in a minute.";
+        return refusal(&shared, StatusCode::TOO_MANY_REQUESTS, why);
+    };
+    let links = shared.portal.links.clone();
+    // The response must not take longer if there is somebody to mail.
+    tokio::spawn(async move {
+        links.mail(&recipient).await;
+        drop(turn);
+    });
+    let content = html! {
+        h1 { "Check your inbox" }
+        p role="status" {
+            "If " strong { (of) } " belongs to a customer, we are sending a login link."
+        }
+        p {
+            "For a domain, the link goes to all contacts of the customer, unless they received one \
+             within the last hour that is still valid. A contact can always request a link by \
+             email address."
+        }
+        p { a href="/customer" { "Request another link" } }
+    };
+    page(StatusCode::OK, around(&shared, "Customer page", &content))
+}
+
+/// Parse a domain or an email address.
+fn recipient(text: &str) -> Option<Recipient> {
+    if text.contains('@') {
+        return Address::parse(text, true).ok().map(Recipient::Contact);
+    }
+    domain_name(text).ok().map(Recipient::Domain)
+}
+
+/// Why no link can be sent at the moment, independent of the customer.
+fn obstacle(shared: &Shared) -> Option<Refused> {
+    let tables = shared.cluster.view();
+    if tables.settings().get(settings::site::URL).is_none() {
+        let why = "Login links cannot be sent, because the address of this site is not configured \
+                   (site.url). Please contact the operators.";
+        return Some((StatusCode::SERVICE_UNAVAILABLE, why));
+    }
+    if !are_notifications_on(&tables) {
+        let why = "This service does not send login links at the moment (service.notifications). \
+                   Please contact the operators.";
+        return Some((StatusCode::SERVICE_UNAVAILABLE, why));
+    }
+    let is_cut_off = shared.pages.last().board.stale().is_some();
+    is_cut_off.then_some((
+        StatusCode::SERVICE_UNAVAILABLE,
+        "This server cannot reach most other servers, so it cannot create links at the \
+         moment. Please try again in a few minutes.",
+    ))
+}
+
+fn introduction(below: &Markup) -> Markup {
+    html! {
+        h1 { "Customer page" }
+        p {
+            "Customers can see the status, the mail and the DNS records of their domains. There is \
+             no password: we send a login link to your contact addresses."
+        }
+        (below)
+    }
+}
+
+fn form(typed: &str, error: Option<&str>) -> Markup {
+    html! {
+        form action="/customer" method="post" {
+            (Field::new("of", "Your domain or email address", typed).error(error).input())
+            button { "Send me a link" }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_recipient_is_a_domain_or_an_email_address() {
+        assert_eq!(recipient("ACME.test."), Some(Recipient::Domain("acme.test".to_owned())));
+        assert!(matches!(recipient("ops@acme.test"), Some(Recipient::Contact(_))));
+        for nonsense in ["", "a b", "@acme.test", "ops@", "a@b@c", "<x@y.test>", "a\r\nb@c.test"] {
+            assert_eq!(recipient(nonsense), None, "{nonsense}");
+        }
+    }
+}

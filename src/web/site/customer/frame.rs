@@ -1,0 +1,113 @@
+//! What all pages behind a link have in common. Pure.
+
+use maud::{Markup, html};
+use mxfleet_admin::permission::Permission;
+use mxfleet_cluster::{CustomerStatus, settings};
+use serde::Deserialize;
+
+use super::super::board::Board;
+use super::Login;
+use crate::components::{Level, Shell, Width, alert, time};
+
+/// The entries of the navigation: the path after that of the link, the label, and who sees it.
+const NAVIGATION: [(&str, &str, Permission); 5] = [
+    ("", "Domains", Permission::Read),
+    ("/mail", "Mail", Permission::Inspect),
+    ("/blacklist", "Blacklist", Permission::Inspect),
+    ("/options", "Options", Permission::Read),
+    ("/setup", "Setup", Permission::Read),
+];
+
+/// What a form has changed. The URL names it, so that no text of a stranger appears on a page.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Done {
+    Delivering,
+    Announced,
+    Resumed,
+    Lifetime,
+    Sender,
+    Unblocked,
+}
+
+impl Done {
+    /// Its name in a URL.
+    pub(super) fn code(self) -> String {
+        format!("{self:?}").to_lowercase()
+    }
+
+    pub(super) fn words(self) -> &'static str {
+        match self {
+            Self::Delivering => "The delivery of your queued mail has started.",
+            Self::Announced => "The maintenance is announced.",
+            Self::Resumed => "The maintenance is over, and your mail is being delivered.",
+            Self::Lifetime => "The queue lifetime is saved.",
+            Self::Sender => "The rules for senders are saved.",
+            Self::Unblocked => "The recipient is not blacklisted, and can receive mail again.",
+        }
+    }
+}
+
+/// What surrounds the content of a page.
+pub(super) struct Frame<'a> {
+    pub(super) board: &'a Board,
+    pub(super) login: &'a Login,
+    pub(super) title: &'a str,
+    /// Its entry in [`NAVIGATION`].
+    pub(super) place: &'a str,
+    pub(super) done: Option<Done>,
+}
+
+impl Frame<'_> {
+    /// The whole page. What concerns all pages stands between `head` and `content`.
+    pub(super) fn around(&self, head: &Markup, content: &Markup) -> Markup {
+        let Self { board, login, title, place, done } = *self;
+        let path = login.path();
+        let pages = NAVIGATION.into_iter().filter(|(_, _, needed)| login.may(*needed));
+        let paths: Vec<_> =
+            pages.map(|(page, label, _)| (format!("{path}{page}"), label)).collect();
+        let navigation: Vec<_> = paths.iter().map(|(path, label)| (&**path, *label)).collect();
+        let shell = Shell {
+            service: &board.title,
+            title,
+            place: &format!("{path}{place}"),
+            navigation: &navigation,
+            width: Width::Medium,
+            account: html! {
+                form .account action={ (path) "/end" } method="post" {
+                    button .quiet .small { "Revoke this link" }
+                }
+            },
+            head: html! {},
+            footer: html! {
+                p { "Anyone with this link can see these pages until " (time(login.ends_ms)) "." }
+                p { "Served by " (board.snapshot.from) ". " a href="/" { "Service status" } }
+            },
+        };
+        shell.around(&html! {
+            (head)
+            @if let Some(done) = done { (alert(Level::Good, &html! { (done.words()) })) }
+            @if login.customer.status == CustomerStatus::Suspended { (suspended(login)) }
+            @if let Some(stale) = board.stale() {
+                (alert(Level::Reduced, &html! {
+                    "This server cannot reach most other servers. This page was " strong { (stale) }
+                    ", and nothing can be changed at the moment."
+                }))
+            }
+            (content)
+        })
+    }
+}
+
+fn suspended(login: &Login) -> Markup {
+    let text = html! {
+        strong { "Your service is suspended. " }
+        "We defer new mail for your domains: senders keep it and try again. Mail that is already \
+         queued here is still delivered. You cannot change anything. "
+        @match login.tables.settings().get(settings::service::ADDRESS) {
+            Some(address) => { "Please contact " a href={ "mailto:" (address) } { (address) } "." }
+            None => "Please contact the operators of this service.",
+        }
+    };
+    alert(Level::Issue, &text)
+}

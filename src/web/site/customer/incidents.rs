@@ -1,0 +1,74 @@
+//! The most urgent problem: mail cannot be delivered to the customer's server. Pure.
+
+use maud::{Markup, html};
+use mxfleet_admin::permission::Permission;
+use mxfleet_base::system::clock::millis;
+use mxfleet_cluster::{Cause, Incident, spell_duration};
+use mxfleet_service::incidents::words;
+
+use super::Login;
+use super::queued::Queues;
+use crate::components::{Level, class, counted, mark, time};
+
+/// Incidents that are described. A customer's domains often share a server, and the list of
+/// domains has them all.
+const SHOWN_MAX: usize = 3;
+
+/// The box about these incidents; nothing if there are none. `page`: the domain that the page is
+/// about, or empty.
+pub(super) fn banner(login: &Login, open: &[&Incident<'_>], queues: &Queues, page: &str) -> Markup {
+    let lifetimes =
+        open.iter().map(|one| login.tables.incidents().lifetime(login.domain(one.domain)));
+    let Some(lifetime) = lifetimes.min() else { return html! {} };
+    let is_ours = open.iter().all(|incident| incident.cause == Cause::Host);
+    let more = open.len().saturating_sub(SHOWN_MAX) as u64;
+    html! {
+        section .banner .incident .(class(Level::Issue)) aria-labelledby="incident" {
+            h2 #incident { (mark(Level::Issue)) " We are having problems delivering your mail" }
+            ul .findings {
+                @for incident in open.iter().take(SHOWN_MAX) { (row(login, incident, queues)) }
+                @if more > 0 { li { "And " (counted(more, "more domain")) "." } }
+            }
+            p {
+                "We hold your mail for " (spell_duration(millis(lifetime)))
+                ", and deliver it as soon as your server accepts it. After that time it expires, \
+                 and we notify the senders where possible. "
+                @if is_ours {
+                    "The cause seems to be on our side. You do not have to do anything."
+                } @else {
+                    "Please check your server, and that it and your firewall allow "
+                    a href={ (login.path()) "/setup#addresses" } { "our addresses" } "."
+                }
+            }
+            @if login.may_change(Permission::Support) && !is_ours { (deliver(login, page)) }
+        }
+    }
+}
+
+/// The button that retries all mail of the customer, and returns to the page of `domain`.
+pub(super) fn deliver(login: &Login, domain: &str) -> Markup {
+    html! {
+        form action={ (login.path()) "/deliver" } method="post" {
+            button .quiet name="domain" value=(domain) { "Deliver queued mail now" }
+        }
+    }
+}
+
+fn row(login: &Login, incident: &Incident<'_>, queues: &Queues) -> Markup {
+    html! {
+        li {
+            strong { a href=(login.domain_path(incident.domain)) { (incident.domain) } }
+            span {
+                (words(incident.kind)) " since " (time(incident.since_ms)) ", "
+                (counted(queues.messages_of(incident.domain), "message")) " queued"
+            }
+            span .detail {
+                "Details: " (incident.reply)
+                @if incident.cause == Cause::Path {
+                    " (only from " (incident.failing.join(", ")) ", not from "
+                    (incident.working.join(", ")) ")"
+                }
+            }
+        }
+    }
+}

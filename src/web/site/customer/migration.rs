@@ -1,0 +1,112 @@
+//! The changes that an announced migration requires of a customer. Pure.
+
+use maud::{Markup, html};
+use mxfleet_cluster::{
+    Migration, MigrationStage, MigrationStep, Need, Notified, State as Tables, Survey,
+};
+use mxfleet_service::mx::mta_sts::ask_to_wait;
+
+use super::Login;
+use crate::components::when::ago;
+use crate::components::{Level, alert, mark, time};
+
+/// The announced migration, if it concerns a customer or did so.
+fn open_step<'a>(tables: &'a Tables, id: &str) -> Option<(&'a Migration, &'a MigrationStep)> {
+    let (migration, step) = tables.migrations().newest().zip(tables.migrations().step(id))?;
+    let is_announced = matches!(migration.stage, MigrationStage::Announced { .. });
+    let has_changed = step.is_notified() || !step.disallowed_by.is_empty();
+    let is_concerned = has_changed || tables.migrations().need(id) != Need::Nothing;
+    (is_announced && is_concerned).then_some((migration, step))
+}
+
+/// The changes that the current migration requires, or why the customer must not make any yet.
+pub(super) fn to_do(login: &Login, now_ms: u64) -> Markup {
+    let tables = &login.tables;
+    if let Some((wait, _)) = tables.mta_sts().wait_of_customer(&login.customer.id, now_ms) {
+        return alert(Level::Planned, &html! { (ask_to_wait(wait)) });
+    }
+    let Some((migration, step)) = open_step(tables, &login.customer.id) else { return html! {} };
+    let need = tables.migrations().need(&login.customer.id);
+    let ending: Vec<&String> =
+        step.before.iter().filter(|name| migration.retire.contains(name)).collect();
+    let last = |name: &str| tables.names().last_use(&login.customer.id, name);
+    let new = if need == Need::Nothing { "new" } else { "new: add it" };
+    let used = ending.iter().filter_map(|name| Some((name, last(name)?)));
+    html! {
+        section .card aria-labelledby="to-do" {
+            h2 #to-do { (if need == Need::Change { "Action required" } else { "MX names" }) }
+            p {
+                "Some of " (if step.before == step.after { "our" } else { "your" })
+                " MX names are changing. "
+                @if need != Need::Nothing || step.is_notified() { (notified(step)) }
+            }
+            ul .findings {
+                @for name in &ending {
+                    li {
+                        (mark(Level::Reduced)) code { (name) }
+                        span { "works until " (time(migration.ends_ms)) }
+                    }
+                }
+                @for name in step.after.iter().filter(|name| !step.before.contains(name)) {
+                    li { (mark(Level::Planned)) code { (name) } span { (new) } }
+                }
+            }
+            (policy(step))
+            @match step.survey {
+                Survey::Moved { .. } if need == Need::Change && migration.retire.is_empty() => p {
+                    "Open each domain for the changes."
+                },
+                Survey::Moved { at_ms } => {
+                    p {
+                        (mark(Level::Good)) " Your MX records are up to date, checked "
+                        (ago(now_ms.saturating_sub(at_ms))) "."
+                    }
+                    @for (name, at_ms) in used {
+                        p .aside {
+                            "You last received mail through " code { (name) } " "
+                            (ago(now_ms.saturating_sub(at_ms)))
+                            ". Senders follow your new records within a few days."
+                        }
+                    }
+                }
+                Survey::Old { at_ms } => p {
+                    (mark(Level::Reduced)) " Some of your MX records still contain a name that \
+                     will be removed, checked " (ago(now_ms.saturating_sub(at_ms)))
+                    ". Open each domain for the changes."
+                },
+                Survey::Elsewhere { at_ms } => p {
+                    (mark(Level::Reduced)) " Your MX records contain none of our names, checked "
+                    (ago(now_ms.saturating_sub(at_ms)))
+                    ". Open each domain for the changes."
+                },
+                Survey::Unknown => p {
+                    (mark(Level::Reduced)) " We have not checked your MX records yet. Open each \
+                     domain for the changes."
+                },
+            }
+        }
+    }
+}
+
+fn policy(step: &MigrationStep) -> Markup {
+    html! {
+        @if !step.disallowed_by.is_empty() {
+            p {
+                (mark(Level::Issue)) " The MTA-STS policy of " (step.disallowed_by.join(", "))
+                " does not allow all of your MX names, or cannot be read. Senders that \
+                 enforce it will not deliver mail to your domain. Add the names to the policy, \
+                 then change the id in the " code { "_mta-sts" } " record."
+            }
+        }
+    }
+}
+
+fn notified(step: &MigrationStep) -> Markup {
+    html! {
+        @match step.notified {
+            Notified::Yes { at_ms } => { "We sent you a message about it on " (time(at_ms)) "." }
+            Notified::NoContact => "We could not notify you: we have no contact address of yours.",
+            Notified::No => "We will send you a message about it.",
+        }
+    }
+}

@@ -1,0 +1,264 @@
+//! The forms that change the options of one domain, or of all domains of a customer.
+
+use std::collections::BTreeMap;
+
+use maud::{Markup, html};
+use mxfleet_admin::permission::Permission;
+use mxfleet_base::system::clock::millis;
+use mxfleet_cluster::{Domain, SenderRule, round_duration, settings, some_of, spell_duration};
+use serde::Deserialize;
+
+use super::Login;
+use super::incidents::deliver;
+use super::visit::{Shown, Visit};
+use crate::components::{Field, Level, Listing, Table, alert, card, status, time};
+
+/// The durations of maintenance, in hours.
+const HOURS: [u64; 8] = [1, 2, 4, 8, 12, 24, 48, 168];
+/// The queue lifetimes, in days.
+const LIFETIMES: [u64; 3] = [10, 14, 30];
+/// Domains with maintenance that are named. The list of domains has them all.
+const NAMED_MAX: usize = 5;
+pub(super) const HOUR_MS: u64 = 3_600_000;
+
+/// What was typed into one of the forms.
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Typed {
+    /// Empty for all domains.
+    pub(super) domain: Option<String>,
+    /// As browsers send it, in UTC; empty for now.
+    pub(super) starts: String,
+    /// 0 if the maintenance is over.
+    pub(super) hours: String,
+    /// 0 for the fleet's setting.
+    pub(super) days: String,
+    pub(super) sender: String,
+    pub(super) rule: String,
+    pub(super) recipient: String,
+    /// The name of the field that was refused, and why.
+    #[serde(skip)]
+    pub(super) error: Option<(&'static str, String)>,
+}
+
+impl Typed {
+    /// For the top of the page, because the field may be far below.
+    pub(super) fn summary(&self) -> Markup {
+        let Some((field, why)) = &self.error else { return html! {} };
+        alert(Level::Issue, &html! { a href={ "#" (field) } { (why) } })
+    }
+
+    fn field<'a>(&'a self, name: &'a str, label: &'a str, value: &'a str) -> Field<'a> {
+        let error = self.error.as_ref().filter(|(field, _)| *field == name);
+        Field::new(name, label, value).error(error.map(|(_, why)| why.as_str()))
+    }
+}
+
+/// `GET /customer/SECRET/options`
+pub(super) async fn show(visit: Visit) -> Shown {
+    with(&visit, Typed::default()).await
+}
+
+/// The page for all domains, with what was typed into one of its forms.
+pub(super) async fn with(visit: &Visit, typed: Typed) -> Shown {
+    let _turn = visit.page_turn().await?;
+    let listing: Listing = visit.query();
+    let content = visit.read(move |login| {
+        html! {
+            p .aside {
+                "Changes here apply to all of your domains. To change only one, open it in the "
+                a href=(login.path()) { "list of domains" } "."
+            }
+            (typed.summary())
+            (cards(login, None, &typed, &listing))
+        }
+    });
+    Ok(visit.page("Options", "/options", &content.await?))
+}
+
+/// The options of a domain, or of all.
+pub(super) fn cards(
+    login: &Login,
+    domain: Option<&Domain>,
+    typed: &Typed,
+    listing: &Listing,
+) -> Markup {
+    let domains = domain.map_or_else(|| login.targets().collect(), |domain| vec![domain]);
+    let name = domain.map_or("", |domain| domain.name.as_str());
+    let forms = Forms { login, name, domains, typed };
+    let can_test = login.tables.settings().get(settings::service::TEST_DOMAIN).is_some();
+    html! {
+        div .columns {
+            (card("Maintenance", &forms.maintenance()))
+            (card("Queue lifetime", &forms.lifetime()))
+        }
+        (card("Allowed and blocked senders", &forms.senders(listing)))
+        @if can_test && login.may_change(Permission::Assist) {
+            (card("Test message", &forms.test_message()))
+        }
+    }
+}
+
+struct Forms<'a> {
+    login: &'a Login,
+    /// The domain; empty for all.
+    name: &'a str,
+    domains: Vec<&'a Domain>,
+    typed: &'a Typed,
+}
+
+impl Forms<'_> {
+    /// Nothing if the link cannot change anything.
+    fn form(&self, action: &str, fields: &Markup, button: &str) -> Markup {
+        let needed = match action {
+            "test-message" => Permission::Assist,
+            _ => Permission::Provision,
+        };
+        html! {
+            @if self.login.may_change(needed) {
+                form .toolbar action={ (self.login.path()) "/" (action) } method="post" {
+                    input type="hidden" name="domain" value=(self.name);
+                    (fields)
+                    button { (button) }
+                }
+            }
+        }
+    }
+
+    fn maintenance(&self) -> Markup {
+        let (typed, incidents) = (self.typed, self.login.tables.incidents());
+        let mut windows = BTreeMap::<(u64, u64), Vec<&str>>::new();
+        for domain in &self.domains {
+            if let Some(window) = incidents.maintenance(&domain.name) {
+                windows.entry((window.starts_ms, window.ends_ms)).or_default().push(&domain.name);
+            }
+        }
+        let duration = |hours: u64| round_duration(hours * HOUR_MS).unwrap_or_default();
+        let choices = HOURS.map(|hours| (hours.to_string(), duration(hours)));
+        let fields = html! {
+            (typed.field("starts", "Start (UTC; empty for now)", &typed.starts)
+                .input_of("datetime-local"))
+            (select(typed.field("hours", "Duration", &typed.hours), &choices))
+        };
+        html! {
+            p .aside { "During maintenance of your server, we hold your mail and send no alerts." }
+            @for ((starts_ms, ends_ms), names) in windows.iter().take(NAMED_MAX) {
+                (alert(Level::Planned, &html! {
+                    "Maintenance from " (time(*starts_ms)) " to " (time(*ends_ms)) (self.of(names))
+                }))
+            }
+            (self.form("maintenance", &fields, "Announce"))
+            @if self.login.may_change(Permission::Provision) && !windows.is_empty() {
+                form action={ (self.login.path()) "/maintenance" } method="post" {
+                    input type="hidden" name="hours" value="0";
+                    button .quiet name="domain" value=(self.name) { "End maintenance now" }
+                }
+            }
+        }
+    }
+
+    fn lifetime(&self) -> Markup {
+        let (typed, incidents) = (self.typed, self.login.tables.incidents());
+        let mut lifetimes = BTreeMap::<u64, Vec<&str>>::new();
+        for domain in &self.domains {
+            let lifetime_ms = millis(incidents.lifetime(Some(domain)));
+            lifetimes.entry(lifetime_ms).or_default().push(&domain.name);
+        }
+        let usual_ms = millis(incidents.lifetime(None));
+        let longer = LIFETIMES.into_iter().filter(|days| days * 24 * HOUR_MS > usual_ms);
+        let mut choices = vec![("0".to_owned(), format!("{} (usual)", spell_duration(usual_ms)))];
+        choices.extend(longer.map(|days| (days.to_string(), format!("{days} days"))));
+        let present = lifetimes.keys().next().map_or(0, |ms| ms / (24 * HOUR_MS)).to_string();
+        let chosen = if typed.days.is_empty() { &present } else { &typed.days };
+        let field = select(typed.field("days", "Keep undelivered mail for", chosen), &choices);
+        html! {
+            @for (lifetime_ms, names) in &lifetimes {
+                p .aside {
+                    "Undelivered mail" (self.of(names)) " expires after "
+                    (spell_duration(*lifetime_ms)) "."
+                }
+            }
+            (self.form("lifetime", &field, "Save"))
+            @if self.login.may_change(Permission::Support) && self.name.is_empty() {
+                (deliver(self.login, ""))
+            }
+        }
+    }
+
+    fn senders(&self, listing: &Listing) -> Markup {
+        type Row<'a> = ((&'a str, bool), Vec<&'a str>);
+        let (login, typed) = (self.login, self.typed);
+        let mut rules = BTreeMap::<(&str, bool), Vec<&str>>::new();
+        for domain in &self.domains {
+            for (sender, rule) in &domain.senders {
+                let key = (sender.as_str(), *rule == SenderRule::Allow);
+                rules.entry(key).or_default().push(&domain.name);
+            }
+        }
+        let mut table = Table::<Row<'_>>::new("Senders", "No sender has a rule.")
+            .column("Sender", |((sender, _), _)| html! { (sender) })
+            .column("Rule", |((_, is_allowed), _)| match is_allowed {
+                true => status(Level::Good, "never treated as spam"),
+                false => status(Level::Issue, "always rejected"),
+            });
+        if self.name.is_empty() {
+            table = table.text("Domains", |(_, names)| html! { (some_of(names)) });
+        }
+        if login.may_change(Permission::Provision) {
+            table = table.actions(|((sender, _), _)| self.remove(sender));
+        }
+        let path = match self.name {
+            "" => format!("{}/options", login.path()),
+            name => login.domain_path(name),
+        };
+        let choices = [("allow", "allow"), ("block", "block")];
+        let fields = html! {
+            (typed.field("sender", "Sender", &typed.sender).input())
+            (typed.field("rule", "Rule", &typed.rule).select(&choices))
+        };
+        html! {
+            p .aside {
+                "If we reject legitimate mail as spam, allow its sender: an email address, a \
+                 domain, *.example.org for subdomains, or the IP address of its server."
+            }
+            (table.page(rules.into_iter().collect(), &path, listing))
+            (self.form("senders", &fields, "Add rule"))
+        }
+    }
+
+    /// The button that removes the rule for a sender.
+    fn remove(&self, sender: &str) -> Markup {
+        html! {
+            form action={ (self.login.path()) "/senders" } method="post" {
+                input type="hidden" name="domain" value=(self.name);
+                input type="hidden" name="sender" value=(sender);
+                button .quiet .small name="rule" value="forget"
+                    aria-label={ "Remove the rule for " (sender) } { "Remove" }
+            }
+        }
+    }
+
+    fn test_message(&self) -> Markup {
+        let field = self.typed.field("recipient", "Recipient", &self.typed.recipient);
+        html! {
+            p .aside {
+                "We send one message from a sender whose SPF record allows no server, and show you \
+                 how your server replies."
+            }
+            (self.form("test-message", &field.input_of("email"), "Send one test message"))
+        }
+    }
+
+    /// ` for a.test, b.test`, unless these are all domains in question.
+    fn of(&self, names: &[&str]) -> String {
+        match names.len() == self.domains.len() {
+            true => String::new(),
+            false => format!(" for {}", some_of(names)),
+        }
+    }
+}
+
+fn select(field: Field<'_>, choices: &[(String, String)]) -> Markup {
+    let choices: Vec<_> = choices.iter().map(|(value, label)| (&**value, &**label)).collect();
+    field.select(&choices)
+}

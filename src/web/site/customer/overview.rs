@@ -1,0 +1,147 @@
+//! The first page behind a link: what needs attention, and a row for each domain.
+
+use std::cell::RefCell;
+use std::time::Duration;
+
+use axum::http::StatusCode;
+use maud::{Markup, html};
+use mxfleet_admin::stats::Period;
+use mxfleet_base::system::clock::wall_ms;
+use mxfleet_cluster::{AgreedTime, Domain, Route};
+use tokio::time::timeout;
+
+use super::super::page;
+use super::checks::Checks;
+use super::queued::{Queues, health};
+use super::visit::{Shown, Visit};
+use super::{Login, dns, figures, incidents, migration};
+use crate::components::health::{Health, Healths};
+use crate::components::{Listing, Table, card, heading, incomplete, time};
+
+/// A customer with at most this many domains needs no search, and sees its DNS advice here.
+const FEW: usize = 10;
+/// How long the page of such a customer waits for DNS: at first, and if it has earlier results.
+const FIRST_TIMEOUT: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_millis(100);
+
+/// What the page shows.
+pub(super) struct Overview {
+    pub(super) now: AgreedTime,
+    pub(super) queues: Queues,
+    pub(super) checks: Checks,
+    pub(super) totals: Markup,
+    pub(super) listing: Listing,
+}
+
+/// `GET /customer/SECRET`
+pub(super) async fn show(visit: Visit) -> Shown {
+    let Visit { shared, login, .. } = &visit;
+    let checks = &shared.work.checks;
+    let few: Vec<Domain> = few_domains(login).into_iter().flatten().cloned().collect();
+    let is_known = few.iter().all(|domain| checks.get(domain).is_some());
+    let lookups = async {
+        let lookups = checks.refresh(shared, &login.tables, few)?;
+        timeout(if is_known { TIMEOUT } else { FIRST_TIMEOUT }, lookups).await.ok()
+    };
+    let _turn = visit.page_turn_after(lookups).await?;
+    let (stats, mut queues) = figures::load(shared, login, Period::Month, None).await;
+    let totals = figures::totals(&stats, Period::Month, queues.messages);
+    if queues.problems.is_empty() {
+        queues.problems = stats.problems;
+    }
+    let now = shared.cluster.clock(wall_ms()).agreed();
+    let overview = Overview { now, queues, checks: checks.clone(), totals, listing: visit.query() };
+    let (content, unchecked) = visit.read(move |login| overview.render(login)).await?;
+    checks.refresh(shared, &login.tables, unchecked); // for the next visit
+    let head = heading(&[], &format!("Mail for {}", login.customer.name), &html! {});
+    Ok(page(StatusCode::OK, visit.around("Domains", "", &head, &content)))
+}
+
+/// All domains of the customer, unless it has many.
+fn few_domains(login: &Login) -> Option<Vec<&Domain>> {
+    let first: Vec<_> = login.domains().take(FEW + 1).collect();
+    (first.len() <= FEW).then_some(first)
+}
+
+impl Overview {
+    /// The content, and the domains in it whose records are not known.
+    pub(super) fn render(&self, login: &Login) -> (Markup, Vec<Domain>) {
+        let Self { now, queues, checks, totals, listing } = self;
+        let (needle, few) = (listing.needle(), few_domains(login));
+        let healths = Healths::new(&login.tables, *now, queues.deferred());
+        let open: Vec<_> = login.targets().filter_map(|domain| healths.incident(domain)).collect();
+        let found = login.domains().filter(|domain| domain.name.contains(&needle));
+        let rows: Vec<_> = found.map(|domain| (domain, health(&healths, domain))).collect();
+        let unchecked = RefCell::new(Vec::new());
+        let none =
+            if needle.is_empty() { "You have no domains yet." } else { "No domain matches." };
+        let table = Table::<(&Domain, Health)>::new("Domains", none)
+            .column("Domain", |(domain, _)| {
+                html! { a href=(login.domain_path(&domain.name)) { (domain.name) } }
+            })
+            .sorted(|a, b| a.0.name.cmp(&b.0.name))
+            .column("Status", |(domain, health)| {
+                let records = checks.get(domain);
+                unchecked.borrow_mut().extend(records.is_none().then(|| Domain::clone(domain)));
+                let status = dns::domain_status(*health, records.as_deref());
+                html! { (status) (maintenance(login, domain, *now)) }
+            })
+            .sorted(|a, b| (a.1, &a.0.name).cmp(&(b.1, &b.0.name)))
+            .text("Delivered to", |(domain, _)| route(domain))
+            .count("Queued", |(domain, _)| queues.messages_of(&domain.name));
+        let path = login.path();
+        let content = html! {
+            (incidents::banner(login, &open, queues, ""))
+            (migration::to_do(login, now.ms()))
+            (incomplete(&queues.problems))
+            (totals)
+            @if few.is_none() { (listing.search(&path, "Domain", &html! {})) }
+            (table.page(rows, &path, &listing.clone().or_sorted("status")))
+            (advice(login, checks, &few.unwrap_or_default()))
+        };
+        (content, unchecked.take())
+    }
+}
+
+/// Where the mail of a domain goes.
+pub(super) fn route(domain: &Domain) -> Markup {
+    html! {
+        @if let Some(target) = domain.alias_of() {
+            "the same recipients at " (target)
+        } @else if domain.route == Route::Mx {
+            "your own MX hosts (we are the backup MX)"
+        } @else {
+            (domain.route)
+        }
+    }
+}
+
+fn maintenance(login: &Login, domain: &Domain, now: AgreedTime) -> Markup {
+    let next = login.tables.incidents().maintenance(domain.alias_of().unwrap_or(&domain.name));
+    match next.filter(|window| now.ms() < window.ends_ms) {
+        Some(window) if now.ms() < window.starts_ms => {
+            html! { small { "maintenance from " (time(window.starts_ms)) } }
+        }
+        Some(window) => html! { small { "until " (time(window.ends_ms)) } },
+        None => html! {},
+    }
+}
+
+/// The records that these domains must change.
+fn advice(login: &Login, checks: &Checks, domains: &[&Domain]) -> Markup {
+    let changes = domains.iter().filter_map(|domain| {
+        let changes = dns::to_change(&*checks.get(domain)?);
+        (!changes.0.is_empty()).then_some((&domain.name, changes))
+    });
+    let changes: Vec<_> = changes.collect();
+    let list = html! {
+        @for (name, lines) in &changes {
+            details open[changes.len() == 1] {
+                summary { (name) }
+                (lines)
+                p { a href={ (login.domain_path(name)) "#dns" } { "All records of " (name) } }
+            }
+        }
+    };
+    html! { @if !changes.is_empty() { (card("DNS records to change", &list)) } }
+}

@@ -1,0 +1,140 @@
+//! The mail that all hosts have for a customer, and the status that follows for its domains.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use mxfleet_base::smtp::Destination;
+use mxfleet_cluster::{Cause, Domain};
+use mxfleet_fleet::peers::NodeAnswer;
+use mxfleet_service::customers::portal::{MailSummary, SummaryQuery};
+
+use super::super::Shared;
+use super::Login;
+use crate::components::health::{Health, Healths};
+
+/// How long other hosts have to answer about their queues, and about their traces as well.
+const QUEUE_TIMEOUT: Duration = Duration::from_secs(2);
+const TRACE_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// The mail for one domain on all hosts that answered.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct Queued {
+    pub(super) messages: u64,
+    pub(super) oldest_seconds: Option<u64>,
+    pub(super) is_deferred: bool,
+    /// The last error on any host.
+    pub(super) error: Option<String>,
+}
+
+/// The queued mail of a customer.
+#[derive(Debug, Default)]
+pub(super) struct Queues {
+    pub(super) messages: u64,
+    domains: BTreeMap<String, Queued>,
+    /// Hosts that did not answer.
+    pub(super) problems: Vec<String>,
+}
+
+impl Queues {
+    pub(super) async fn load(shared: &Shared, login: &Login) -> Self {
+        Self::new(&ask(shared, login, true).await)
+    }
+
+    pub(super) fn new(replies: &[NodeAnswer<MailSummary>]) -> Self {
+        let mut queues = Self { problems: silent(replies), ..Self::default() };
+        for found in replies.iter().filter_map(|one| one.answer.as_ref().ok()) {
+            queues.messages += found.messages as u64;
+            for row in &found.waiting {
+                let destination = Destination::from(row.domain.as_str());
+                let sum = queues.domains.entry(destination.domain().to_owned()).or_default();
+                sum.messages += row.messages as u64;
+                sum.oldest_seconds = sum.oldest_seconds.max(row.oldest_seconds);
+                sum.is_deferred |= row.is_deferred || row.error.is_some();
+                sum.error = sum.error.take().or_else(|| row.error.clone());
+            }
+        }
+        queues
+    }
+
+    pub(super) fn of(&self, domain: &str) -> Option<&Queued> {
+        self.domains.get(domain)
+    }
+
+    pub(super) fn messages_of(&self, domain: &str) -> u64 {
+        self.of(domain).map_or(0, |queued| queued.messages)
+    }
+
+    /// The domains with deferred mail.
+    pub(super) fn deferred(&self) -> impl Iterator<Item = &str> {
+        self.domains.iter().filter(|(_, row)| row.is_deferred).map(|(name, _)| name.as_str())
+    }
+}
+
+/// The health of a domain. A fault of our own hosts is not blamed on its server.
+pub(super) fn health(healths: &Healths<'_>, domain: &Domain) -> Health {
+    match healths.incident(domain) {
+        Some(incident) if incident.cause == Cause::Host => Health::Deferred,
+        Some(_) | None => healths.of(domain),
+    }
+}
+
+/// The reply of each host, in order of name.
+pub(super) async fn ask(
+    shared: &Shared,
+    login: &Login,
+    queue_only: bool,
+) -> Vec<NodeAnswer<MailSummary>> {
+    let query = SummaryQuery {
+        owner: login.owner(),
+        customer: login.customer.id.clone(),
+        deliver: false,
+        queue_only,
+    };
+    let timeout = if queue_only { QUEUE_TIMEOUT } else { TRACE_TIMEOUT };
+    let (mut asked, mut replies) = (shared.portal.summaries.ask(&query, timeout), Vec::new());
+    while let Some(one) = asked.receiver.recv().await {
+        replies.push(one);
+    }
+    replies.sort_by(|one, other| one.node.cmp(&other.node));
+    replies
+}
+
+/// The hosts that did not answer, each with the reason.
+pub(super) fn silent(replies: &[NodeAnswer<MailSummary>]) -> Vec<String> {
+    let problem = |one: &NodeAnswer<MailSummary>| {
+        one.answer.as_ref().err().map(|why| format!("{} {why}", one.node))
+    };
+    replies.iter().filter_map(problem).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use mxfleet_fleet::peers::QueryError;
+    use mxfleet_service::customers::portal::Waiting;
+
+    use super::*;
+
+    #[test]
+    fn queued_mail_is_added_over_all_hosts_that_answer() {
+        let waiting = |domain: &str, messages, oldest: u64, error: Option<&str>| Waiting {
+            domain: domain.to_owned(),
+            messages,
+            oldest_seconds: Some(oldest),
+            error: error.map(str::to_owned),
+            is_deferred: false,
+        };
+        let reply = |node: &str, answer| NodeAnswer { node: node.to_owned(), answer };
+        let found = |waiting| Ok(MailSummary { waiting, ..MailSummary::default() });
+        let third = vec![waiting("a.test", 3, 20, Some("refused")), waiting("b.test", 1, 1, None)];
+        let queues = Queues::new(&[
+            reply("mx1", found(vec![waiting("a.test", 2, 60, None)])),
+            reply("mx2", Err(QueryError::Silent)),
+            reply("mx3", found(third)),
+        ]);
+        let error = Some("refused".to_owned());
+        let sum = Queued { messages: 5, oldest_seconds: Some(60), is_deferred: true, error };
+        assert_eq!(queues.of("a.test"), Some(&sum));
+        assert_eq!(queues.deferred().collect::<Vec<_>>(), ["a.test"]);
+        assert!(matches!(&queues.problems[..], [one] if one.starts_with("mx2 ")));
+    }
+}

@@ -1,0 +1,80 @@
+//! What all domains of a customer need: its MX names, and our addresses.
+
+use maud::{Markup, html};
+use mxfleet_base::system::clock::wall_ms;
+use mxfleet_cluster::{MxName, NameStage, NameStatus, Route};
+use mxfleet_service::customers::onboarding::DeliveryHosts;
+use mxfleet_service::mx::mta_sts::ask_to_wait;
+use mxfleet_service::mx::records::preferences;
+
+use super::super::delivery;
+use super::Login;
+use super::visit::{Shown, Visit};
+use crate::components::when::ago;
+use crate::components::{Level, Table, card, copyable, mark, status, time};
+
+/// `GET /customer/SECRET/setup`
+pub(super) async fn show(visit: Visit) -> Shown {
+    let content = visit.read(|login| render(login, wall_ms())).await?;
+    Ok(visit.page("Setup", "/setup", &content))
+}
+
+pub(super) fn render(login: &Login, now_ms: u64) -> Markup {
+    let addresses = html! {
+        p {
+            "Your mail server must accept mail from these addresses. "
+            a href=(delivery::PAGE) { "See the steps for common servers" } "."
+        }
+        (delivery::addresses(&DeliveryHosts::of(&login.tables, now_ms)))
+    };
+    html! {
+        (card("Your MX names", &names(login, now_ms)))
+        div #addresses { (card("Our addresses", &addresses)) }
+    }
+}
+
+/// The assigned MX names, and earlier ones that still work.
+fn names(login: &Login, now_ms: u64) -> Markup {
+    let (tables, id) = (&login.tables, &login.customer.id);
+    if let Some((wait, _)) = tables.mta_sts().wait_of_customer(id, now_ms) {
+        return html! { p { (mark(Level::Planned)) " " (ask_to_wait(wait)) } };
+    }
+    let given = tables.names().of_customer(id);
+    let before = tables.migrations().step(id).map_or(&[][..], |step| &step.before);
+    let is_left = |name: &&String| {
+        let is_gone = |row: &MxName| row.status() == NameStatus::Removed;
+        !given.contains(name) && tables.names().get(name).is_some_and(|row| !is_gone(row))
+    };
+    // The preferences of a backup MX depend on the other records of each domain.
+    let has_backup = login.domains().any(|row| row.route == Route::Mx);
+    let place = |preference: u16| match has_backup {
+        true => "see each domain".to_owned(),
+        false => preference.to_string(),
+    };
+    let left = before.iter().filter(is_left).map(|name| (name, "no longer assigned to you".into()));
+    let rows = preferences().zip(given).map(|(preference, name)| (name, place(preference)));
+    let none = "No MX names are assigned to you yet. Please contact us.";
+    Table::<(&String, String)>::new("MX names", none)
+        .column("Name", |(name, _)| copyable(name))
+        .column("Status", |(name, _)| name_status(tables.names().get(name)))
+        .column("Preference", |(_, place)| html! { (place) })
+        .column("Last used", |(name, _)| {
+            let last = tables.names().last_use(id, name);
+            html! { @if let Some(at_ms) = last { (ago(now_ms.saturating_sub(at_ms))) } }
+        })
+        .all(&rows.chain(left).collect::<Vec<_>>())
+}
+
+fn name_status(row: Option<&MxName>) -> Markup {
+    match row.map(|row| (row.stage, row.status())) {
+        Some((NameStage::Retiring { at_ms }, _)) => {
+            html! { (status(Level::Reduced, "retiring")) small { "works until " (time(at_ms)) } }
+        }
+        Some((_, NameStatus::Active)) => status(Level::Good, "active"),
+        Some((_, NameStatus::Redirected)) => {
+            html! { (status(Level::Good, "active")) small { "temporarily on another server" } }
+        }
+        Some((_, NameStatus::Planned)) => status(Level::Planned, "not active yet"),
+        _ => status(Level::Issue, "removed"),
+    }
+}

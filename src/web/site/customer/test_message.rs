@@ -1,0 +1,91 @@
+//! Sends a test message to a customer's server, at the customer's request.
+
+use axum::extract::{Extension, Request};
+use axum::http::StatusCode;
+use maud::{Markup, html};
+use mxfleet_admin::http::Visitor;
+use mxfleet_base::smtp::Address;
+use mxfleet_base::system::clock::wall_ms;
+use mxfleet_cluster::{Route, State as Tables};
+use mxfleet_delivery::route::resolve;
+use mxfleet_service::customers::onboarding::{
+    DeliveryHosts, Guide, conclusion, guides, likely_first, solving,
+};
+use mxfleet_service::probe::{NotTested, Obstacle, Requester, TestResult};
+
+use super::super::delivery::{self, steps};
+use super::super::page;
+use super::changes::Submitted;
+use super::visit::{Shown, Visit};
+use crate::components::{Level, alert, card, heading, properties};
+
+/// `POST /customer/SECRET/test-message`
+pub(super) async fn send(
+    visit: Visit,
+    Extension(Visitor(visitor)): Extension<Visitor>,
+    request: Request,
+) -> Shown {
+    let form = Submitted::read(visit, request).await?;
+    let visit @ Visit { shared, login, .. } = &form.visit;
+    let address = Address::parse(form.typed.recipient.trim(), true).ok().filter(|address| {
+        let row = login.tables.row_of(address.domain());
+        row.is_some_and(|row| row.customer == login.customer.id)
+    });
+    let Some(address) = address else {
+        let why = "This recipient is not in one of your domains.";
+        return form.refuse(StatusCode::NOT_FOUND, "recipient", why).await;
+    };
+    let row = resolve(&login.tables, address.clone()).row().to_owned();
+    let _turn = visit.test_turn(visitor, &row)?;
+    match shared.probes.local().send_test_message(&address, Requester::Visitor).await {
+        Ok(result) => {
+            let steps = result.obstacle.map(|found| help(&login.tables, &row, found));
+            let content = outcome(&result, &steps.unwrap_or_default());
+            let (first, own) = (login.path(), login.domain_path(&row));
+            let head = heading(&[(&first, "Domains"), (&own, &row)], "Test message", &html! {});
+            Ok(page(StatusCode::OK, visit.around("Test message", "", &head, &content)))
+        }
+        Err(NotTested(why)) => {
+            tracing::warn!(%why, "cannot send a test message for a customer");
+            let why = "No message was sent: the test is not available at the moment.";
+            form.refuse(StatusCode::SERVICE_UNAVAILABLE, "recipient", why).await
+        }
+    }
+}
+
+/// The steps that solve the problem, for the customer's server if its name reveals the product.
+fn help(tables: &Tables, domain: &str, obstacle: Obstacle) -> Vec<Guide> {
+    let hosts = DeliveryHosts::of(tables, wall_ms());
+    let route = tables.domains().get(domain).map(|row| &row.route);
+    let mut all = guides(&hosts.addresses, domain, route == Some(&Route::Mx));
+    if let Some(Route::Servers(servers)) = route
+        && likely_first(&mut all, servers.iter().map(|server| server.host.as_str()))
+    {
+        all.truncate(1);
+    }
+    solving(all, obstacle)
+}
+
+fn outcome(result: &TestResult, guides: &[Guide]) -> Markup {
+    let level = match result.obstacle {
+        None => Level::Good,
+        Some(Obstacle::Later | Obstacle::Recipient | Obstacle::Message) => Level::Reduced,
+        Some(Obstacle::Authentication | Obstacle::Address | Obstacle::Connection) => Level::Issue,
+    };
+    html! {
+        (alert(level, &html! { strong { (conclusion(result.obstacle)) } }))
+        (card("Details", &properties(&[
+            ("Recipient", html! { (result.recipient) }),
+            ("Sender", html! { (result.sender) }),
+            ("Server", html! { @if let Some(server) = &result.server { (server) } }),
+            ("Its reply", html! { (result.reply) }),
+        ])))
+        @if !guides.is_empty() {
+            p {
+                "Follow these steps to fix the problem. For other mail servers, see "
+                a href=(delivery::PAGE) { "Let your mail server accept our mail" } "."
+            }
+            @for guide in guides { (steps(guide)) }
+        }
+    }
+}

@@ -1,0 +1,271 @@
+//! What a customer reads, and that nothing in it is taken for markup.
+
+use std::sync::Arc;
+
+use mxfleet_base::testing::new_host;
+use mxfleet_cluster::{
+    AgreedTime, Cluster, ClusterCommand, Command, CustomerCommand, CustomerStatus, DomainCommand,
+    Finding, HostCommand, IncidentCommand, LinkCommand, LinkRequest, MigrationCommand, NameCommand,
+    ProblemKind, Request, ServerProblem, ServerReport, SettingCommand, SurveyRow, random_id,
+};
+use mxfleet_fleet::peers::{NodeAnswer, QueryError};
+use mxfleet_reports::trace::Failure;
+use mxfleet_service::customers::portal::{MailSummary, Suppressed, Waiting};
+
+use super::super::board::{Board, Snapshot};
+use super::domain::DomainPage;
+use super::frame::Frame;
+use super::options::Typed;
+use super::overview::Overview;
+use super::queued::Queues;
+use super::records::{Changes, Checked, Records};
+use super::*;
+use crate::components::Listing;
+
+const NOW_MS: u64 = 1_272_463_200_000; // 28 April 2010, 14:00 UTC
+const HOUR_MS: u64 = 3_600_000;
+const HOSTILE: &str = "<script>alert(1)</script> \"'&";
+
+/// A fleet of two hosts with a name each, a customer with both, and what was commanded since.
+async fn login(commands: Vec<Command>) -> Login {
+    let cluster = Cluster::detached();
+    let secret = Secret::new().unwrap();
+    let setting = |name: &str, value: &str| {
+        Command::Setting(SettingCommand::Set {
+            name: name.to_owned(),
+            value: Some(value.to_owned()),
+        })
+    };
+    let reached = |n: u8| {
+        let addresses = vec![[192, 0, 2, n].into()];
+        Command::Host(HostCommand::Set { name: format!("mx{n}"), addresses })
+    };
+    let named = |name: &str, n: u8| {
+        let (name, host) = (format!("{name}.relay.test"), Some(n.into()));
+        let add = NameCommand::Add { name: name.clone(), host: format!("mx{n}"), from_ms: None };
+        let addresses = vec![[192, 0, 2, n].into()];
+        [add, NameCommand::Observed { name, host, ttl_s: 60, addresses }].map(Command::Name)
+    };
+    let customer = Customer {
+        id: "acme".to_owned(),
+        name: HOSTILE.to_owned(),
+        contacts: vec!["ops@acme.test".to_owned()],
+        status: CustomerStatus::Active,
+    };
+    let (hash, name) = ([9; 32], "mx2".to_owned());
+    let expires_ms = NOW_MS + HOUR_MS / 2;
+    let (issued, of) = (secret.hash(), "acme".to_owned());
+    let issue = LinkCommand::Issue { hash: issued, customer: of, request: LinkRequest::Operator };
+    let all = [
+        Command::Cluster(ClusterCommand::Bootstrap { host: new_host(1), seed: 1 }),
+        Command::Cluster(ClusterCommand::IssueToken { hash, name, expires_ms }),
+        Command::Cluster(ClusterCommand::Join { token: hash, host: new_host(2) }),
+        setting("mx.zone", "relay.test"),
+        setting("service.address", "support@relay.test"),
+        reached(1),
+        reached(2),
+    ]
+    .into_iter()
+    .chain(named("mx-a", 1))
+    .chain(named("mx-b", 2))
+    .chain([Command::Customer(CustomerCommand::Add(customer)), Command::Link(issue)])
+    .chain(commands);
+    for command in all {
+        let request = Request::new(random_id(), "test", NOW_MS, command.clone());
+        cluster.propose(request).await.unwrap().unwrap_or_else(|why| panic!("{command:?}: {why}"));
+    }
+    let tables = cluster.view();
+    let (customer, ends_ms) = tables.links().customer(&secret.hash(), NOW_MS).unwrap();
+    let customer = customer.clone();
+    Login { secret, customer, ends_ms, tables }
+}
+
+fn add(name: &str) -> Command {
+    Command::Domain(DomainCommand::Add(Domain::new(name, "acme", "mx".parse().unwrap())))
+}
+
+fn fails(domain: &str) -> Command {
+    let (kind, reply) = (ProblemKind::RejectsRelay, format!("550 blocked {HOSTILE}"));
+    let finding = Finding::Fails(ServerProblem { kind, since_ms: NOW_MS - HOUR_MS, reply });
+    let reports = vec![ServerReport { domain: domain.to_owned(), finding }];
+    Command::Incident(IncidentCommand::Report { host: 1, servers: 9, reports })
+}
+
+/// Two hosts have mail and failures, and the third is silent.
+fn replies() -> Vec<NodeAnswer<MailSummary>> {
+    let line = |minute: u64| Failure {
+        at_us: (NOW_MS - HOUR_MS + minute * 60_000) * 1000,
+        id: "1".to_owned(),
+        from: HOSTILE.to_owned(),
+        to: format!("u{minute}@acme.test"),
+        reply: HOSTILE.to_owned(),
+    };
+    let found = |minutes: [u64; 2], since: Option<&str>| MailSummary {
+        messages: 2,
+        oldest_seconds: Some(60 * minutes[0]),
+        waiting: vec![Waiting {
+            domain: "acme.test".to_owned(),
+            messages: 2,
+            oldest_seconds: Some(60 * minutes[0]),
+            error: Some(HOSTILE.to_owned()),
+            is_deferred: true,
+        }],
+        suppressed: Suppressed {
+            counts: vec![("acme.test".to_owned(), 20)],
+            newest: minutes.map(line).to_vec(),
+            since: since.map(str::to_owned),
+        },
+    };
+    let reply = |node: &str, answer| NodeAnswer { node: node.to_owned(), answer };
+    vec![
+        reply("mx1", Ok(found([10, 30], None))),
+        reply("mx2", Ok(found([120, 20], Some("2010-04-28T01:00:00Z")))),
+        reply("mx3", Err(QueryError::Late(4))),
+    ]
+}
+
+/// The content of the first page, and the number of domains that it would look up.
+fn overview(login: &Login, find: &str) -> (String, usize) {
+    let (content, unchecked) = Overview {
+        now: AgreedTime::from_ms(NOW_MS),
+        queues: Queues::new(&replies()),
+        checks: checks::Checks::default(),
+        totals: html! {},
+        listing: Listing { find: find.to_owned(), ..Listing::default() },
+    }
+    .render(login);
+    (content.into_string(), unchecked.len())
+}
+
+/// The whole page of acme.test, on a host that had a quorum this long ago.
+fn domain_page(login: &Login, typed: Typed, agreed_ms_ago: u64) -> String {
+    let changes = Changes { add: vec![HOSTILE.to_owned()], ..Changes::default() };
+    let records = Records { mx: Checked::Compared(changes), ownership: None, mta_sts: Vec::new() };
+    let (head, content) = DomainPage {
+        domain: login.domain("acme.test").unwrap().clone(),
+        now: AgreedTime::from_ms(NOW_MS),
+        queues: Queues::new(&replies()),
+        mail: html! {},
+        typed,
+        listing: Listing::default(),
+    }
+    .render(login, &records);
+    let (state, from) = (Arc::clone(&login.tables), "mx1".to_owned());
+    let ((members, copies), agreed_ms_ago) = (Default::default(), Some(agreed_ms_ago));
+    let board =
+        Board::new(Snapshot { state, members, copies, from, agreed_ms_ago, now_ms: NOW_MS });
+    let frame = Frame { board: &board, login, title: "acme.test", place: "", done: None };
+    frame.around(&head, &content).into_string()
+}
+
+fn assert_has(page: &str, parts: &[&str]) {
+    for part in parts {
+        assert!(page.contains(part), "{part:?} is not in\n{page}");
+    }
+    assert!(!page.contains("<script>"), "{page}");
+}
+
+#[tokio::test]
+async fn the_page_of_a_domain_keeps_what_was_typed_and_takes_nothing_for_markup() {
+    let login = login(vec![add("acme.test")]).await;
+    let error = Some(("sender", "Not a sender.".to_owned()));
+    let typed = Typed { sender: HOSTILE.to_owned(), error, ..Typed::default() };
+    let page = domain_page(&login, typed, 600_000);
+    let parts = [
+        "mail deferred",
+        "4 messages, the oldest for 2 hours",
+        "data-copy=\"&lt;script&gt;",
+        "name=\"sender\" type=\"text\" value=\"&lt;script&gt;",
+        "<a href=\"#sender\">Not a sender.</a>",
+        "last updated 10 minutes ago",
+        "until <time datetime=\"2010-04-29T14:00:00Z\">",
+    ];
+    assert_has(&page, &parts);
+    assert_eq!(page.matches("aria-invalid").count(), 1, "{page}");
+}
+
+#[test]
+fn failures_of_all_hosts_are_merged_with_the_newest_first() {
+    let page = failures::render(&replies()).into_string();
+    assert_has(&page, &[">40<", "mx2 counted only failures since", "mx3 did not answer within 4"]);
+    let at = |to: &str| page.find(to).unwrap();
+    assert!(at("u30@acme.test") < at("u20@acme.test") && at("u20@acme.test") < at("u10@"));
+}
+
+#[tokio::test]
+async fn an_incident_comes_first_and_is_among_the_outages() {
+    let login = login(vec![add("acme.test"), fails("acme.test")]).await;
+    let (page, _) = overview(&login, "");
+    let parts = [
+        "the server rejects mail from us since <time datetime=\"2010-04-28T13:00:00Z\">",
+        "4 messages queued",
+        "Details: 550 blocked &lt;script&gt;",
+        "We hold your mail for 5 days",
+        "mx3 did not answer",
+    ];
+    assert_has(&page, &parts);
+    assert!(page.starts_with("<section class=\"banner incident issue\""), "{page}");
+    assert_has(&domain_page(&login, Typed::default(), 0), &["server rejects us", "ongoing"]);
+    let setup = setup::render(&login, NOW_MS).into_string();
+    assert_has(&setup, &["<code>192.0.2.2</code><span>mx2</span>", "<code>mx-a.relay.test</code>"]);
+}
+
+#[tokio::test]
+async fn many_domains_have_pages_with_the_failing_ones_first() {
+    let domains = (100..220).map(|n| add(&format!("d{n}.test")));
+    let login = login(domains.chain([fails("d219.test")]).collect()).await;
+    let (page, looked_up) = overview(&login, "");
+    let table = &page[page.find("<tbody>").unwrap()..];
+    assert!(table.find("d219.test").unwrap() < table.find("d100.test").unwrap(), "{page}");
+    assert!(looked_up == 50 && page.contains("1 to 50 of 120"), "{page}");
+    assert_eq!(overview(&login, "D15").1, 10);
+}
+
+#[tokio::test]
+async fn a_suspended_customer_can_look_but_only_revoke_its_link() {
+    let suspend = Command::Customer(CustomerCommand::SetStatus {
+        id: "acme".to_owned(),
+        status: CustomerStatus::Suspended,
+    });
+    let page = domain_page(&login(vec![add("acme.test"), suspend]).await, Typed::default(), 0);
+    assert_has(&page, &["Your service is suspended", "mailto:support@relay.test", "/end\""]);
+    assert_eq!(page.matches("<form").count(), 1, "{page}");
+}
+
+#[tokio::test]
+async fn a_migration_lists_the_required_changes_and_the_date() {
+    let plan = MigrationCommand::Plan {
+        retire: vec!["mx-a.relay.test".to_owned()],
+        introduce: vec![("mx-c.relay.test".to_owned(), "mx1".to_owned())],
+        ends_ms: NOW_MS + 24 * HOUR_MS,
+        text: "why".to_owned(),
+    };
+    let words = || "Names change".to_owned();
+    let announce = MigrationCommand::Announce { title: words(), text: words() };
+    let moved = mxfleet_cluster::Survey::Moved { at_ms: NOW_MS - HOUR_MS };
+    let surveyed = MigrationCommand::Surveyed {
+        migration: 1,
+        rows: vec![SurveyRow {
+            customer: "acme".to_owned(),
+            survey: moved,
+            adopted: Vec::new(),
+            disallowed_by: vec!["acme.test".to_owned()],
+        }],
+    };
+    let steps = [plan, announce].map(Command::Migration).to_vec();
+    let before = login(steps.clone()).await;
+    let page = overview(&before, "").0 + &setup::render(&before, NOW_MS).0;
+    for part in [
+        "Some of your MX names are changing. We will send you a message about it.",
+        "<code>mx-a.relay.test</code><span>works until <time datetime=\"2010-04-29T14:00:00Z\">",
+        "<code>mx-c.relay.test</code><span>new: add it",
+        "We have not checked your MX records yet.",
+        "no longer assigned to you",
+    ] {
+        assert!(page.contains(part), "{part:?} is not in\n{page}");
+    }
+    let after = login([steps, vec![Command::Migration(surveyed)]].concat()).await;
+    let page = overview(&after, "").0;
+    assert!(page.contains("Your MX records are up to date, checked 1 hour ago."));
+    assert!(page.contains("The MTA-STS policy of acme.test does not allow all of your MX names"));
+}

@@ -1,0 +1,120 @@
+//! The addresses that mail comes from, with steps for common servers: `/help/delivery`, and the
+//! same addresses for programs.
+
+use axum::extract::State;
+use axum::http::HeaderMap;
+use axum::response::Response;
+use maud::{Markup, html};
+use mxfleet_cluster::{round_duration, settings};
+use mxfleet_service::customers::onboarding::{DeliveryHosts, Guide, guides};
+
+use super::board::Board;
+use super::layout::Page;
+use super::{Shared, for_all_sites};
+use crate::components::{Level, mark, time_of};
+
+pub(super) const PAGE: &str = "/help/delivery";
+pub(super) const JSON: &str = "/api/v1/delivery";
+pub(super) const TEXT: &str = "/api/v1/delivery.txt";
+/// The domain in examples.
+const EXAMPLE: &str = "example.org";
+
+pub(super) async fn page(State(shared): State<Shared>, asked: HeaderMap) -> Response {
+    shared.pages.last().delivery.answer(&asked)
+}
+
+pub(super) async fn json(State(shared): State<Shared>, asked: HeaderMap) -> Response {
+    for_all_sites(shared.pages.last().delivery_json.answer(&asked))
+}
+
+pub(super) async fn text(State(shared): State<Shared>, asked: HeaderMap) -> Response {
+    for_all_sites(shared.pages.last().delivery_text.answer(&asked))
+}
+
+/// One address a line, as firewalls read it.
+pub(super) fn render_text(hosts: &DeliveryHosts) -> String {
+    hosts.addresses.iter().map(|address| format!("{address}\n")).collect()
+}
+
+pub(super) fn render(board: &Board, hosts: &DeliveryHosts) -> Markup {
+    let guides = guides(&hosts.addresses, EXAMPLE, false);
+    let notice =
+        round_duration(board.snapshot.state.settings().ms(settings::delivery::ADDRESS_NOTICE));
+    let content = html! {
+        h1 { "Let your mail server accept our mail" }
+        p {
+            "We deliver your mail to your mail server, which sees our addresses instead of the \
+             sender's. Until it trusts them, it can reject legitimate mail, because SPF or DMARC \
+             fails, or because of blocklists and rate limits."
+        }
+        section .card aria-labelledby="addresses" {
+            h2 #addresses { "Our addresses" }
+            (addresses(hosts))
+            p .aside {
+                @if let Some(notice) = &notice {
+                    "New addresses are normally listed here " (notice) " before we use them. "
+                }
+                "Programs can read the list as " a href=(JSON) { "JSON" } " or "
+                a href=(TEXT) { "text" } ". It last changed at "
+                (time_of(&hosts.changed)) "."
+            }
+        }
+        @if !hosts.addresses.is_empty() {
+            p {
+                "Steps for "
+                @for (place, guide) in guides.iter().enumerate() {
+                    @if place > 0 { ", " }
+                    a href={ "#" (guide.id) } { (guide.server) }
+                }
+                ". With other servers and firewalls, allow these addresses on port 25, and exempt \
+                 them from SPF, DMARC, blocklists, greylisting and rate limits."
+            }
+            @for guide in &guides { div .card .guide { (steps(guide)) } }
+        }
+    };
+    let title = "Let your mail server accept our mail";
+    Page { service: &board.title, title, place: PAGE }.around(&content)
+}
+
+/// The hosts with their addresses.
+pub(super) fn addresses(hosts: &DeliveryHosts) -> Markup {
+    html! {
+        @if hosts.addresses.is_empty() {
+            p { "The addresses are not known yet. Please contact us." }
+        } @else {
+            ul .findings {
+                @for host in &hosts.hosts {
+                    @for address in &host.addresses {
+                        li {
+                            @if host.planned_for.is_some() { (mark(Level::Planned)) }
+                            code { (address) } span { (host.name) }
+                            @if let Some(from) = &host.planned_for {
+                                span .detail {
+                                    "new: in use from "
+                                    (time_of(from))
+                                    " at the earliest"
+                                }
+                            }
+                        }
+                    }
+                }
+            }
+        }
+    }
+}
+
+/// The steps for one server.
+pub(super) fn steps(guide: &Guide) -> Markup {
+    html! {
+        section aria-labelledby=(guide.id) {
+            h2 id=(guide.id) { (guide.server) }
+            @for (number, step) in (1..).zip(&guide.steps) {
+                h3 { (number) ". " (step.title) }
+                p { (step.text) }
+                @if !step.lines.is_empty() {
+                    pre tabindex="0" aria-label=(step.title) { code { (step.lines.join("\n")) } }
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,122 @@
+//! Notices and outages as an Atom feed (RFC 4287).
+
+use maud::{Markup, PreEscaped, html};
+use mxfleet_cluster::{Downtime, Notice, settings};
+use mxfleet_service::customers::onboarding::{DeliveryHost, DeliveryHosts};
+
+use super::board::{Board, describe};
+use super::delivery;
+use crate::components::when::{moment, rfc3339, span};
+
+/// The newest notices that a feed has.
+const ENTRIES: usize = 30;
+
+pub(super) fn render(board: &Board) -> String {
+    let settings = board.snapshot.state.settings();
+    let site = settings.get(settings::site::URL).unwrap_or_default();
+    // IDs must never change (RFC 4287 section 4.2.6), so they contain the zone, which is set once,
+    // and not the host or the address of the site.
+    let zone = settings.get(settings::mx::ZONE);
+    let id = format!("tag:{},2010:mxfleet", zone.unwrap_or("mxfleet.invalid"));
+    let notices: Vec<&Notice> = board.snapshot.state.notices().iter().take(ENTRIES).collect();
+    let outages: Vec<_> = board.snapshot.state.availability().downtimes().take(ENTRIES).collect();
+    let hosts = board.snapshot.state.hosts();
+    let changed = notices.iter().map(|notice| changed_ms(notice));
+    let changed =
+        changed.chain(outages.iter().map(|row| row.ends_ms.unwrap_or(row.starts_ms))).max();
+    let changed = changed.max(Some(hosts.delivery_addresses_changed_ms()).filter(|ms| *ms > 0));
+    let changed_ms = changed.or_else(|| hosts.iter().map(|host| host.joined_ms).min());
+    let feed = html! {
+        (PreEscaped("<?xml version=\"1.0\" encoding=\"utf-8\"?>\n"))
+        feed xmlns="http://www.w3.org/2005/Atom" {
+            title { (printable(&board.title)) ": notices" }
+            id { (id) }
+            updated { (rfc3339(changed_ms.unwrap_or_default())) }
+            author { name { (printable(&board.title)) } }
+            link rel="self" href={ (site) "/feed.atom" } {}
+            link rel="alternate" type="text/html" href={ (site) "/" } {}
+            @for notice in notices { (entry(notice, &id, site)) }
+            @for row in outages { (outage(row, &id, site)) }
+            (addresses(board, &id, site))
+        }
+    };
+    feed.into_string()
+}
+
+/// The addresses that customers' servers must accept mail from. Subscribers learn of each change.
+fn addresses(board: &Board, feed: &str, site: &str) -> Markup {
+    let hosts = DeliveryHosts::of(&board.snapshot.state, board.snapshot.now_ms);
+    let line = |host: &DeliveryHost| {
+        let addresses: Vec<String> = host.addresses.iter().map(ToString::to_string).collect();
+        let from = host.planned_for.as_ref();
+        let from = from.map(|from| format!(" (new: in use from {from} at the earliest)"));
+        format!("{}: {}{}\n", host.name, addresses.join(", "), from.unwrap_or_default())
+    };
+    html! {
+        @if !hosts.hosts.is_empty() {
+            entry {
+                title { "Addresses that your mail server must accept mail from" }
+                id { (feed) "/delivery" }
+                updated { (hosts.changed) }
+                link rel="alternate" type="text/html" href={ (site) (delivery::PAGE) } {}
+                content type="text" { (hosts.hosts.iter().map(line).collect::<String>()) }
+            }
+        }
+    }
+}
+
+fn entry(notice: &Notice, feed: &str, site: &str) -> Markup {
+    html! {
+        entry {
+            title { (printable(&notice.title)) }
+            id { (feed) "/" (notice.id) }
+            published { (rfc3339(notice.opened_ms)) }
+            updated { (rfc3339(changed_ms(notice))) }
+            link rel="alternate" type="text/html" href={ (site) "/notice/" (notice.id) } {}
+            category term=(if notice.is_planned() { "planned" } else { "issue" }) {}
+            content type="text" { (printable(&text(notice))) }
+        }
+    }
+}
+
+fn outage(outage: &Downtime, feed: &str, site: &str) -> Markup {
+    let (Downtime { id, starts_ms, ends_ms, .. }, (title, effect)) = (outage, describe(outage));
+    let when = ends_ms.map_or(format!("Since {}", moment(*starts_ms)), |ms| span(*starts_ms, ms));
+    html! {
+        entry {
+            title { (title) }
+            id { (feed) "/outage/" (id) }
+            published { (rfc3339(*starts_ms)) }
+            updated { (rfc3339(ends_ms.unwrap_or(*starts_ms))) }
+            link rel="alternate" type="text/html" href={ (site) "/history#outage-" (id) } {}
+            category term="outage" {}
+            content type="text" { (when) "\n\n" (effect) }
+        }
+    }
+}
+
+/// The text of a notice and its last update.
+fn text(notice: &Notice) -> String {
+    let mut text = String::new();
+    if let Some(ends_ms) = notice.ends_ms {
+        text.push_str(&format!("About {}\n\n", span(notice.starts_ms, ends_ms)));
+    }
+    text.push_str(&notice.text);
+    if let Some(update) = notice.updates.last() {
+        text.push_str(&format!("\n\n{}\n{}", rfc3339(update.at_ms), update.text));
+    }
+    if let Some(resolved_ms) = notice.resolved_ms {
+        text.push_str(&format!("\n\nResolved {}", rfc3339(resolved_ms)));
+    }
+    text
+}
+
+fn changed_ms(notice: &Notice) -> u64 {
+    let updated_ms = notice.updates.last().map(|update| update.at_ms);
+    notice.resolved_ms.or(updated_ms).unwrap_or(notice.opened_ms)
+}
+
+/// Without the two characters that XML forbids and that are not control characters.
+fn printable(text: &str) -> String {
+    text.replace(['\u{fffe}', '\u{ffff}'], "\u{fffd}")
+}

@@ -1,0 +1,85 @@
+//! What a customer link may do, and how often. Each request with a link passes here.
+//!
+//! A link that an operator made has the rights of that operator's role, so that nobody gains any by
+//! opening a customer's page.
+
+use axum::extract::rejection::RawPathParamsRejection;
+use axum::extract::{RawPathParams, Request, State};
+use axum::http::{Method, StatusCode};
+use axum::middleware::Next;
+use axum::response::Response;
+use mxfleet_admin::Answer;
+use mxfleet_admin::audit::Event;
+use mxfleet_admin::credential::hash_of;
+use mxfleet_admin::permission::{Permission, User};
+use mxfleet_admin::protocol::ErrorKind;
+use mxfleet_admin::quotas::Account;
+use mxfleet_base::system::clock::wall_ms;
+
+use super::customer::no_link;
+use super::{Shared, refusal};
+
+const CUT_OFF: &str =
+    "Nothing was changed: most servers cannot be reached. Please try again in a few minutes.";
+
+/// What a page or form below a link needs: the same as the call that does the same. `action` is the
+/// first word of its path after the secret.
+fn needed(is_form: bool, action: &str) -> Permission {
+    match (is_form, action) {
+        (false, "mail" | "blacklist") => Permission::Inspect,
+        (false, "tools") | (true, "test-message") => Permission::Assist,
+        (false, _) | (true, "end") => Permission::Read,
+        (true, "unblock" | "deliver") => Permission::Support,
+        (true, "maintenance" | "lifetime" | "senders") => Permission::Provision,
+        // A new form is closed to the other roles until it is listed.
+        (true, _) => Permission::Admin,
+    }
+}
+
+/// The layer around the customer pages.
+pub(super) async fn check(
+    State(shared): State<Shared>,
+    parameters: Result<RawPathParams, RawPathParamsRejection>,
+    request: Request,
+    next: Next,
+) -> Response {
+    let Ok(parameters) = parameters else { return no_link(&shared) };
+    let Some((_, secret)) = parameters.iter().next() else { return next.run(request).await };
+    let (link, tables) = (hash_of(secret), shared.cluster.view());
+    let Some((customer, _)) = tables.links().customer(&link, wall_ms()) else {
+        return no_link(&shared);
+    };
+    let action = request.uri().path().split('/').nth(3).unwrap_or_default();
+    let needed = needed(!request.method().is_safe(), action);
+    let operator = tables.links().operator(&link);
+    if !needed.is_granted_to_link(operator) {
+        let why = "This link has the rights of the operator who made it, which do not allow this.";
+        let what = format!("page {action} of customer {}", customer.id);
+        let actor = operator.map_or("", |operator| &operator.name);
+        shared.audit.record(actor, Event::Denied { what, why: why.to_owned() });
+        return refusal(&shared, StatusCode::FORBIDDEN, why);
+    }
+    let own = || Account::Customer(customer.id.clone());
+    let account = operator.map_or_else(own, Account::from);
+    // A link can be revoked while somebody else floods the site with it.
+    let is_counted = !(action == "end" && request.method() == Method::POST);
+    if is_counted && let Err(error) = admit(&shared, &account, needed, action).await {
+        let why = match (error.kind, needed.is_change()) {
+            (ErrorKind::TooManyRequests, _) => "Too many requests. Please try again in a minute.",
+            (_, true) => CUT_OFF,
+            (_, false) => super::OUTDATED,
+        };
+        return error.with_retry_after(refusal(&shared, error.kind.status(), why));
+    }
+    next.run(request).await
+}
+
+async fn admit(shared: &Shared, account: &Account, needed: Permission, action: &str) -> Answer<()> {
+    shared.quotas.request(account)?;
+    if needed.is_change() {
+        shared.quotas.change(account)?;
+    } else if action == "mail" {
+        shared.quotas.search(account)?;
+    }
+    needed.await_state(User::Person, &shared.cluster).await
+}

@@ -1,0 +1,47 @@
+//! All notices and outages by month, and a page for each notice.
+
+use maud::{Markup, html};
+use mxfleet_cluster::Notice;
+
+use super::board::Board;
+use super::home::{event, facts, updates};
+use super::layout::Page;
+use crate::components::when::month;
+use crate::components::{card, empty, heading, paragraphs};
+
+/// Entries on one page.
+const PAGE: usize = 50;
+
+/// The entries with a number below `before`, the newest first. The oldest one has the number 1.
+pub(super) fn render(board: &Board, before: Option<usize>) -> Markup {
+    let all = board.events();
+    let count = before.map_or(all.len(), |before| before.saturating_sub(1).min(all.len()));
+    let older = &all[all.len() - count..];
+    let (shown, rest) = older.split_at(count.min(PAGE));
+    let content = html! {
+        (heading(&[], "History", &html! {}))
+        @if shown.is_empty() { (empty("There have been no outages or notices.")) }
+        @for rows in shown.chunk_by(|a, b| month(a.at_ms()) == month(b.at_ms())) {
+            (card(&month(rows[0].at_ms()), &html! {
+                ul .past { @for one in rows { (event(board, *one)) } }
+            }))
+        }
+        @if !rest.is_empty() {
+            div .pager {
+                a .button .quiet href={ "/history?before=" (rest.len() + 1) } rel="next" { "Older" }
+            }
+        }
+    };
+    Page { service: &board.title, title: "History", place: "/history" }.around(&content)
+}
+
+/// The page of a notice.
+pub(super) fn notice(board: &Board, notice: &Notice) -> Markup {
+    let content = html! {
+        (heading(&[("/history", "History")], &notice.title, &html! {}))
+        article .card { (facts(board, notice)) (paragraphs(&notice.text)) }
+        @if !notice.updates.is_empty() { (card("Updates", &updates(notice, usize::MAX))) }
+    };
+    let page = Page { service: &board.title, title: &notice.title, place: "" };
+    page.around(&content)
+}

@@ -1,0 +1,249 @@
+//! The first page: the current state, planned work, the servers, and recent notices.
+
+use maud::{Markup, html};
+use mxfleet_cluster::{Downtime, Notice, NoticeStatus, round_duration};
+use mxfleet_fleet::copies::Takeover;
+
+use super::board::{Board, Event, Server, describe, ended_ms};
+use super::layout::Page;
+use super::uptime::length;
+use crate::components::when::{ago, ahead, rfc3339, span};
+use crate::components::{Level, card, class, empty, mark, paragraphs, status, time};
+
+/// The newest updates that are shown with a notice; its own page has all of them.
+const UPDATES_SHOWN_MAX: usize = 3;
+
+pub(super) fn render(board: &Board) -> Markup {
+    let planned = board.planned();
+    let content = html! {
+        (banner(board))
+        @if board.open().next().is_some() {
+            section aria-labelledby="now" {
+                h2 #now { "Now" }
+                @for notice in board.open() { (announcement(board, notice)) }
+            }
+        }
+        @if !planned.is_empty() {
+            section aria-labelledby="planned" {
+                h2 #planned { "Planned" }
+                p .aside { "Times are approximate and may change." }
+                @for notice in planned { (announcement(board, notice)) }
+            }
+        }
+        (card("Availability", &html! {
+            ul .components {
+                (service(board))
+                @for server in &board.servers { (row(server)) }
+            }
+            @for one in &board.snapshot.copies.takeovers { (takeover(one)) }
+        }))
+        (card("Recent", &recent(board)))
+    };
+    Page { service: &board.title, title: &board.sentence, place: "/" }.around(&content)
+}
+
+fn banner(board: &Board) -> Markup {
+    html! {
+        div .banner .(class(board.level)) {
+            h1 { (mark(board.level)) span { (board.answer()) } }
+            p .summary { (board.sentence) }
+            p .aside {
+                "As seen by " (board.snapshot.from) " at " (time(board.snapshot.now_ms)) ". "
+                "Your " a href="/customer" { "customer page" } " shows your own server and mail."
+            }
+            @if let Some(stale) = board.stale() {
+                p .stale role="note" {
+                    "This page was " strong { (stale) } ". This server still accepts and delivers \
+                     mail, but newer notices may be missing."
+                }
+            }
+        }
+    }
+}
+
+fn recent(board: &Board) -> Markup {
+    let events = board.recent_events();
+    html! {
+        @if events.is_empty() {
+            (empty("No outages or issues in the last two weeks."))
+        } @else {
+            ul .past { @for one in events { (event(board, one)) } }
+        }
+        p { a href="/history" { "Full history" } }
+    }
+}
+
+fn service(board: &Board) -> Markup {
+    let (level, condition) = match board.is_mail_affected {
+        true => (board.level, "Mail may be delayed"),
+        false => (Level::Good, "Operational"),
+    };
+    html! {
+        li {
+            div .line { h3 { "Mail service" } (status(level, condition)) }
+            (board.uptime.render("Mail service"))
+        }
+    }
+}
+
+fn row(server: &Server) -> Markup {
+    html! {
+        li {
+            div .line { h3 { (server.name) } (status(server.level, server.condition)) }
+            @if server.messages_without_copy > 0 {
+                p .aside {
+                    "Queued messages without a copy on another server: "
+                    (server.messages_without_copy)
+                }
+            }
+            @if !server.names.is_empty() {
+                ul .names {
+                    @for name in &server.names {
+                        li { code { (name.name) } @if let Some(remark) = &name.remark {
+                            " " small { (remark) }
+                        } }
+                    }
+                }
+            }
+            (server.uptime.render(&server.name))
+        }
+    }
+}
+
+fn takeover(takeover: &Takeover) -> Markup {
+    let Takeover { from, by, at_ms, messages, possible_duplicates } = takeover;
+    html! {
+        p .aside {
+            (time(*at_ms)) ": " (by) " took over " (messages) " queued "
+            @if *messages == 1 { "message" } @else { "messages" } " from " (from) "."
+            @if *possible_duplicates > 0 {
+                " Recipients may receive " (possible_duplicates) " of them twice."
+            }
+        }
+    }
+}
+
+/// An open or planned notice with its newest updates.
+fn announcement(board: &Board, notice: &Notice) -> Markup {
+    let hidden = notice.updates.len().saturating_sub(UPDATES_SHOWN_MAX);
+    html! {
+        article .notice .(class(level(notice))) {
+            h3 { a href={ "/notice/" (notice.id) } { (notice.title) } }
+            (facts(board, notice))
+            (paragraphs(&notice.text))
+            (updates(notice, UPDATES_SHOWN_MAX))
+            @if hidden > 0 {
+                p { a href={ "/notice/" (notice.id) } { (hidden) " earlier updates" } }
+            }
+        }
+    }
+}
+
+fn level(notice: &Notice) -> Level {
+    if notice.is_planned() { Level::Planned } else { Level::Issue }
+}
+
+/// One line with the kind, component and time of a notice.
+pub(super) fn facts(board: &Board, notice: &Notice) -> Markup {
+    let now_ms = board.snapshot.now_ms;
+    let kind = if notice.is_planned() { "Planned work" } else { "Issue" };
+    let status = board.status(notice);
+    html! {
+        p .facts {
+            span .kind { (kind) }
+            @if let Some(component) = &notice.component { span { (component) } }
+            span { (when(notice, status)) }
+            span .relative {
+                @match status {
+                    NoticeStatus::Planned if notice.is_decided => "see your customer page",
+                    NoticeStatus::Planned => {
+                        (ahead(notice.starts_ms.saturating_sub(now_ms)))
+                    }
+                    NoticeStatus::Open => {
+                        "started " (ago(now_ms.saturating_sub(notice.starts_ms)))
+                    }
+                    NoticeStatus::Resolved => {
+                        "ended " (ago(now_ms.saturating_sub(ended_ms(notice))))
+                    }
+                }
+            }
+        }
+    }
+}
+
+fn when(notice: &Notice, status: NoticeStatus) -> Markup {
+    let from = notice.starts_ms;
+    match (status, notice.ends_ms) {
+        (NoticeStatus::Resolved, _) => {
+            let ended_ms = ended_ms(notice);
+            // A notice that was resolved before its start has no span.
+            html! { @if ended_ms > from { (span(from, ended_ms)) } @else { (time(ended_ms)) } }
+        }
+        _ if notice.is_decided => html! { "announced " (time(from)) },
+        (_, Some(ends_ms)) => html! {
+            "about " time datetime=(rfc3339(from)) { (span(from, ends_ms)) }
+        },
+        (NoticeStatus::Planned, None) => html! { "about " (time(from)) },
+        (NoticeStatus::Open, None) => html! { "since " (time(from)) },
+    }
+}
+
+/// The newest `most` updates, the newest first.
+pub(super) fn updates(notice: &Notice, most: usize) -> Markup {
+    html! {
+        @if !notice.updates.is_empty() {
+            ol .updates reversed {
+                @for update in notice.updates.iter().rev().take(most) {
+                    li { p .facts { (time(update.at_ms)) } (paragraphs(&update.text)) }
+                }
+            }
+        }
+    }
+}
+
+/// An entry of a list.
+pub(super) fn event(board: &Board, event: Event<'_>) -> Markup {
+    match event {
+        Event::Outage(row) => outage(row),
+        Event::Notice(notice) if board.status(notice) == NoticeStatus::Resolved => past(notice),
+        Event::Notice(notice) => html! {
+            li { a href={ "/notice/" (notice.id) } { (notice.title) } (facts(board, notice)) }
+        },
+    }
+}
+
+fn outage(outage: &Downtime) -> Markup {
+    let ((title, effect), starts_ms) = (describe(outage), outage.starts_ms);
+    html! {
+        li id={ "outage-" (outage.id) } {
+            strong { (title) }
+            p .facts {
+                span .kind { "Outage" }
+                @match outage.ends_ms {
+                    Some(ends_ms) => {
+                        span { (span(starts_ms, ends_ms)) }
+                        span { (length(ends_ms.saturating_sub(starts_ms))) }
+                    }
+                    None => span { "since " (time(starts_ms)) },
+                }
+            }
+            p .aside { (effect) }
+        }
+    }
+}
+
+/// A resolved notice in one line.
+fn past(notice: &Notice) -> Markup {
+    let lasted = round_duration(ended_ms(notice).saturating_sub(notice.starts_ms));
+    html! {
+        li {
+            a href={ "/notice/" (notice.id) } { (notice.title) }
+            p .facts {
+                span .kind { @if notice.is_planned() { "Planned work" } @else { "Issue" } }
+                @if let Some(component) = &notice.component { span { (component) } }
+                span { (when(notice, NoticeStatus::Resolved)) }
+                @if let Some(lasted) = lasted { span .relative { (lasted) } }
+            }
+        }
+    }
+}

@@ -1,0 +1,227 @@
+//! The public site: state of the service, notices, tools for MX records, and customer pages.
+//!
+//! Pages use the last applied state, so that they work without a quorum, and show its age then.
+//! They have no scripts, no cookies and nothing from third parties.
+
+mod api;
+mod badge;
+mod board;
+mod customer;
+mod delivery;
+mod feed;
+mod guard;
+mod history;
+mod home;
+mod layout;
+mod mta_sts;
+mod records;
+mod refresh;
+mod side_by_side;
+mod test_page;
+#[cfg(test)]
+mod tests;
+mod uptime;
+
+use std::sync::Arc;
+
+use axum::Router;
+use axum::extract::{Path, Query, State};
+use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
+use axum::middleware::{from_fn_with_state, map_response};
+use axum::response::{IntoResponse, Response};
+use axum::routing::get;
+use maud::{Markup, html};
+use mxfleet_admin::audit::Recorder;
+use mxfleet_admin::quotas::Quotas;
+use mxfleet_admin::stats::StatsHandler;
+use mxfleet_admin::trace::TraceHandler;
+use mxfleet_cluster::Cluster;
+use mxfleet_fleet::copies::Copies;
+use mxfleet_fleet::peers::QueryAll;
+use mxfleet_service::customers::portal::Portal;
+use mxfleet_service::mx::mta_sts::Policies;
+use mxfleet_service::probe::Probes;
+use serde::Deserialize;
+use tokio_util::sync::CancellationToken;
+
+use crate::components::{Level, assets, mark};
+use layout::Page;
+use refresh::Renderer;
+
+const HTML: &str = "text/html; charset=utf-8";
+
+/// The site of a node.
+#[derive(Clone)]
+pub struct Site {
+    shared: Shared,
+}
+
+/// What the handlers work with.
+#[derive(Clone)]
+struct Shared {
+    cluster: Cluster,
+    pages: Renderer,
+    probes: Probes,
+    portal: Portal,
+    quotas: Arc<Quotas>,
+    traces: QueryAll<TraceHandler>,
+    stats: QueryAll<StatsHandler>,
+    audit: Recorder,
+    policies: Policies,
+    work: customer::Concurrency,
+}
+
+/// What the site works with.
+pub struct Parts {
+    /// The replicated state.
+    pub cluster: Cluster,
+    /// The copies of queued mail.
+    pub copies: Copies,
+    /// Tests customers' servers from every node.
+    pub probes: Probes,
+    /// Login links of customers.
+    pub portal: Portal,
+    /// How often customers may use their pages.
+    pub quotas: Arc<Quotas>,
+    /// Searches the mail of every node.
+    pub traces: QueryAll<TraceHandler>,
+    /// Counts the mail of every node.
+    pub stats: QueryAll<StatsHandler>,
+    /// Adds searches to the audit log.
+    pub audit: Recorder,
+    /// The MTA-STS policies that the fleet hosts.
+    pub policies: Policies,
+}
+
+impl Site {
+    /// The site of the node `name`.
+    pub fn new(name: &str, parts: Parts) -> Self {
+        let Parts { cluster, copies, probes, portal, quotas, traces, stats, audit, policies } =
+            parts;
+        let pages = Renderer::new(cluster.clone(), copies, name);
+        let work = customer::Concurrency::default();
+        Self {
+            shared: Shared {
+                cluster,
+                pages,
+                probes,
+                portal,
+                quotas,
+                traces,
+                stats,
+                audit,
+                policies,
+                work,
+            },
+        }
+    }
+
+    /// Render documents until `stop`.
+    pub async fn run(self, stop: CancellationToken) {
+        self.shared.pages.run(stop).await;
+    }
+
+    /// All pages.
+    pub fn router(self) -> Router {
+        Router::new()
+            .route("/", get(home))
+            .route("/history", get(history))
+            .route("/notice/{id}", get(notice))
+            .route("/feed.atom", get(feed))
+            .route("/badge.svg", get(badge))
+            .route("/api/v1/status", get(status))
+            .route("/help/mx", get(records::answer))
+            .route(delivery::PAGE, get(delivery::page))
+            .route(delivery::JSON, get(delivery::json))
+            .route(delivery::TEXT, get(delivery::text))
+            .merge(test_page::router())
+            .merge(
+                customer::router()
+                    .route_layer(from_fn_with_state(self.shared.clone(), guard::check))
+                    .layer(map_response(customer::private)),
+            )
+            .merge(mta_sts::router())
+            .merge(assets())
+            .method_not_allowed_fallback(not_so)
+            .fallback(nothing)
+            .with_state(self.shared)
+    }
+}
+
+async fn home(State(shared): State<Shared>, asked: HeaderMap) -> Response {
+    shared.pages.last().home.answer(&asked)
+}
+
+async fn feed(State(shared): State<Shared>, asked: HeaderMap) -> Response {
+    shared.pages.last().feed.answer(&asked)
+}
+
+async fn badge(State(shared): State<Shared>, asked: HeaderMap) -> Response {
+    for_all_sites(shared.pages.last().badge.answer(&asked))
+}
+
+async fn status(State(shared): State<Shared>, asked: HeaderMap) -> Response {
+    for_all_sites(shared.pages.last().json.answer(&asked))
+}
+
+/// Allow other sites to load it.
+fn for_all_sites(mut answer: Response) -> Response {
+    let headers = answer.headers_mut();
+    headers.insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, HeaderValue::from_static("*"));
+    answer
+}
+
+#[derive(Deserialize)]
+struct Before {
+    before: Option<usize>,
+}
+
+async fn history(
+    State(shared): State<Shared>,
+    asked: Result<Query<Before>, axum::extract::rejection::QueryRejection>,
+) -> Response {
+    let pages = shared.pages.last();
+    match asked {
+        Ok(Query(Before { before })) => page(StatusCode::OK, history::render(&pages.board, before)),
+        Err(_) => {
+            let why = "The number of the notice is invalid.";
+            refusal(&shared, StatusCode::BAD_REQUEST, why)
+        }
+    }
+}
+
+async fn notice(State(shared): State<Shared>, Path(id): Path<String>) -> Response {
+    let pages = shared.pages.last();
+    let id = id.parse().ok();
+    let row = pages.board.snapshot.state.notices().iter().find(|notice| Some(notice.id) == id);
+    match row {
+        Some(row) => page(StatusCode::OK, history::notice(&pages.board, row)),
+        None => refusal(&shared, StatusCode::NOT_FOUND, "Notice not found."),
+    }
+}
+
+async fn nothing(State(shared): State<Shared>) -> Response {
+    refusal(&shared, StatusCode::NOT_FOUND, "Page not found.")
+}
+
+async fn not_so(State(shared): State<Shared>) -> Response {
+    refusal(&shared, StatusCode::METHOD_NOT_ALLOWED, "This page does not accept forms.")
+}
+
+fn page(status: StatusCode, page: Markup) -> Response {
+    (status, [(header::CONTENT_TYPE, HTML)], page.0).into_response()
+}
+
+/// The response when something new may be missing on this host.
+const OUTDATED: &str = "This server is cut off from the others. Please try again in a few minutes.";
+
+/// A page with an error message.
+fn refusal(shared: &Shared, status: StatusCode, why: &str) -> Response {
+    let pages = shared.pages.last();
+    let content = html! {
+        h1 { (mark(Level::Reduced)) span { (why) } }
+        p { a .button .quiet href="/" { "Service status" } }
+    };
+    let whole = Page { service: &pages.board.title, title: why, place: "" }.around(&content);
+    page(status, whole)
+}

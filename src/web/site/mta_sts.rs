@@ -1,0 +1,51 @@
+//! The MTA-STS policies of customers' domains (RFC 8461 section 3.3).
+
+use axum::Router;
+use axum::extract::State;
+use axum::http::{HeaderMap, StatusCode, Uri, header};
+use axum::response::{IntoResponse, Response};
+use axum::routing::get;
+use mxfleet_admin::domain_name;
+use mxfleet_service::mx::mta_sts::{HOST_PREFIX, NoPolicy};
+
+use super::Shared;
+use super::records::AskedQuery;
+
+pub(super) fn router() -> Router<Shared> {
+    Router::new().route("/.well-known/mta-sts.txt", get(policy)).route("/mta-sts/ask", get(ask))
+}
+
+async fn policy(State(shared): State<Shared>, uri: Uri, headers: HeaderMap) -> Response {
+    let host = || str::from_utf8(headers.get(header::HOST)?.as_bytes()).ok();
+    answer(match uri.host().or_else(host).and_then(domain_of) {
+        Some(domain) => shared.policies.text(&domain).await,
+        None => Err(NoPolicy::NotHosted),
+    })
+}
+
+/// Whether a reverse proxy may get a certificate for a host name.
+async fn ask(State(shared): State<Shared>, asked: AskedQuery) -> Response {
+    answer(match asked.ok().and_then(|asked| domain_of(asked.domain.as_deref()?)) {
+        Some(domain) if shared.policies.is_hosted(&domain).await => Ok(String::new()),
+        Some(_) | None => Err(NoPolicy::NotHosted),
+    })
+}
+
+fn answer(text: Result<String, NoPolicy>) -> Response {
+    let (status, text) = match text {
+        Ok(text) => (StatusCode::OK, text),
+        Err(why @ NoPolicy::NotHosted) => (StatusCode::NOT_FOUND, format!("{why}\n")),
+        Err(why @ (NoPolicy::Outdated | NoPolicy::UnknownHosts)) => {
+            (StatusCode::SERVICE_UNAVAILABLE, format!("{why}\n"))
+        }
+    };
+    // A cache in between could give a sender an old policy for a new ID.
+    let headers = [(header::CONTENT_TYPE, "text/plain"), (header::CACHE_CONTROL, "no-store")];
+    (status, headers, text).into_response()
+}
+
+/// The domain whose policy a host has.
+fn domain_of(host: &str) -> Option<String> {
+    let name = domain_name(host.split_once(':').map_or(host, |(name, _port)| name)).ok()?;
+    name.strip_prefix(HOST_PREFIX).map(str::to_owned)
+}

@@ -1,0 +1,134 @@
+//! Popular documents, rendered in advance for all visitors.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use axum::body::Bytes;
+use axum::http::{HeaderMap, StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use crc32fast::hash;
+use mxfleet_base::system::clock::{millis, wall_ms};
+use mxfleet_cluster::Cluster;
+use mxfleet_fleet::copies::{Copies, CopyStatus};
+use mxfleet_service::customers::onboarding::DeliveryHosts;
+use tokio_util::sync::CancellationToken;
+
+use super::board::{Board, Snapshot};
+use super::{api, badge, delivery, feed, home};
+
+/// How often documents are rendered.
+const RENDER_EVERY: Duration = Duration::from_secs(2);
+/// All hosts are asked about their copies once for this number of renderings.
+const COPIES_EVERY: usize = 5;
+/// How long browsers and caches may keep a document.
+const MAX_AGE: &str = "public, max-age=5";
+
+/// A rendered document.
+#[derive(Clone)]
+pub(super) struct Document {
+    kind: &'static str,
+    text: Bytes,
+    tag: String,
+}
+
+impl Document {
+    fn new(kind: &'static str, text: String) -> Self {
+        let tag = format!("\"{:08x}-{:x}\"", hash(text.as_bytes()), text.len());
+        Self { kind, text: text.into(), tag }
+    }
+
+    /// The document, unless the client has this version.
+    pub(super) fn answer(&self, asked: &HeaderMap) -> Response {
+        let cached = asked.get(header::IF_NONE_MATCH).and_then(|tags| tags.to_str().ok());
+        let headers = [(header::ETAG, self.tag.as_str()), (header::CACHE_CONTROL, MAX_AGE)];
+        if cached.is_some_and(|tags| tags.split(',').any(|tag| tag.trim() == self.tag)) {
+            return (StatusCode::NOT_MODIFIED, headers).into_response();
+        }
+        (headers, [(header::CONTENT_TYPE, self.kind)], self.text.clone()).into_response()
+    }
+}
+
+/// The documents of one snapshot.
+pub(super) struct Documents {
+    pub(super) board: Board,
+    pub(super) home: Document,
+    pub(super) feed: Document,
+    pub(super) json: Document,
+    pub(super) badge: Document,
+    pub(super) delivery: Document,
+    pub(super) delivery_json: Document,
+    pub(super) delivery_text: Document,
+}
+
+impl Documents {
+    fn render(snapshot: Snapshot) -> Self {
+        let board = Board::new(snapshot);
+        let hosts = DeliveryHosts::of(&board.snapshot.state, board.snapshot.now_ms);
+        Self {
+            home: Document::new(super::HTML, home::render(&board).into_string()),
+            feed: Document::new("application/atom+xml; charset=utf-8", feed::render(&board)),
+            json: Document::new("application/json", api::render(&board)),
+            badge: Document::new("image/svg+xml; charset=utf-8", badge::render(&board)),
+            delivery: Document::new(super::HTML, delivery::render(&board, &hosts).into_string()),
+            delivery_json: Document::new("application/json", serde_json::json!(hosts).to_string()),
+            delivery_text: Document::new(
+                "text/plain; charset=utf-8",
+                delivery::render_text(&hosts),
+            ),
+            board,
+        }
+    }
+}
+
+/// The latest documents. Rendering needs no quorum, and waits for other nodes for a second at most.
+#[derive(Clone)]
+pub(super) struct Renderer {
+    cluster: Cluster,
+    copies: Copies,
+    last: Arc<ArcSwap<Documents>>,
+}
+
+impl Renderer {
+    /// The first documents have no members.
+    pub(super) fn new(cluster: Cluster, copies: Copies, from: &str) -> Self {
+        let snapshot = Snapshot {
+            state: cluster.view(),
+            members: Vec::new(),
+            copies: CopyStatus::default(),
+            from: from.to_owned(),
+            agreed_ms_ago: None,
+            now_ms: wall_ms(),
+        };
+        Self { cluster, copies, last: Arc::new(ArcSwap::from_pointee(Documents::render(snapshot))) }
+    }
+
+    pub(super) fn last(&self) -> Arc<Documents> {
+        self.last.load_full()
+    }
+
+    pub(super) async fn run(self, stop: CancellationToken) {
+        let mut pause = tokio::time::interval(RENDER_EVERY);
+        let mut copies = CopyStatus::default();
+        for round in (0..COPIES_EVERY).cycle() {
+            if stop.run_until_cancelled(pause.tick()).await.is_none() {
+                break;
+            }
+            self.render(copies.clone()).await;
+            if round == 0 {
+                copies = self.copies.status(&self.last().board.snapshot.members).await;
+            }
+        }
+    }
+
+    async fn render(&self, copies: CopyStatus) {
+        let from = self.last().board.snapshot.from.clone();
+        // Only in tests is there a state without members.
+        let members = self.cluster.members().await.unwrap_or_default();
+        let agreed = self.cluster.gauges().ok().and_then(|gauges| gauges.state_age);
+        let agreed_ms_ago = agreed.map(millis);
+        let state = self.cluster.view();
+        let snapshot = Snapshot { state, members, copies, from, agreed_ms_ago, now_ms: wall_ms() };
+        self.last.store(Arc::new(Documents::render(snapshot)));
+    }
+}

@@ -1,0 +1,171 @@
+//! The results of all nodes for a customer's servers, side by side, with a summary.
+
+use maud::{Markup, html};
+use mxfleet_delivery::client::{DialogStep, Grade, Speaker};
+use mxfleet_fleet::peers::NodeAnswer;
+use mxfleet_service::probe::{Details, Finding, Report, ServerReport, SideBySide, Tool};
+
+use crate::components::{Level, class, mark};
+
+/// Begins the columns; a `</div>` ends them.
+pub(super) const OPENING: &str = "<div class=\"nodes\">";
+
+/// Columns with a fixed position in the style; others follow in the order of their arrival.
+const PLACES_MAX: usize = 10;
+
+/// The column of one node; `nodes` are all nodes in order.
+pub(super) fn section(nodes: &[String], reply: &NodeAnswer<Report>) -> Markup {
+    let place = nodes.iter().take_while(|node| **node != reply.node).count() + 1;
+    let id = format!("node-{place}");
+    html! {
+        section .node .{ "at-" (place.min(PLACES_MAX)) } aria-labelledby=(id) {
+            h2 id=(id) { "From " (reply.node) }
+            @match &reply.answer {
+                Err(why) => p .silent { (mark(Level::Reduced)) " " (reply.node) " " (why) "." },
+                Ok(report) => {
+                    @for seen in &report.servers { (server(seen)) }
+                }
+            }
+        }
+    }
+}
+
+fn server(seen: &ServerReport) -> Markup {
+    html! {
+        h3 {
+            (seen.server)
+            @if let Some(address) = seen.address { " " small { (address) } }
+        }
+        ul .findings { @for finding in &seen.findings { (row(finding)) } }
+    }
+}
+
+fn row(finding: &Finding) -> Markup {
+    html! {
+        li .(kind(&finding.details)) {
+            @if let Some(grade) = finding.grade { (mark(level(grade))) }
+            @else { span .mark {} }
+            strong { (label(&finding.details)) }
+            span .detail { (finding.text) }
+        }
+    }
+}
+
+/// A summary of all replies, the differences, and a table of nodes and servers.
+pub(super) fn conclusion(tool: Tool, nodes: Vec<String>, replies: &[NodeAnswer<Report>]) -> Markup {
+    let mut seen = SideBySide::of(nodes);
+    for (node, one) in replies.iter().flat_map(|one| {
+        one.answer.iter().flat_map(|report| &report.servers).map(|seen| (&one.node, seen))
+    }) {
+        let address = one.address.map(|address| address.to_string());
+        seen.add(node, &one.server, address.as_deref(), one.grade());
+    }
+    let differences = seen.differences();
+    let (worst, words) = match seen.worst() {
+        None if replies.iter().any(|one| one.answer.is_ok()) => {
+            (Grade::Bad, "There is no server to test.")
+        }
+        None => (Grade::Bad, "None of our servers answered."),
+        Some(Grade::Bad) if !differences.is_empty() => {
+            (Grade::Bad, "The result depends on which of our servers connects.")
+        }
+        Some(worst) => (worst, verdict(tool, worst)),
+    };
+    html! {
+        section .banner .(class(level(worst))) aria-labelledby="result" {
+            h2 #result { (mark(level(worst))) " " (words) }
+            @for difference in &differences { p { strong { (difference) } } }
+            @if seen.nodes.len() > 1 && !seen.rows.is_empty() { (table(&seen)) }
+        }
+    }
+}
+
+fn table(seen: &SideBySide) -> Markup {
+    html! {
+        div .wide tabindex="0" role="region" aria-label="Servers and nodes" {
+            table {
+                thead { tr {
+                    th scope="col" { "Your server" }
+                    @for node in &seen.nodes { th scope="col" { (node) } }
+                } }
+                tbody { @for row in &seen.rows { tr {
+                    th scope="row" {
+                        (row.server)
+                        @if let Some(address) = &row.address { " " small { (address) } }
+                    }
+                    @for (node, grade) in seen.nodes.iter().zip(&row.grades) {
+                        td data-node=(node) { (cell(*grade)) }
+                    }
+                } } }
+            }
+        }
+    }
+}
+
+fn cell(grade: Option<Grade>) -> Markup {
+    let word = match grade {
+        Some(Grade::Good) => "ok",
+        Some(Grade::Fair) => "warning",
+        Some(Grade::Bad) => "fails",
+        None => "–",
+    };
+    html! { @if let Some(grade) = grade { (mark(level(grade))) " " } (word) }
+}
+
+fn verdict(tool: Tool, worst: Grade) -> &'static str {
+    match (tool, worst) {
+        (Tool::Mx | Tool::Smtp, Grade::Good) => "Everything works: your servers accept mail.",
+        (Tool::Mx | Tool::Smtp, Grade::Fair) => "Your servers accept mail, with warnings.",
+        (Tool::Mx | Tool::Smtp, Grade::Bad) => "At least one server does not accept mail.",
+        (Tool::Ping | Tool::Traceroute, Grade::Good) => {
+            "Everything works: your servers are reachable."
+        }
+        (Tool::Ping | Tool::Traceroute, Grade::Fair) => {
+            "Your servers are reachable, with warnings."
+        }
+        (Tool::Ping | Tool::Traceroute, Grade::Bad) => "At least one server cannot be reached.",
+    }
+}
+
+fn level(grade: Grade) -> Level {
+    match grade {
+        Grade::Good => Level::Good,
+        Grade::Fair => Level::Reduced,
+        Grade::Bad => Level::Issue,
+    }
+}
+
+/// The CSS classes of a finding.
+fn kind(details: &Details) -> &'static str {
+    match details {
+        Details::Line { by: Speaker::Node } => "line ours",
+        Details::Line { .. } => "line",
+        Details::Step { .. }
+        | Details::Echo { .. }
+        | Details::Port { .. }
+        | Details::Hop { .. } => "step",
+    }
+}
+
+fn label(details: &Details) -> String {
+    let word = match details {
+        Details::Step { step } => match step {
+            DialogStep::Resolve => "Address",
+            DialogStep::Connect => "Connection",
+            DialogStep::Banner => "Greeting",
+            DialogStep::Helo => "Extensions",
+            DialogStep::StartTls => "Encryption",
+            DialogStep::Certificate => "Certificate",
+            DialogStep::Mail => "Sender",
+            DialogStep::Rcpt => "Postmaster",
+            DialogStep::Quit => "Goodbye",
+        },
+        Details::Line { by: Speaker::Node } => "We",
+        Details::Line { by: Speaker::Server } => "Server",
+        Details::Line { by: Speaker::Note } => "Note",
+        Details::Echo { .. } => "Echoes",
+        Details::Port { .. } => "SMTP port",
+        Details::Hop { hop, .. } => return format!("Hop {hop}"),
+    };
+    word.to_owned()
+}

@@ -1,0 +1,265 @@
+//! The tools: tests of a customer's servers from every node, streamed side by side.
+
+use std::time::{Duration, Instant};
+
+use axum::Router;
+use axum::body::Body;
+use axum::extract::{Extension, State};
+use axum::http::{StatusCode, header};
+use axum::response::{IntoResponse as _, Response};
+use axum::routing::get;
+use bytes::Bytes;
+use http_body_util::channel::{Channel, Sender};
+use maud::{Markup, html};
+use mxfleet_admin::http::Visitor;
+use mxfleet_base::system::random::random_u64;
+use mxfleet_cluster::Proof;
+use mxfleet_fleet::peers::{self, QUERY_TIMEOUT};
+use mxfleet_service::probe::{Report, Requester, TestPermit, TestRequest, Tool, proof};
+use tokio::time::timeout;
+
+use super::layout::{Page, domain_form, halves};
+use super::records::{Asked, AskedQuery, asked_domain, typed, wait};
+use super::side_by_side::{OPENING, conclusion, section};
+use super::{HTML, Shared, page};
+use crate::components::{Level, mark};
+
+/// Chunks of a page that wait for a slow client.
+const PIECES_MAX: usize = 4;
+/// How long a client may take to read a page.
+const PAGE: Duration = Duration::from_secs(60);
+/// Length of the code that proves ownership of a domain.
+const CODE_BYTES: usize = 16;
+const TOOLS: [Tool; 4] = [Tool::Mx, Tool::Smtp, Tool::Ping, Tool::Traceroute];
+
+type NodeAnswers = peers::NodeAnswers<Report>;
+
+/// `GET /tools/...`
+pub(super) fn router() -> Router<Shared> {
+    TOOLS.into_iter().fold(Router::new(), |router, tool| {
+        let answer = move |shared, visitor, asked| answer(tool, shared, visitor, asked);
+        router.route(path(tool), get(answer))
+    })
+}
+
+async fn answer(
+    tool: Tool,
+    State(shared): State<Shared>,
+    Extension(Visitor(visitor)): Extension<Visitor>,
+    asked: AskedQuery,
+) -> Response {
+    let pages = shared.pages.last();
+    let service = &pages.board.title;
+    let typed = typed(&asked);
+    let (domain, code) = match asked_domain(&shared, asked) {
+        Ok(Asked { domain: Some(domain), code }) => (domain, code),
+        Ok(Asked { domain: None, .. }) => {
+            let content = introduction(tool, None, None);
+            return page(StatusCode::OK, shell(service, tool).around(&content));
+        }
+        Err((status, why)) => {
+            let content = html! {
+                (heading(tool, |other| path(other).to_owned()))
+                (domain_form(path(tool), "Start test", &typed, Some(why)))
+            };
+            return page(status, shell(service, tool).around(&content));
+        }
+    };
+    let Some(code) = code.filter(|code| is_code(code)) else {
+        let code = format!("{:016x}", random_u64());
+        let proof = how_to_prove(tool, &domain, &code, None);
+        let content = html! { (introduction(tool, Some(&domain), None)) (proof) };
+        return page(StatusCode::OK, shell(service, tool).around(&content));
+    };
+    let prober = shared.probes.local();
+    let turn = match prober.limiter.use_once(visitor, Instant::now()) {
+        Ok(()) => prober.limiter.take(&domain),
+        Err(busy) => Err(busy),
+    };
+    let turn = match turn {
+        Ok(turn) => turn,
+        Err(busy) => return wait(&shared, busy),
+    };
+    let fault = match prober.is_proven(&domain, &code).await {
+        Ok(true) => None,
+        Ok(false) => Some("The record is not there yet.".to_owned()),
+        Err(error) => Some(error.to_string()),
+    };
+    if let Some(fault) = fault {
+        let proof = how_to_prove(tool, &domain, &code, Some(&fault));
+        let content = html! { (introduction(tool, Some(&domain), None)) (proof) };
+        return page(StatusCode::OK, shell(service, tool).around(&content));
+    }
+    let head = introduction(tool, Some(&domain), Some(&code));
+    let around = |content: &Markup| shell(service, tool).around(&html! { (head) (content) });
+    examine(&shared, tool, domain, around, turn)
+}
+
+/// Stream the results for a domain. `around` makes a whole page of its content.
+pub(super) fn examine(
+    shared: &Shared,
+    tool: Tool,
+    domain: String,
+    around: impl FnOnce(&Markup) -> Markup,
+    turn: TestPermit,
+) -> Response {
+    let note = html! {
+        p .aside {
+            "No mail is sent to your servers. The results of each of our servers appear here \
+             within " (QUERY_TIMEOUT.as_secs()) " seconds. Reload the page to repeat the test."
+        }
+    };
+    let halves = halves(around, &note);
+    let request = TestRequest { tool, domain, local_part: None, requester: Requester::Visitor };
+    let replies = shared.probes.ask(&request, QUERY_TIMEOUT);
+    stream(tool, halves, replies, turn)
+}
+
+fn is_code(code: &str) -> bool {
+    code.len() == CODE_BYTES && code.bytes().all(|b| b.is_ascii_hexdigit())
+}
+
+pub(super) fn path(tool: Tool) -> &'static str {
+    match tool {
+        Tool::Mx => "/tools/mx",
+        Tool::Smtp => "/tools/smtp",
+        Tool::Ping => "/tools/ping",
+        Tool::Traceroute => "/tools/traceroute",
+    }
+}
+
+fn title(tool: Tool) -> &'static str {
+    match tool {
+        Tool::Mx => "Test your MX servers",
+        Tool::Smtp => "SMTP session with your servers",
+        Tool::Ping => "Ping your servers",
+        Tool::Traceroute => "Route to your servers",
+    }
+}
+
+fn word(tool: Tool) -> &'static str {
+    match tool {
+        Tool::Mx => "MX test",
+        Tool::Smtp => "SMTP",
+        Tool::Ping => "Ping",
+        Tool::Traceroute => "Traceroute",
+    }
+}
+
+fn about(tool: Tool) -> &'static str {
+    match tool {
+        Tool::Mx => {
+            "Each of our servers connects to the servers that we deliver your mail to, and checks \
+             the connection, the greeting, encryption, and whether mail for postmaster is \
+             accepted."
+        }
+        Tool::Smtp => {
+            "Each of our servers starts an SMTP session with the servers that we deliver your mail \
+             to, and asks whether mail for postmaster is accepted. You see every line."
+        }
+        Tool::Ping => {
+            "Each of our servers pings the servers that we deliver your mail to, and measures how \
+             long a connection takes."
+        }
+        Tool::Traceroute => {
+            "Each of our servers lists the routers between it and the servers that we deliver your \
+             mail to, and checks whether it can connect."
+        }
+    }
+}
+
+fn shell(service: &str, tool: Tool) -> Page<'_> {
+    Page { service, title: title(tool), place: path(Tool::Mx) }
+}
+
+fn introduction(tool: Tool, domain: Option<&str>, code: Option<&str>) -> Markup {
+    // The proof is valid for all tools.
+    let query = match (domain, code) {
+        (Some(domain), Some(code)) => format!("?domain={domain}&code={code}"),
+        (Some(domain), None) => format!("?domain={domain}"),
+        (None, _) => String::new(),
+    };
+    html! {
+        (heading(tool, |other| format!("{}{query}", path(other))))
+        (domain_form(path(tool), "Start test", domain.unwrap_or_default(), None))
+    }
+}
+
+/// The title of a tool, with links to the others.
+pub(super) fn heading(tool: Tool, href: impl Fn(Tool) -> String) -> Markup {
+    html! {
+        h1 { (title(tool)) }
+        nav .tabs .tools aria-label="Tools" {
+            @for other in TOOLS {
+                a href=(href(other)) aria-current=[(other == tool).then_some("page")] {
+                    (word(other))
+                }
+            }
+        }
+        p { (about(tool)) }
+    }
+}
+
+/// The tool whose page is at this path.
+pub(super) fn tool_at(wanted: &str) -> Option<Tool> {
+    TOOLS.into_iter().find(|tool| path(*tool) == wanted)
+}
+
+fn how_to_prove(tool: Tool, domain: &str, code: &str, fault: Option<&str>) -> Markup {
+    let record = format!("{}. IN TXT \"{}\"", Proof::name_for(domain), proof(code));
+    html! {
+        section .card aria-labelledby="prove" {
+            h2 #prove { "Verify that you own the domain" }
+            @if let Some(fault) = fault {
+                p role="status" { (mark(Level::Reduced)) " " (fault) }
+            }
+            p {
+                "Add this record to your DNS, and remove it after the test: anyone who looks it up \
+                 can test the domain, too."
+            }
+            pre tabindex="0" aria-label="Record" { code { (record) } }
+            form action=(path(tool)) method="get" {
+                input type="hidden" id="proven" name="domain" value=(domain);
+                input type="hidden" id="code" name="code" value=(code);
+                button { @if fault.is_some() { "Check again" } @else { "Start test" } }
+            }
+            p .aside { "It can take a few minutes until we see the record." }
+        }
+    }
+}
+
+/// Stream the replies of the nodes as they arrive.
+fn stream(
+    tool: Tool,
+    halves: (String, String),
+    replies: NodeAnswers,
+    turn: TestPermit,
+) -> Response {
+    let (sender, body) = Channel::<Bytes>::new(PIECES_MAX);
+    tokio::spawn(async move {
+        // This also ends the test if the client has gone or does not read.
+        let _ = timeout(PAGE, write(tool, sender, halves, replies)).await;
+        drop(turn);
+    });
+    let headers = [(header::CONTENT_TYPE, HTML), (header::CACHE_CONTROL, "no-store")];
+    (headers, Body::new(body)).into_response()
+}
+
+async fn write(
+    tool: Tool,
+    mut sender: Sender<Bytes>,
+    (before, after): (String, String),
+    mut replies: NodeAnswers,
+) -> Result<(), http_body_util::channel::SendError> {
+    sender.send_data(before.into()).await?;
+    sender.send_data(OPENING.into()).await?;
+    let mut received = Vec::new();
+    while let Some(one) = replies.receiver.recv().await {
+        sender.send_data(section(&replies.nodes, &one).into_string().into()).await?;
+        received.push(one);
+    }
+    sender.send_data("</div>".into()).await?;
+    let conclusion = conclusion(tool, replies.nodes, &received);
+    sender.send_data(conclusion.into_string().into()).await?;
+    sender.send_data(after.into()).await
+}

@@ -1,0 +1,270 @@
+//! Callouts reject unknown recipients before the message is sent. When a callout fails, mail is
+//! accepted.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+
+use crate::support::fleet::Fleet;
+use crate::support::node::{Node, Setup};
+use crate::support::sink::{Action, Sink, Step};
+use crate::support::{SOON, eventually};
+
+/// An internal host name in a server's reply, which must not be revealed.
+const SECRET: &str = "mail-7.internal.acme.test";
+
+/// Recipients of all RCPT commands, from callouts and deliveries.
+type Asked = Arc<Mutex<Vec<String>>>;
+
+/// A server that accepts only `known`.
+fn server(known: impl Fn(&str) -> bool + Send + Sync + 'static) -> (Sink, Asked) {
+    let asked = Asked::default();
+    let seen = Arc::clone(&asked);
+    let sink = Sink::scripted(move |step| match step {
+        Step::Rcpt(to) => {
+            let local = to.trim_start_matches('<').split('@').next().unwrap().to_lowercase();
+            seen.lock().push(local.clone());
+            if known(&local) {
+                return Action::Default;
+            }
+            Action::Reply(format!("550 5.1.1 <{local}>: {SECRET} says: User unknown"))
+        }
+        _ => Action::Default,
+    });
+    (sink, asked)
+}
+
+fn callout(node: &Node, sink: &Sink) {
+    node.admin(&["customer", "add", "acme", "--contact", "ops@acme.test"]);
+    let route = sink.route();
+    let add = ["domain", "add", "acme.test", "--customer", "acme", "--route", &route];
+    node.admin(&[&add[..], &["--verify", "callout"]].concat());
+}
+
+fn rcpt(node: &Node, to: &str) -> String {
+    node.client().envelope("a@sender.test", &[to])[1].line()
+}
+
+fn times(asked: &Asked, local: &str) -> usize {
+    asked.lock().iter().filter(|asked| *asked == local).count()
+}
+
+#[test]
+fn one_callout_makes_every_node_reject_an_unknown_recipient() {
+    let (sink, asked) = server(|local| local == "jane");
+    let fleet = Fleet::start(3);
+    callout(&fleet.nodes[0], &sink);
+    for node in &fleet.nodes {
+        let verify = || node.json(&["domain", "list"])[0]["verify"] == "callout";
+        eventually("the domain at every node", SOON, verify);
+    }
+    let [first, second, third] = &fleet.nodes[..] else { panic!("three nodes") };
+    let refused = "550 5.1.1 <Bob@ACME.test>... no such user here";
+    assert_eq!(rcpt(first, "Bob@ACME.test"), refused);
+    assert!(rcpt(first, "jane@acme.test").starts_with("250 "));
+    assert!(rcpt(first, "postmaster@acme.test").starts_with("250 "), "a postmaster is known");
+    for node in [second, third] {
+        eventually("what was answered at every node", SOON, || {
+            let check = |to| node.json(&["explain", "rcpt", to])["check"].clone();
+            check("bob@acme.test") == "callout" && check("jane@acme.test") == "all"
+        });
+        assert_eq!(rcpt(node, "Bob@ACME.test"), refused);
+        assert!(rcpt(node, "jane@acme.test").starts_with("250 "));
+    }
+    assert_eq!((times(&asked, "bob"), times(&asked, "jane")), (1, 1), "asked once");
+    assert_eq!(times(&asked, "postmaster"), 0);
+    let probes = || asked.lock().iter().filter(|l| l.ends_with("-nobody")).count();
+    eventually("a name that nobody has", SOON, || probes() == 1);
+    // The rejection does not list the recipient, and an operator can repeat the callout.
+    assert_eq!(
+        second.json(&["blacklist", "show", "bob@acme.test"])["rejections"],
+        serde_json::json!([])
+    );
+    second.admin(&["blacklist", "remove", "bob@acme.test"]);
+    eventually("a question", SOON, || {
+        third.json(&["explain", "rcpt", "bob@acme.test"])["accepted"] == true
+    });
+    assert_eq!(rcpt(third, "Bob@ACME.test"), refused);
+    assert_eq!(times(&asked, "bob"), 2);
+    // Deliveries continue.
+    let text = b"Subject: hello\r\n\r\nhello\r\n";
+    assert_eq!(third.client().deliver("a@sender.test", &["jane@acme.test"], text).code, 250);
+    sink.await_count(1, SOON);
+    assert_eq!(sink.count(), 1, "questions are no messages");
+    // A change of the domain discards the results of callouts.
+    second.admin(&["domain", "set", "acme.test", "--verify", "off"]);
+    for node in &fleet.nodes {
+        eventually("no questions", SOON, || rcpt(node, "bob@acme.test").starts_with("250 "));
+    }
+}
+
+#[test]
+fn a_server_that_accepts_every_recipient_gets_no_more_callouts() {
+    let (sink, asked) = server(|_| true);
+    let node = Node::start();
+    callout(&node, &sink);
+    assert!(rcpt(&node, "u0@acme.test").starts_with("250 "));
+    eventually("the probe", SOON, || asked.lock().len() == 2);
+    eventually("what it showed", SOON, || {
+        node.json(&["explain", "rcpt", "any@acme.test"])["check"] == "all"
+    });
+    for n in 1..20 {
+        assert!(rcpt(&node, &format!("u{n}@acme.test")).starts_with("250 "));
+    }
+    let asked = asked.lock().clone();
+    assert_eq!(asked.len(), 2, "{asked:?}");
+    assert!(asked[1].ends_with("-nobody"));
+}
+
+#[test]
+fn only_a_clear_rejection_rejects_a_recipient() {
+    let sink = Sink::scripted(|step| match step {
+        Step::Rcpt(to) if to.contains("grey") => {
+            Action::Reply("450 4.2.0 greylisted, come back".into())
+        }
+        Step::Rcpt(to) if to.contains("spam") => {
+            Action::Reply("550 5.7.1 we know you, spammer".into())
+        }
+        Step::Rcpt(to) if to.contains("drop") => Action::Drop,
+        Step::Rcpt(to) if to.contains("slow") => {
+            std::thread::sleep(Duration::from_secs(8));
+            Action::Default
+        }
+        _ => Action::Default,
+    });
+    let limits = vec![
+        ("callout_timeout", "\"2000ms\"".to_owned()),
+        ("callout_pause", "\"1000ms\"".to_owned()),
+    ];
+    let node = Node::with(&Setup { limits, ..Setup::default() });
+    callout(&node, &sink);
+    let passes = |to: &str| assert!(rcpt(&node, to).starts_with("250 "), "{to}");
+    let count =
+        |result: &str| node.metric(&format!("mxfleet_callouts_total{{result=\"{result}\"}}"));
+    passes("grey@acme.test");
+    passes("spam@acme.test");
+    assert_eq!(count("unclear"), 2.0);
+    let start = Instant::now();
+    passes("slow@acme.test");
+    assert!(start.elapsed() >= Duration::from_secs(2));
+    assert_eq!(
+        count("timeout") + count("unreachable"),
+        1.0,
+        "session and verifier time out together"
+    );
+    eventually("the server is left alone for a while", SOON, || {
+        let expected = (sink.connections(), count("unreachable") + 2.0);
+        passes("slow@acme.test");
+        passes("slow@acme.test");
+        (sink.connections(), count("unreachable")) == expected
+    });
+    let before = sink.connections();
+    eventually("another question", SOON, || {
+        passes("drop@acme.test");
+        sink.connections() > before
+    });
+}
+
+#[test]
+fn an_attack_on_listed_recipients_causes_one_callout_each() {
+    let (sink, asked) = server(|_| false);
+    let limits = ["blacklist_check_pause", "blacklist_check_delay"];
+    let mut limits = limits.map(|name| (name, "\"1ms\"".to_owned())).to_vec();
+    limits.push(("blacklist_doubt_delay", "\"1h\"".to_owned()));
+    let node = Node::with(&Setup { limits, ..Setup::default() });
+    node.serve("acme.test", &sink.route());
+    node.admin(&["settings", "set", "blacklist.threshold", "1"]);
+    let names = [0, 1, 2, 3, 4].map(|n| format!("u{n}"));
+    for name in &names {
+        let to = format!("{name}@acme.test");
+        node.client().deliver("a@sender.test", &[&to], b"Subject: x\r\n\r\nhello\r\n");
+        eventually("a listing", SOON, || node.json(&["blacklist", "show", &to])["listed"] == true);
+    }
+    let attack = || {
+        for name in names.iter().cycle().take(100) {
+            let reply = rcpt(&node, &format!("{}@acme.test", name.to_uppercase()));
+            assert!(reply.starts_with("550 5.7.1 "), "{reply}");
+        }
+    };
+    attack();
+    eventually("a check of each", SOON, || names.iter().all(|name| times(&asked, name) == 2));
+    attack();
+    assert_eq!(node.metric("mxfleet_blacklist_rechecks_total{result=\"unknown\"}"), 5.0);
+    assert_eq!(asked.lock().len(), 10, "a delivery and a check of each");
+}
+
+#[test]
+fn an_unreachable_server_delays_nobody() {
+    let address = crate::support::free_address();
+    let node = Node::start();
+    node.admin(&["customer", "add", "acme", "--contact", "ops@acme.test"]);
+    let route = address.to_string();
+    let add = ["domain", "add", "acme.test", "--customer", "acme", "--route", &route];
+    node.admin(&[&add[..], &["--verify", "callout"]].concat());
+    for n in 0..20 {
+        assert!(rcpt(&node, &format!("u{n}@acme.test")).starts_with("250 "));
+    }
+    assert_eq!(node.metric("mxfleet_callouts_total{result=\"unreachable\"}"), 20.0);
+}
+
+#[test]
+fn many_callouts_share_few_connections_and_delay_nobody_else() {
+    let asking = Arc::new(AtomicUsize::new(0));
+    let most = Arc::new(AtomicUsize::new(0));
+    let (now, top) = (Arc::clone(&asking), Arc::clone(&most));
+    let sink = Sink::scripted(move |step| match step {
+        Step::Rcpt(_) => {
+            top.fetch_max(now.fetch_add(1, Ordering::SeqCst) + 1, Ordering::SeqCst);
+            std::thread::sleep(Duration::from_millis(50));
+            now.fetch_sub(1, Ordering::SeqCst);
+            Action::Reply("550 5.1.1 User unknown".to_owned())
+        }
+        _ => Action::Default,
+    });
+    let other = Sink::start();
+    let limits = vec![("callout_timeout", "\"30000ms\"".to_owned())];
+    let node = Node::with(&Setup { limits, ..Setup::default() });
+    callout(&node, &sink);
+    node.serve("bravo.test", &other.route());
+    let clients: Vec<_> = (0..60)
+        .map(|n| {
+            let mut client = node.client();
+            let to = format!("u{n}@acme.test");
+            std::thread::spawn(move || client.envelope("a@sender.test", &[&to])[1].code)
+        })
+        .collect();
+    let start = Instant::now();
+    assert!(rcpt(&node, "user@bravo.test").starts_with("250 "));
+    println!("another domain's recipient was answered in {:?}", start.elapsed());
+    let codes: Vec<u16> = clients.into_iter().map(|client| client.join().unwrap()).collect();
+    assert!(codes.iter().all(|code| *code == 550), "{codes:?}");
+    assert!(most.load(Ordering::SeqCst) <= 4, "{most:?} at a time");
+    // Each connection ends after eight rejections, before a server blocks the relay.
+    let most = 60_usize.div_ceil(8) + 4;
+    assert!(sink.connections() <= most, "{} connections", sink.connections());
+}
+
+#[test]
+fn a_recipient_that_the_list_lacks_needs_a_server_that_knows_it() {
+    let (strict, asked) = server(|local| local == "new");
+    let (lax, _) = server(|_| true);
+    let node = Node::start();
+    callout(&node, &strict);
+    let list = node.folder().join("list");
+    std::fs::write(&list, "jane\n").unwrap();
+    let set = |option, value| node.admin(&["domain", "set", "acme.test", option, value]);
+    let codes = || {
+        ["jane+x", "new", "nobody"]
+            .map(|to| rcpt(&node, &format!("{to}@acme.test"))[..3].to_owned())
+    };
+    set("--recipients", list.to_str().unwrap());
+    assert_eq!(codes(), ["250", "250", "550"]);
+    assert!(!asked.lock().iter().any(|local| local.starts_with("jane")));
+    let (lax_route, closed) = (lax.route(), crate::support::free_address().to_string());
+    set("--route", &lax_route);
+    assert_eq!(codes(), ["250", "550", "550"], "from the first recipient on");
+    set("--route", &closed);
+    assert_eq!(codes(), ["250", "450", "450"]);
+}

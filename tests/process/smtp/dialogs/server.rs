@@ -1,0 +1,202 @@
+//! The inbound side with a real listener, which keeps accepted mail in memory.
+
+use std::net::SocketAddr;
+use std::path::Path;
+use std::sync::Arc;
+use std::{fmt, io};
+
+use mxfleet_base::config::Limits;
+use mxfleet_base::smtp::Envelope;
+use mxfleet_cluster::{
+    Cluster, Command, Customer, CustomerCommand, CustomerStatus, Domain, DomainCommand, Request,
+};
+use mxfleet_inbound::connection::{
+    CertificateFiles, Draft, Full, Inbound, Intake, NotStored, Parts, Serving, TlsIdentity, listen,
+    serve,
+};
+use mxfleet_inbound::filter::{Pieces, whole};
+use mxfleet_inbound::policy::Policy;
+use parking_lot::Mutex;
+use tokio::task::JoinHandle;
+use tokio_util::sync::CancellationToken;
+
+/// The name of the server.
+pub(crate) const HOSTNAME: &str = "mx1.relay.test";
+/// The name in its certificate.
+pub(crate) const MX_NAME: &str = "mx-a.relay.test";
+
+/// The configuration of a server.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Setup {
+    pub(crate) limits: Limits,
+    pub(crate) tls: bool,
+    pub(crate) spool: SpoolState,
+}
+
+/// The state of the spool.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum SpoolState {
+    #[default]
+    Well,
+    /// Full at MAIL.
+    Full,
+    /// Full at DATA.
+    FullAtBegin,
+    /// Writes fail.
+    FailsAtPush,
+    /// Syncs fail.
+    FailsAtCommit,
+}
+
+/// A message that was accepted.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Accepted {
+    pub(crate) envelope: Envelope,
+    pub(crate) text: Vec<u8>,
+}
+
+/// Keeps accepted messages in memory.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Memory {
+    pub(crate) accepted: Arc<Mutex<Vec<Accepted>>>,
+    state: SpoolState,
+}
+
+pub(crate) struct MemoryDraft {
+    text: Vec<u8>,
+    state: SpoolState,
+}
+
+impl Intake for Memory {
+    type Draft = MemoryDraft;
+
+    fn is_writable(&self) -> bool {
+        self.state != SpoolState::Full
+    }
+
+    fn begin(&self, _declared_bytes: u64) -> Result<MemoryDraft, Full> {
+        if self.state == SpoolState::FullAtBegin {
+            return Err(Full);
+        }
+        Ok(MemoryDraft { text: Vec::new(), state: self.state })
+    }
+}
+
+impl Draft for MemoryDraft {
+    type Queued = Accepted;
+
+    fn id(&self) -> impl fmt::Display + Send + Sync + 'static {
+        "4gTest"
+    }
+
+    async fn push(&mut self, text: &[u8]) -> Result<(), NotStored> {
+        if self.state == SpoolState::FailsAtPush {
+            return Err(NotStored);
+        }
+        self.text.extend_from_slice(text);
+        Ok(())
+    }
+
+    async fn text(&mut self) -> io::Result<Box<dyn Pieces>> {
+        Ok(whole(self.text.clone().into()))
+    }
+
+    fn restart(self) -> Self {
+        Self { text: Vec::new(), ..self }
+    }
+
+    async fn commit(self, envelope: Envelope) -> Result<Accepted, NotStored> {
+        if self.state == SpoolState::FailsAtCommit {
+            return Err(NotStored);
+        }
+        Ok(Accepted { envelope, text: self.text })
+    }
+}
+
+/// A running server.
+pub(crate) struct Server {
+    pub(crate) address: SocketAddr,
+    pub(crate) accepted: Arc<Mutex<Vec<Accepted>>>,
+    pub(crate) stop: CancellationToken,
+    pub(crate) served: JoinHandle<()>,
+    _dir: tempfile::TempDir,
+}
+
+impl Server {
+    pub(crate) async fn start(setup: Setup) -> Self {
+        let dir = tempfile::tempdir().unwrap();
+        let cluster = tables().await;
+        let hostnames = vec![HOSTNAME.to_owned(), MX_NAME.to_owned()];
+        let memory = Memory { state: setup.spool, ..Memory::default() };
+        let accepted = Arc::clone(&memory.accepted);
+        let sink = Arc::clone(&memory.accepted);
+        let inbound = Inbound::new(Parts {
+            hostname: HOSTNAME.to_owned(),
+            limits: Arc::new(setup.limits),
+            policy: Arc::new(Policy::new(cluster, hostnames)),
+            authenticator: None,
+            filters: None,
+            intake: memory,
+            accepted: Arc::new(move |message| sink.lock().push(message)),
+            tls: setup.tls.then(|| Arc::new(certificate(dir.path()))),
+            unlimited_networks: Vec::new(),
+            proxies: Vec::new(),
+            retry: Arc::new(|_, _| Box::pin(async {})),
+            shares: None,
+            log: None,
+            serving: Serving::default(),
+        });
+        let listener = listen("127.0.0.1:0".parse().unwrap()).unwrap();
+        let address = listener.local_addr().unwrap();
+        let stop = CancellationToken::new();
+        let served = tokio::spawn(serve(listener, Arc::new(inbound), stop.clone()));
+        Self { address, accepted, stop, served, _dir: dir }
+    }
+}
+
+/// The customers and domains of all dialogs.
+async fn tables() -> Cluster {
+    let cluster = Cluster::detached();
+    let customer = |id: &str| {
+        Command::Customer(CustomerCommand::Add(Customer {
+            id: id.to_owned(),
+            name: String::new(),
+            contacts: Vec::new(),
+            status: CustomerStatus::Active,
+        }))
+    };
+    let domain = |name: &str, customer: &str| {
+        Command::Domain(DomainCommand::Add(Domain::new(
+            name,
+            customer,
+            "127.0.0.1:25".parse().unwrap(),
+        )))
+    };
+    let suspend = Command::Customer(CustomerCommand::SetStatus {
+        id: "sleepy".into(),
+        status: CustomerStatus::Suspended,
+    });
+    let commands = [
+        customer("acme"),
+        customer("sleepy"),
+        domain("customer.test", "acme"),
+        domain("listed.sub.customer.test", "acme"),
+        domain("xn--bcher-kva.test", "acme"),
+        domain("sleepy.test", "sleepy"),
+        suspend,
+    ];
+    for (id, command) in commands.into_iter().enumerate() {
+        let request = Request::new(id as u128, "test", 0, command);
+        cluster.propose(request).await.unwrap().unwrap();
+    }
+    cluster
+}
+
+fn certificate(dir: &Path) -> TlsIdentity {
+    let made = rcgen::generate_simple_self_signed([MX_NAME.to_owned()]).unwrap();
+    let files =
+        CertificateFiles { chain: dir.join("certificate.pem"), key: dir.join("certificate.key") };
+    std::fs::write(&files.chain, made.cert.pem()).unwrap();
+    std::fs::write(&files.key, made.signing_key.serialize_pem()).unwrap();
+    TlsIdentity::load(&[files]).unwrap()
+}

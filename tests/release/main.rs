@@ -1,0 +1,11 @@
+//! Packages, containers, upgrades and long random runs. `tests/run release` runs them.
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test may panic")]
+#![allow(unreachable_pub, reason = "a test program has no interface")]
+
+#[path = "../support/mod.rs"]
+pub mod support;
+
+mod ansible;
+mod chaos;
+mod packages;
+mod upgrade;

@@ -1,0 +1,27 @@
+//! The fault injector, `tests/chaos`.
+
+use std::path::Path;
+use std::process::Command;
+
+/// Run it, and fail if it has not reached its goals or if a guarantee was violated.
+pub fn run(options: &[&str]) {
+    let folder = tempfile::tempdir().unwrap().keep();
+    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/chaos");
+    // For a run that hangs.
+    println!("tests/chaos {}; the logs are in {}", options.join(" "), folder.display());
+    let run = Command::new("python3")
+        .arg(source)
+        .args(options)
+        .arg("--dir")
+        .arg(folder.join("fleet"))
+        .env("MXFLEET", env!("CARGO_BIN_EXE_mxfleet"))
+        .output()
+        .unwrap();
+    let report = String::from_utf8_lossy(&run.stdout);
+    let errors = String::from_utf8_lossy(&run.stderr);
+    // CI may keep only the end of the output, and none of the files.
+    let log = std::fs::read_to_string(folder.join("fleet/chaos.log")).unwrap_or_default();
+    assert!(run.status.success(), "{errors}{report}{log}");
+    assert!(report.contains(" messages acknowledged\n"), "nothing was tested:\n{report}");
+    std::fs::remove_dir_all(folder).unwrap();
+}

@@ -1,0 +1,121 @@
+//! Tests of nodes and fleets that need root, real mail servers, name servers or disks, or much
+//! time. `tests/run` runs them.
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test may panic")]
+#![allow(unreachable_pub, reason = "a test program has no interface")]
+
+#[path = "../support/mod.rs"]
+pub mod support;
+
+mod fuzz_twins;
+mod harness;
+
+mod adoption {
+    mod compare;
+    mod guide;
+    mod import;
+    mod lab;
+    mod same_answers;
+}
+
+mod blacklist {
+    mod dictionary_attack;
+    mod learning;
+    mod slow_outbox;
+}
+
+mod customers {
+    mod availability;
+    mod customer_page;
+    mod onboarding;
+    mod probe;
+    mod probe_fleet;
+    mod status_page;
+}
+
+mod delivery {
+    mod backup_mx;
+    mod bounces;
+    mod delivery_log;
+    mod mx_routes;
+    mod original_client;
+    mod outgoing;
+    mod ownership;
+    mod real_servers;
+    mod return_paths;
+    mod shared_servers;
+    mod wildcards;
+}
+
+mod fleet {
+    mod chaos;
+    mod commands;
+    mod connection_limit;
+    mod copies;
+    mod failover;
+    mod failpoints;
+    mod identity;
+    mod membership;
+    mod monitoring;
+    mod partition;
+    mod power_loss;
+    mod reverted;
+    mod rollback;
+    mod second_copy;
+    mod stats;
+    mod takeover;
+    mod trace_log;
+}
+
+mod mx {
+    mod acme;
+    mod certificates;
+    mod dns;
+    mod dns_command;
+    mod drain;
+    mod failover;
+    mod keys;
+    mod migration;
+    mod mta_sts;
+    mod reorganization;
+    mod replace_hosts;
+    mod survey;
+}
+
+mod operations {
+    mod access;
+    mod apply;
+    mod command_line;
+    mod console;
+    mod console_forms;
+    mod dev;
+    pub mod guide;
+    mod local_store;
+    mod monitoring;
+    mod operator_mail;
+    mod releases;
+    mod shipped_files;
+    mod supervision;
+    mod tour;
+    mod trace;
+    mod trace_record;
+}
+
+mod smtp {
+    mod addresses;
+    mod authentication;
+    mod directories;
+    mod dns_lists;
+    mod filters;
+    mod hostile;
+    mod load_balancer;
+    mod milters;
+    mod results;
+    mod senders;
+    mod tls;
+}
+
+mod spool {
+    mod crash;
+    mod exhaustion;
+    mod power_loss;
+}

@@ -1,0 +1,375 @@
+//! Runs every command of the installation and of the how-to guides verbatim.
+
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use crate::support::filters::GTUBE;
+use crate::support::hosts::Hosts;
+
+use crate::support::process::{Process, attempt_with, output};
+use crate::support::{SOON, eventually, scratch};
+
+fn root(path: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join(path)
+}
+
+/// A block of commands and its hosts.
+#[derive(Debug)]
+pub struct Block {
+    page: String,
+    hosts: Vec<String>,
+    pub script: String,
+}
+
+impl Block {
+    pub fn run(&self, hosts: &Hosts) {
+        for host in &self.hosts {
+            hosts.run(host, &self.script);
+        }
+    }
+}
+
+/// The installation and the how-to guides, by their paths below `ops/docs`.
+fn pages() -> Vec<String> {
+    let guides = std::fs::read_dir(root("ops/docs/guides")).unwrap();
+    let guides = guides.map(|entry| format!("guides/{}", entry.unwrap().file_name().display()));
+    guides.filter(|page| page != FROM_POSTFIX).chain([INSTALL.to_owned()]).collect()
+}
+
+pub fn blocks(page: &str) -> Vec<Block> {
+    let text = std::fs::read_to_string(root("ops/docs").join(page)).unwrap();
+    let mut blocks: Vec<Block> = Vec::new();
+    let mut inside = false;
+    for line in text.lines() {
+        if line == "```sh" {
+            blocks.push(Block { page: page.to_owned(), hosts: Vec::new(), script: String::new() });
+            inside = true;
+        } else if line.starts_with("```") {
+            assert!(inside, "{page} has a block that is not run: {line}");
+            inside = false;
+        } else if let Some(hosts) = line.strip_prefix("# On ").filter(|_| inside) {
+            blocks.last_mut().unwrap().hosts = hosts.split(", ").map(str::to_owned).collect();
+        } else if inside {
+            let script = &mut blocks.last_mut().unwrap().script;
+            script.push_str(line);
+            script.push('\n');
+        }
+    }
+    assert!(blocks.iter().all(|block| !block.hosts.is_empty()), "{page}: a block names no host");
+    blocks
+}
+
+/// The hosts, a customer's server on their network, and the guide.
+struct Site {
+    hosts: Hosts,
+    blocks: Vec<Block>,
+    mail: tempfile::TempDir,
+    sent: usize,
+    _customer: Process,
+}
+
+impl Site {
+    fn new() -> Self {
+        let hosts = Hosts::with(&["mx1", "mx2", "mx3", "ns1", "ns2"]);
+        let mail = scratch();
+        output("chmod", &["777", mail.path().to_str().unwrap()]);
+        let mut words = hosts.outside();
+        let dump = format!("{}/mail.", mail.path().display());
+        let sink = ["smtp-sink", "-u", "nobody", "-d", &dump, "192.0.2.99:25", "100"];
+        words.extend(sink.map(str::to_owned));
+        let _customer = Process::start(&words, &mail.path().join("log"));
+        let blocks = pages().iter().flat_map(|page| blocks(page)).collect();
+        Self { hosts, blocks, mail, sent: 0, _customer }
+    }
+
+    /// Run the blocks of a page that have these positions.
+    fn follow(&self, page: &str, which: std::ops::Range<usize>) {
+        let blocks = self.blocks.iter().filter(|block| block.page == page);
+        let blocks: Vec<&Block> = blocks.collect();
+        assert!(which.end <= blocks.len(), "{page} has {} blocks", blocks.len());
+        for block in &blocks[which] {
+            block.run(&self.hosts);
+        }
+    }
+
+    /// Send a message through a host and wait until the customer's server has it.
+    fn mail_passes(&mut self, address: &str) {
+        let mut words = self.hosts.outside();
+        let swaks = ["swaks", "--server", address, "--from", "me@sender.test"];
+        words.extend(swaks.map(str::to_owned));
+        words.extend(["--to", "somebody@acme.test", "--helo", "sender.test"].map(str::to_owned));
+        let done = attempt_with(&words, "");
+        let out = String::from_utf8_lossy(&done.stdout).into_owned();
+        assert!(done.status.success(), "{out}");
+        self.sent += 1;
+        eventually("mail at the customer's server", SOON, || self.arrived() >= self.sent);
+    }
+
+    fn arrived(&self) -> usize {
+        let names = std::fs::read_dir(self.mail.path()).unwrap();
+        names
+            .filter(|e| e.as_ref().unwrap().file_name().to_string_lossy().starts_with("mail."))
+            .count()
+    }
+
+    /// An MX name as shown on a host.
+    fn name(&self, name: &str) -> serde_json::Value {
+        let words = format!("mxfleet --output json name show {name}");
+        serde_json::from_str(&self.hosts.run("mx1", &words)).unwrap()
+    }
+
+    /// Wait until a name points to a host and its move is complete.
+    fn await_name(&self, name: &str, host: &str) {
+        eventually(&format!("{name} at {host}"), SOON, || {
+            let row = self.name(name);
+            row["points_at"] == host && row["waits_for"].is_null()
+        });
+    }
+
+    /// The records of a name on a name server.
+    fn ask(&self, server: &str, name: &str, kind: &str) -> String {
+        let out = self.hosts.run("mx1", &format!("dig +short @{server} {name} {kind}"));
+        out.trim().to_owned()
+    }
+
+    /// Whether a server accepts an update with the fleet's key.
+    fn may_update(&self, server: &str, change: &str) -> bool {
+        let script = format!(
+            "printf 'server {server}\nzone relay.example\n{change}\nsend\n' | \
+             nsupdate -k /etc/mxfleet/tsig.key"
+        );
+        self.hosts.try_run("mx1", &script).status.success()
+    }
+
+    /// Wait until a host reports this number of voters.
+    fn await_voters(&self, through: &str, count: usize) {
+        let start = Instant::now();
+        loop {
+            let answer = self.hosts.try_run(through, "mxfleet --output json cluster status");
+            let status: serde_json::Value =
+                serde_json::from_slice(&answer.stdout).unwrap_or_default();
+            let members = status["members"].as_array().cloned().unwrap_or_default();
+            let votes = members.iter().filter(|m| m["role"] == "voter" && m["state"] == "up");
+            if votes.count() == count {
+                return;
+            }
+            let late = start.elapsed() > Duration::from_secs(60);
+            assert!(!late, "not {count} voters: {status:#}\n{answer:?}");
+            std::thread::sleep(Duration::from_millis(200));
+        }
+    }
+}
+
+/// It needs other hosts, and has its own test.
+pub const FROM_POSTFIX: &str = "guides/move-from-postfix.md";
+const INSTALL: &str = "install.md";
+const CUSTOMER: &str = "guides/add-customer.md";
+const OPERATORS: &str = "guides/operator-mail.md";
+const UPGRADE: &str = "guides/upgrade.md";
+const BACKUP: &str = "guides/backup.md";
+const NAMES: &str = "guides/mx-names.md";
+const FILTERS: &str = "guides/filters.md";
+const RESULTS: &str = "guides/authentication-results.md";
+const CERTIFICATES: &str = "guides/certificates.md";
+const MOVE: &str = "guides/move-name.md";
+const DRAIN: &str = "guides/drain.md";
+const MIGRATION: &str = "guides/migration.md";
+const BY_HAND: &str = "guides/manual-dns.md";
+const LOST_HOST: &str = "guides/lost-host.md";
+const COPIES: &str = "guides/copies.md";
+const ADD_HOST: &str = "guides/add-host.md";
+const STOLEN: &str = "guides/stolen-host.md";
+const LOST_QUORUM: &str = "guides/lost-quorum.md";
+
+#[test]
+fn every_command_of_the_guide_works() {
+    let mut site = Site::new();
+    // The guide does not cover the resolver of the hosts.
+    for host in ["mx1", "mx2", "mx3"] {
+        site.hosts.run(host, "echo nameserver 192.0.2.4 > /etc/resolv.conf");
+    }
+    let package = scratch();
+    site.hosts.copy(&Hosts::package(package.path()));
+
+    site.follow(INSTALL, 0..5);
+    open_the_console(&site);
+    site.follow(CUSTOMER, 0..1);
+    site.follow(OPERATORS, 0..1);
+    site.await_voters("mx3", 3);
+    for address in ["192.0.2.1", "192.0.2.2", "192.0.2.3"] {
+        site.mail_passes(address);
+    }
+
+    site.follow(UPGRADE, 0..2);
+    site.mail_passes("192.0.2.2");
+    site.await_voters("mx1", 3);
+
+    site.follow(BACKUP, 0..1);
+    for host in ["mx1", "mx2", "mx3"] {
+        site.hosts.kill(host);
+        site.hosts.run(host, "rm -rf /var/lib/mxfleet/*");
+    }
+    site.follow(BACKUP, 1..4);
+    site.await_voters("mx2", 3);
+    site.mail_passes("192.0.2.3");
+
+    follow_names(&site);
+    follow_filters(&site);
+    follow_certificates(&site);
+    follow_moves(&site);
+    follow_a_migration(&site);
+
+    site.hosts.kill("mx3");
+    site.hosts.run("mx3", "rm -rf /var/lib/mxfleet/* /etc/mxfleet/*");
+    site.mail_passes("192.0.2.1");
+    site.follow(LOST_HOST, 0..1);
+    site.follow(ADD_HOST, 0..2);
+    site.await_voters("mx3", 3);
+    site.follow(COPIES, 0..1);
+    site.follow(STOLEN, 0..1);
+    site.mail_passes("192.0.2.3");
+    site.follow(BY_HAND, 0..2);
+    assert_eq!(site.name("mx-b.relay.example")["points_at"], "mx1");
+
+    for host in ["mx2", "mx3"] {
+        site.hosts.kill(host);
+        site.hosts.run(host, "rm -rf /var/lib/mxfleet/*");
+    }
+    site.mail_passes("192.0.2.1");
+    let refused = site.hosts.try_run("mx1", "mxfleet customer add other --contact a@b.test");
+    assert_eq!(refused.status.code(), Some(1));
+    site.follow(LOST_QUORUM, 0..1);
+    site.hosts.run("mx1", "mxfleet customer add third --contact a@b.test");
+    site.mail_passes("192.0.2.1");
+    assert_eq!(site.blocks.len(), 42, "every block of the guide was run");
+}
+
+/// The link that the last block of the installation prints leads to the overview.
+fn open_the_console(site: &Site) {
+    let block = site.blocks.iter().rfind(|block| block.page == INSTALL).unwrap();
+    let printed = site.hosts.run("mx1", &format!("exec 2>&1\n{}", block.script));
+    let link = printed.split_whitespace().find(|word| word.contains("/login/")).unwrap();
+    let page = site.hosts.run("mx1", &format!("curl -sSL --cookie '' {link}"));
+    assert!(page.contains("<h1>Overview</h1>"), "{printed}{page}");
+}
+
+/// Name servers with the zone, and a key that can change only MX names.
+fn follow_names(site: &Site) {
+    site.follow(NAMES, 0..3);
+    // A short TTL, so that moves take seconds. It must be set before the first record is published,
+    // because a longer one counts as cached.
+    site.hosts.run("mx1", "mxfleet settings set mx.ttl_during_move 1s");
+    site.hosts.run("mx1", "mxfleet settings set mx.ttl 3s");
+    site.follow(NAMES, 3..4);
+    for (name, host) in [("mx-a", "mx1"), ("mx-b", "mx2"), ("mx-c", "mx3")] {
+        site.await_name(&format!("{name}.relay.example"), host);
+    }
+    assert_eq!(site.ask("192.0.2.4", "mx-b.relay.example", "A"), "192.0.2.2");
+    for server in ["192.0.2.4", "192.0.2.5"] {
+        let add = |name: &str, data: &str| format!("update add {name}.relay.example 60 {data}");
+        assert!(site.may_update(server, &add("mx-d", "A 192.0.2.66")), "{server}");
+        assert!(site.may_update(server, "update delete mx-d.relay.example A"), "{server}");
+        assert!(site.may_update(server, &add("_acme-challenge.mx-d", "TXT x")), "{server}");
+        assert!(!site.may_update(server, &add("mx-d", "MX 10 mx-a")), "{server}");
+        assert!(!site.may_update(server, &add("www", "A 192.0.2.66")), "{server}");
+        assert_eq!(site.ask(server, "www.relay.example", "A"), "192.0.2.80");
+    }
+    site.follow(NAMES, 4..5);
+    let row = site.hosts.run("mx1", "mxfleet --output json customer show acme");
+    let row: serde_json::Value = serde_json::from_str(&row).unwrap();
+    assert_eq!(row["names"].as_array().unwrap().len(), 2, "{row}");
+}
+
+/// Rspamd with Debian's configuration rejects spam.
+fn follow_filters(site: &Site) {
+    // It needs 25 seconds of CPU time for the full list of domain suffixes.
+    let start = "echo example > /etc/rspamd/suffixes\n\
+                 echo 'url_tld = \"/etc/rspamd/suffixes\";' > /etc/rspamd/local.d/options.inc\n\
+                 systemctl start rspamd";
+    site.hosts.run("mx1", start);
+    site.follow(FILTERS, 0..1);
+    site.follow(RESULTS, 0..1);
+    let mut words = site.hosts.outside();
+    let swaks = ["swaks", "--server", "192.0.2.1", "--from", "me@sender.test", "--to"];
+    words.extend(swaks.map(str::to_owned));
+    words.extend(["somebody@acme.test", "--body", GTUBE].map(str::to_owned));
+    let done = attempt_with(&words, "");
+    let out = String::from_utf8_lossy(&done.stdout);
+    assert!(out.contains("<** 550 5.7.1"), "{out}");
+}
+
+fn follow_certificates(site: &Site) {
+    let make = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 90 \
+                -subj / -addext subjectAltName=DNS:mx-a.relay.example \
+                -keyout key.pem -out chain.pem";
+    site.hosts.run("mx1", make);
+    site.follow(CERTIFICATES, 0..1);
+    assert!(!site.name("mx-a.relay.example")["certificate_ends"].is_null());
+    // This ACME server is unreachable here; `tests/system/mx/acme.rs` has one.
+    site.follow(CERTIFICATES, 1..2);
+    site.hosts.run("mx1", "mxfleet settings set mx.acme_directory ''");
+    site.follow(CERTIFICATES, 2..3);
+    eventually("a TLSA record", SOON, || {
+        site.ask("192.0.2.4", "_25._tcp.mx-a.relay.example", "TLSA").starts_with("3 1 1")
+    });
+    site.hosts.run("mx1", "mxfleet settings set mx.tlsa remove");
+}
+
+fn follow_moves(site: &Site) {
+    let name = "mx-c.relay.example";
+    site.follow(MOVE, 0..2);
+    site.await_name(name, "mx2");
+    assert_eq!(site.ask("192.0.2.4", name, "A"), "192.0.2.2");
+    site.follow(MOVE, 2..3);
+    site.await_name(name, "mx3");
+    site.follow(DRAIN, 0..1);
+    let state = || {
+        let row = site.hosts.run("mx1", "mxfleet --output json host show mx3");
+        serde_json::from_str::<serde_json::Value>(&row).unwrap()["state"].clone()
+    };
+    eventually("an empty host", SOON, || state() == "retired");
+    site.follow(DRAIN, 1..2);
+    site.await_name(name, "mx3");
+    site.await_voters("mx1", 3);
+}
+
+/// Add the customer's MX records to the zone that the hosts use.
+fn customer_has(site: &Site, names: [&str; 2]) {
+    let zone = format!(
+        "$TTL 1\n@ SOA ns1.relay.example. host.relay.example. 1 1h 10m 30d 1\n\
+         @ NS ns1.relay.example.\n@ MX 10 {}.relay.example.\n@ MX 20 {}.relay.example.",
+        names[0], names[1]
+    );
+    let script = format!(
+        "printf '%b\n' '{}' > /var/lib/bind/acme.test.zone\n\
+         grep -q acme.test /etc/bind/named.conf.local || \
+         echo 'zone \"acme.test\" {{ type primary; file \"/var/lib/bind/acme.test.zone\"; }};' \
+         >> /etc/bind/named.conf.local\n\
+         systemctl restart named",
+        zone.replace('\n', "\\n")
+    );
+    site.hosts.run("ns1", &script);
+}
+
+fn follow_a_migration(site: &Site) {
+    customer_has(site, ["mx-a", "mx-b"]);
+    site.hosts.run("mx1", "mxfleet settings set mx.survey_interval 1s");
+    site.hosts.run("mx1", "mxfleet customer show acme");
+    site.follow(MIGRATION, 0..2);
+    site.follow(MIGRATION, 0..1);
+    site.follow(MIGRATION, 2..3);
+    let acme = || {
+        let row = site.hosts.run("mx1", "mxfleet --output json migration status");
+        let row: serde_json::Value = serde_json::from_str(&row).unwrap();
+        row["customers"][0].clone()
+    };
+    eventually("a notification", SOON, || acme()["notified"] == "sent");
+    assert_eq!(acme()["would_break"], true);
+    site.follow(MIGRATION, 3..4);
+    customer_has(site, ["mx-d", "mx-b"]);
+    eventually("the customer is seen to have moved", SOON, || acme()["records"] == "moved");
+    site.follow(MIGRATION, 4..5);
+    eventually("the old name ends", SOON, || site.name("mx-a.relay.example")["state"] == "removed");
+    assert_eq!(site.ask("192.0.2.4", "mx-a.relay.example", "A"), "");
+    assert_eq!(site.ask("192.0.2.4", "mx-d.relay.example", "A"), "192.0.2.1");
+}

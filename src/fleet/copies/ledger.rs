@@ -120,6 +120,14 @@ impl Ledger {
         self.holders.entry(holder).or_default().release(id, why);
     }
 
+    /// A host has not confirmed a copy, and should delete it. A copy that it had before stays in
+    /// the ledger: it may be the only one, or have been taken over, so deliveries must wait for it.
+    pub(super) fn release_unconfirmed(&mut self, holder: HostId, id: EntryId) {
+        if !self.holders(id).contains(&holder) {
+            self.release(holder, id, Release::Surplus);
+        }
+    }
+
     /// A message has ended. The `witness` learns of it if no holder does.
     pub(super) fn finish(&mut self, id: EntryId, witness: Option<HostId>) {
         self.active.remove(&id);

@@ -15,7 +15,6 @@ use tokio::sync::mpsc;
 use super::Inner;
 use super::batch::{NotStored, Source, timeout_of};
 use super::choice::{Fault, SLOW};
-use super::ledger::Release;
 use super::messages::Call;
 use crate::messages::{PIECES, SentMessage};
 
@@ -193,7 +192,7 @@ struct Unconfirmed<'a> {
 impl Drop for Unconfirmed<'_> {
     fn drop(&mut self) {
         if let Some(id) = self.id {
-            self.inner.ledger.lock().release(self.holder, id, Release::Surplus);
+            self.inner.ledger.lock().release_unconfirmed(self.holder, id);
             self.inner.list_again(self.holder);
         }
     }

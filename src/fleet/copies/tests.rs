@@ -1,5 +1,7 @@
 //! Calls that a holder refuses, and what it does with copies.
 
+use std::time::Instant;
+
 use bytes::Bytes;
 use mxfleet_base::system::clock::wall_ms;
 use mxfleet_base::testing::{envelope, wait_until, with_host_2};
@@ -9,6 +11,7 @@ use mxfleet_spool::sim_fs::{EIO, SimFs};
 use serde_json::json;
 
 use super::evidence::Found;
+use super::ledger::Announcement;
 use super::messages::{Call, CallAnswer, Copied, Waiting};
 use super::*;
 use crate::messages::{SentMessage, Texts};
@@ -102,6 +105,21 @@ async fn copies_are_stored_once_and_deleted_only_for_their_owner() {
         panic!("no answer")
     };
     assert_eq!(found, [(two.id, Found::Owner(1)), (one.id, Found::End)]);
+}
+
+/// A frozen host has tried this when it woke up, after the holder had taken over the message.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_delivery_still_waits_for_a_holder_that_has_failed_to_store_its_copy_again() {
+    let (holder, world) = holder().await;
+    let (inner, sent) = (&holder.inner, message(1, TEXT.len() as u64));
+    let mut texts = Texts::new(Bytes::from_static(TEXT).into());
+    let text = texts.receive(&world.spool, sent.id, sent.bytes).await.unwrap();
+    sent.clone().store(text, Hold::Operator).await.unwrap();
+    inner.ledger.lock().add(2, sent.id, None);
+    assert!(!inner.copy_stored(sent.id).await, "host 2 does not answer");
+    let mut ledger = inner.ledger.lock();
+    assert_eq!(ledger.announce(sent.id, false, Instant::now()), Announcement::Awaited);
+    assert_eq!(ledger.released(2, 1), (Vec::new(), Vec::new()), "it is the only copy");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -32,6 +32,7 @@ mod names;
 mod notices;
 mod notifications;
 mod operators;
+mod owner;
 mod parts;
 mod person;
 mod plan;
@@ -65,7 +66,7 @@ pub use command::{Command, Edit, Request};
 pub use connections::{
     CONNECTION_REPORTS_MAX, ConnectionReport, ConnectionShare, ConnectionsView, HostShare,
 };
-pub use customers::{Customer, CustomerCommand, CustomerStatus, Customers, OwnerId};
+pub use customers::{Customer, CustomerCommand, CustomerStatus, Customers};
 pub use domains::{
     Claim, Domain, DomainChange, DomainCommand, DomainOptions, Domains, Extension, Extensions,
     MtaStsMode, NoExtension, OptionValue, OutageRecipients, Proof, ReturnPath, Score, SenderRules,
@@ -99,6 +100,7 @@ pub use names::{USED_NAMES_MAX, UsedNames};
 pub use notices::{Notice, NoticeCommand, NoticeStatus, NoticeUpdate, Notices};
 pub use notifications::{NotificationCommand, NotificationTemplates, TEMPLATE_BYTES_MAX};
 pub use operators::{Operator, OperatorCommand, OperatorRole, Operators};
+pub use owner::OwnerId;
 pub(crate) use parts::Part;
 pub use person::Person;
 pub use plan::{Fleet, FleetHost, FleetName, Move, Plan};
@@ -233,7 +235,9 @@ impl State {
     fn change_table(&mut self, at: u64, command: &Command) -> Outcome {
         match command {
             Command::Customer(command) => command.apply(self, at),
-            Command::Domain(command) => command.apply(self, at),
+            Command::Domain(command) => {
+                command.apply(self, at).inspect(|_| mta_sts::follow_domain(self, command.name()))
+            }
             Command::Recipients(command) => command.apply(self, at),
             Command::Setting(command) => {
                 let published_tlsa = self.certificates().publishes_tlsa();

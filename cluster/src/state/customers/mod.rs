@@ -2,8 +2,6 @@
 
 mod commands;
 
-use std::fmt;
-use std::num::NonZeroU64;
 use std::sync::Arc;
 
 use schemars::JsonSchema;
@@ -12,7 +10,7 @@ use serde::{Deserialize, Serialize};
 pub use commands::CustomerCommand;
 
 use super::collections::Sharded;
-use super::{CommandError, Outcome};
+use super::{CommandError, Outcome, OwnerId};
 
 const ID_BYTES_MAX: usize = 64;
 const NAME_BYTES_MAX: usize = 200;
@@ -48,42 +46,6 @@ pub enum CustomerStatus {
     Active,
     /// It is rejected temporarily (4xx). Queued mail is still delivered.
     Suspended,
-}
-
-/// Identifies a customer from its addition to its removal. A later customer with the same ID has
-/// another one. Mail and its records carry it, and every query of a customer needs it.
-#[derive(
-    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema,
-)]
-pub struct OwnerId(NonZeroU64);
-
-impl OwnerId {
-    /// The owner with this number; `None` for 0.
-    pub fn new(number: u64) -> Option<Self> {
-        NonZeroU64::new(number).map(Self)
-    }
-
-    pub fn number(self) -> u64 {
-        self.0.get()
-    }
-
-    /// It follows the clock, so a fleet that is restored from a backup does not use one again.
-    fn next(self, now_ms: u64) -> Self {
-        Self(self.0.saturating_add(1)).max(Self::new(now_ms).unwrap_or(self))
-    }
-}
-
-/// No customer has this one.
-impl Default for OwnerId {
-    fn default() -> Self {
-        Self(NonZeroU64::MIN)
-    }
-}
-
-impl fmt::Display for OwnerId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
-    }
 }
 
 /// The table of customers.

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use super::options::version_needed;
 use super::ownership::end_period;
 use super::{Domain, DomainChange, ReturnPath};
-use crate::state::{CommandError, Outcome, State, mta_sts};
+use crate::state::{CommandError, Outcome, State};
 
 /// A change of domains.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -61,7 +61,7 @@ impl DomainCommand {
     }
 
     pub(in crate::state) fn apply(&self, state: &mut State, at: u64) -> Outcome {
-        let changed = match self {
+        match self {
             Self::Add(row) => add(state, at, row),
             Self::Set { name, change } => set(state, at, name, change),
             Self::Remove { name } => {
@@ -72,9 +72,7 @@ impl DomainCommand {
                 Domain { inherits_mail: true, .. } => Ok(0),
                 row => put(state, at, Domain { inherits_mail: true, ..row }),
             },
-        }?;
-        mta_sts::follow_domain(state, self.name());
-        Ok(changed)
+        }
     }
 }
 

@@ -8,17 +8,10 @@
 
 use std::borrow::Cow;
 
-use super::{Domain, Domains};
+use super::row::WILDCARD;
+use super::{Domain, Domains, wildcard_parent};
 use crate::state::settings::service;
 use crate::state::{OwnerId, Route, State, domain_of};
-
-/// What the name of a wildcard begins with.
-const WILDCARD: &str = "*.";
-
-/// The domain whose subdomains a wildcard matches; `None` if this is not the name of a wildcard.
-pub fn wildcard_parent(name: &str) -> Option<&str> {
-    name.strip_prefix(WILDCARD)
-}
 
 /// The parents of all wildcards that would match a name, the longest first.
 pub(super) fn parents(name: &str) -> impl Iterator<Item = &str> {

@@ -21,12 +21,12 @@ use compact_str::CompactString;
 
 pub use change::DomainChange;
 pub use commands::DomainCommand;
-pub use lookup::{address_of_key, recipient_key, wildcard_parent};
+pub use lookup::{address_of_key, recipient_key};
 pub use options::{
     DomainOptions, MtaStsMode, OptionValue, OutageRecipients, ReturnPath, Score, Verify,
 };
-pub use overlap::{Claim, Proof};
-pub use row::Domain;
+pub use overlap::Proof;
+pub use row::{Claim, Domain, wildcard_parent};
 pub use senders::SenderRules;
 pub use smtp::{Extension, Extensions, NoExtension, SmtpOptions};
 

@@ -4,31 +4,15 @@
 //! whose it is. So a name that overlaps another customer's needs a stronger [`Claim`].
 
 use compact_str::CompactString;
-use serde::{Deserialize, Serialize};
 
 use super::lookup::parents;
-use super::{Domain, Domains, wildcard_parent};
+use super::{Claim, Domain, Domains, wildcard_parent};
 use crate::duration::DAY_MS;
 use crate::state::collections::Sharded;
 use crate::state::{CommandError, OwnerId, State};
 
 /// How long the MX records of a name that was given up may still lead here for its former owner.
 const RESERVED_MS: u64 = 90 * DAY_MS;
-
-/// Why a customer gets a name.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub enum Claim {
-    /// Provisioning asks for it, and so perhaps anybody. The name must neither overlap another
-    /// customer's, nor one that another customer has given up lately.
-    Order,
-    /// An admin asks for it. The name must not overlap another customer's.
-    #[default]
-    Admin,
-    /// An admin has allowed an overlap.
-    Override,
-    /// A TXT record in the domain names the customer.
-    TxtRecord,
-}
 
 /// The number of rows below each parent: of all owners, and of each one. Derived from the rows.
 #[derive(Debug, Clone, Default)]

@@ -2,8 +2,16 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Claim, DomainOptions, MtaStsMode, SenderRules, senders, wildcard_parent};
+use super::{DomainOptions, MtaStsMode, SenderRules, senders};
 use crate::state::{CommandError, OwnerId, Route, is_host_name};
+
+/// What the name of a wildcard begins with.
+pub(super) const WILDCARD: &str = "*.";
+
+/// The domain whose subdomains a wildcard matches; `None` if this is not the name of a wildcard.
+pub fn wildcard_parent(name: &str) -> Option<&str> {
+    name.strip_prefix(WILDCARD)
+}
 
 /// A domain of a customer.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -24,6 +32,21 @@ pub struct Domain {
     pub claim: Claim,
     /// Whether an admin has handed over the mail that was queued for earlier owners.
     pub inherits_mail: bool,
+}
+
+/// Why a customer gets a name.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub enum Claim {
+    /// Provisioning asks for it, and so perhaps anybody. The name must neither overlap another
+    /// customer's, nor one that another customer has given up lately.
+    Order,
+    /// An admin asks for it. The name must not overlap another customer's.
+    #[default]
+    Admin,
+    /// An admin has allowed an overlap.
+    Override,
+    /// A TXT record in the domain names the customer.
+    TxtRecord,
 }
 
 impl Domain {

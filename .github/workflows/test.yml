@@ -33,6 +33,8 @@ jobs:
           fetch-depth: 0 # the upgrade test builds the tag of the last release
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: tests/run
+      - run: tests/run system
+        if: env.IS_THOROUGH == 'true'
       - uses: mamba-org/setup-micromamba@v2
         if: env.IS_THOROUGH == 'true'
         with:

@@ -23,7 +23,7 @@ pub const NOT_ERASED: &str = "Not erased: mail that is still queued (`mxfleet qu
 #[command(after_help = NOT_ERASED)]
 pub struct ForgetCall {
     /// The person's mail address. Other spellings are erased too: in any case, with an extension
-    /// such as `+news`, and in alias domains
+    /// such as `+lists`, and in alias domains
     pub address: String,
     /// Do not ask for confirmation
     #[arg(long)]

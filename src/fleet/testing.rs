@@ -58,7 +58,7 @@ impl World {
         let target = Target::Stream(Box::new(lines.clone()));
         let log = DeliveryLog::start(Format::Text, "mx1", target, 10_000).unwrap();
         let bounds = TraceLimits { events_max: 10_000, bytes_max: 1 << 30, reserve_bytes: 0 };
-        let trace = Trace::start(&path("trace"), &path("history"), bounds).unwrap();
+        let trace = Trace::start(&path("trace"), &path("trace-log"), bounds).unwrap();
         let blacklist = EventRecorder::open(&path("outbox"), 1, &spool.ids(), &limits).unwrap();
         let dns = Dns::new(&[([127, 0, 0, 1], 1).into()], &limits);
         let (domains, generated) = (LocalDomains::new(cluster.clone(), Vec::new()), Arc::default());

@@ -118,7 +118,7 @@ mod tests {
         let state = State::default();
         let spellings = [
             "j\u{f6}rg@b\u{fc}cher.test",
-            "J\u{d6}RG+news@XN--BCHER-KVA.test",
+            "J\u{d6}RG+lists@XN--BCHER-KVA.test",
             "\"jo\u{308}r\\g\"@xn--bcher-kva.test",
         ];
         for given in spellings {

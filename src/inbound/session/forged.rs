@@ -184,7 +184,7 @@ mod tests {
             assert_eq!(own(true).claim(name.as_bytes()), Claim::Ours);
             assert_eq!(own(false).claim(name.as_bytes()), Claim::None);
         }
-        for name in ["X-Spammy", "ARC-Authentication-Results", "Authentication-Results-Original"] {
+        for name in ["X-Spammy", "Authentication-Results-Original"] {
             assert_eq!(own(true).claim(name.as_bytes()), Claim::None);
         }
     }

@@ -372,6 +372,7 @@ fn international_addresses_are_found_in_each_spelling() {
         let to = Address::parse(to, true).unwrap();
         let mut envelope = Envelope::own(&[to], "client.example", 0, true, false);
         envelope.origin.ip = Some([192, 0, 2, 9].into());
+        envelope.recipients[0].owner = Some(owner("xn--gre-6ka8l.test"));
         let envelope = Arc::new(envelope);
         world.trace.accepted(&Acceptance { id: &id.to_string(), envelope: &envelope, bytes: 1 });
     }

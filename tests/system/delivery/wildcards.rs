@@ -14,7 +14,8 @@ const TEXT: &[u8] = b"Subject: hello\r\n\r\nhello\r\n";
 
 fn add(node: &Node, name: &str, customer: &str, route: &str) {
     node.try_admin(&["customer", "add", customer, "--contact", "it@example.test"]);
-    node.admin(&["domain", "add", name, "--customer", customer, "--route", route]);
+    let values = ["--customer", customer, "--route", route, "--allow-overlap"];
+    node.admin(&[&["domain", "add", name], &values[..]].concat());
 }
 
 fn send(node: &Node, to: &[&str]) {
@@ -55,14 +56,16 @@ fn subdomains_share_one_queue_that_stays_with_its_customer() {
     node.admin(&["domain", "remove", "gone.acme.test", "--yes"]);
     node.terminate();
     node.restart();
-    assert_eq!(queues(&node), ["*.acme.test", "gone.acme.test", "own.acme.test"]);
+    let [wildcard, gone, own] = &queues(&node)[..] else { panic!("{:?}", queues(&node)) };
+    assert_eq!([wildcard, own], ["*.acme.test", "own.acme.test"]);
+    assert!(gone.starts_with("gone.acme.test#"), "it is mail of an earlier owner: {gone}");
     let acme = Sink::with(SinkOptions { listen: Some(later), ..SinkOptions::default() });
     send(&node, &["new@s1.acme.test"]);
     eventually("the mail of acme", SOON, || {
         node.retry_all();
         node.queued() == 1
     });
-    node.await_log("domain gone.acme.test belongs to no customer");
+    node.await_log("it was queued for an earlier owner of gone.acme.test");
     assert_eq!((acme.count(), recipients(&acme).len()), (21, 41));
     assert_eq!(recipients(&bolt), ["new@s1.acme.test"]);
     let own = node.client().envelope("a@sender.test", &["jane@acme.test", "jane@xacme.test"]);

@@ -93,7 +93,8 @@ fn a_dry_run_prints_the_difference_and_changes_nothing() {
     assert_eq!(outcome(&apply(&node, &text, &["--dry-run"])), (3, expected.to_owned()));
     assert_eq!((audit(&node), node.admin(&["export"])), (before, exported));
     assert_eq!(changed(&node, &text), 3);
-    assert!(audit(&node).to_string().contains("\"domain set acme.test --tls require\""));
+    let records = audit(&node).to_string();
+    assert!(records.contains("\"domain set acme.test --tls require; "), "{records}");
 }
 
 #[test]
@@ -188,7 +189,6 @@ fn an_interrupted_apply_can_be_repeated_on_another_host() {
     const COUNT: usize = 5100;
     let mut fleet = Fleet::start(3);
     let [one, two, three] = &fleet.nodes[..] else { panic!("three nodes") };
-    let records = audit(one).as_array().unwrap().len();
     let mut first = Command::new(PROGRAM);
     first.arg("--admin").arg(one.socket()).args(["apply", &write(one, &many(COUNT))]);
     let mut first = first.stderr(Stdio::null()).spawn().unwrap();
@@ -203,7 +203,11 @@ fn an_interrupted_apply_can_be_repeated_on_another_host() {
     eventually("the rest", 10 * SOON, || apply(two, &many(COUNT), &[]).status.success());
     assert_eq!(changed(three, &many(COUNT)), 0);
     assert_eq!(three.json(&["domain", "list"]).as_array().unwrap().len(), COUNT);
-    assert!(audit(three).as_array().unwrap().len() < records + 50, "a record for each batch");
+    let records = three.json(&["cluster", "audit", "--limit", "10000"]);
+    let is_addition = |record: &&Value| {
+        record["what"].as_str().unwrap().starts_with("domain add ") && record["refused"].is_null()
+    };
+    assert_eq!(records.as_array().unwrap().iter().filter(is_addition).count(), COUNT);
     let (head, why) = three.post("Content-Type: application/json\r\n", r#"{"call":"domain_list"}"#);
     assert!(head.contains(" 422 ") && why.contains("`limit`"), "never a part for all: {why}");
     fleet.await_same_state();

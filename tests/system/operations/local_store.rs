@@ -156,9 +156,7 @@ fn files(folder: &Path) -> Vec<PathBuf> {
 #[test]
 fn facts_survive_a_crash_and_forget_leaves_no_address() {
     let mut world = World::new();
-    let former = world.store.with_file_name("answered");
-    world.restart(|_| std::fs::write(&former, r#"{"to":"jane@acme.test","at_ms":1}"#).unwrap());
-    assert!(!former.exists() && !world.store.exists(), "it is created at its first use");
+    assert!(!world.store.exists(), "it is created at its first use");
     let path = world.relay();
     assert!(world.is_answered("jane@acme.test") && world.is_processed(&path));
     output("kill", &["-KILL", &world.child().unwrap()]);

@@ -87,7 +87,10 @@ fn the_data_of_a_development_build_is_refused_unchanged_with_the_way_to_move() {
     output("tar", &["-xf", &development("data.tar.xz"), "-C", folder]);
     let files = || output("find", &[&format!("{folder}/data"), "-printf", "%p %s %T@\\n"]);
     let before = files();
-    assert_fails(&node.offline(&["run"], ""), "`mxfleet export`");
+    let started = node.offline(&["run"], "");
+    // EX_CONFIG, so that systemd does not start it again.
+    assert_eq!(started.status.code(), Some(78), "{}", stderr(&started));
+    assert!(stderr(&started).contains("`mxfleet export`"), "{}", stderr(&started));
     assert_eq!(files(), before);
 }
 

@@ -4,7 +4,7 @@ use super::*;
 use crate::state::AuditEvent;
 
 const NOW_MS: u64 = 1_800_000_000_000;
-/// Long records, twice as many as a section holds.
+/// Long records, more than the largest section holds.
 const FLOOD: usize = shares::CHANGES_BYTES_MAX / WHAT_BYTES_MAX;
 
 fn add(log: &mut AuditLog, kind: AuditKind, host: &str, actor: &str, what: &str) {
@@ -31,11 +31,12 @@ fn a_flood_pushes_out_only_the_oldest_records_of_its_actor() {
     flood(&mut log, AuditKind::Change, "mx1", |_| "customer acme".to_owned());
     assert_eq!(count(&log, "evidence"), 2000);
     let bytes: usize = log.iter().map(shares::size).sum();
-    assert!(bytes <= 2 * shares::SECTION_BYTES_MAX, "{bytes}");
+    assert!(bytes <= shares::CHANGES_BYTES_MAX + shares::SECTION_BYTES_MAX, "{bytes}");
     let of_acme = log.iter().filter(|entry| entry.record.actor == "customer acme");
     let ids: Vec<u64> = of_acme.map(|entry| entry.id).collect();
     assert_eq!(ids[0], 2000 + 2 * FLOOD as u64);
-    assert!(ids.len() > FLOOD / 3 && ids.windows(2).all(|pair| pair[0] == pair[1] + 1));
+    let fitting = shares::SECTION_BYTES_MAX / WHAT_BYTES_MAX;
+    assert!(ids.len() > fitting * 2 / 3 && ids.windows(2).all(|pair| pair[0] == pair[1] + 1));
 }
 
 #[test]

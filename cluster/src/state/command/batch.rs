@@ -117,7 +117,8 @@ mod tests {
         assert_eq!(state.customers().iter().count() + state.domains().iter().count(), 0);
         assert_eq!(state.apply(2, &Request::new(2, "ops", 1, batch("acme"))), Ok(3));
         assert_eq!(state.domains().of_customer("acme").count(), 2);
-        let what = &state.audit().next().unwrap().what;
-        assert!(what.starts_with("apply, 3 changes: customer add acme"), "{what}");
+        let applied = state.audit().filter(|record| record.refused.is_none());
+        let rows: Vec<_> = applied.filter_map(|record| record.what.split(" --").next()).collect();
+        assert_eq!(rows, ["domain add b.test", "domain add a.test", "customer add acme"]);
     }
 }

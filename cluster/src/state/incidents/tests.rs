@@ -295,7 +295,9 @@ fn a_later_customer_of_a_domain_sees_no_earlier_outage() {
     fleet.apply(DomainCommand::Set { name: name.clone(), change });
     assert_eq!(fleet.outages(), []);
     fleet.apply(Command::Tick);
-    assert_eq!(fleet.outages(), [(5, None, 0)]);
+    assert_eq!(fleet.outages(), [], "the reports about the earlier owner are gone, too");
+    fleet.report(1, 0..1, &fails(ProblemKind::Down));
+    assert_eq!(fleet.outages(), [(5, None, 0)], "it begins with the period of ownership");
     fleet.apply(DomainCommand::Remove { name });
     assert_eq!(fleet.state.outages.rows().count(), 0);
 }

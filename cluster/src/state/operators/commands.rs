@@ -67,7 +67,7 @@ impl OperatorCommand {
                 Ok(1)
             }
             Self::ReplaceToken { name, token, expires_ms } => {
-                // Whoever had the old token may have made links with it.
+                // The holder of the old token may have made links with it.
                 state.links.forget_operator(&name);
                 let operators = &mut state.operators;
                 let operator = Operator { token, expires_ms, ..operators.require(&name)?.clone() };

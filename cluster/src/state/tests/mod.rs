@@ -304,7 +304,7 @@ fn a_state_restored_from_its_parts_behaves_the_same() {
     assert!(state.parts().eq(copy.parts()));
     assert_eq!(format!("{:?}", copy.default_policy), format!("{:?}", state.default_policy));
     assert_eq!(copy.blacklist().counts(), state.blacklist().counts());
-    assert_eq!(state.blacklist().counts().tracked, 500);
+    assert_eq!(state.blacklist().counts().tracked, 200, "a domain's rejections go with it");
     assert_eq!(copy.domains().iter().count(), 300);
     assert!(copy.recipients().list("d7.test").is_none(), "a domain's list goes with it");
 }
@@ -313,11 +313,17 @@ fn a_state_restored_from_its_parts_behaves_the_same() {
 fn uploading_a_list_changes_the_version_of_its_domain() {
     let mut state = populated();
     assert!(state.recipients().list("d7.test").unwrap().has("r499"));
-    assert_eq!(state.domains().version("d7.test"), 903);
+    let (customer, entries) = ("acme".to_owned(), vec!["jane".to_owned()]);
+    let stage = RecipientsCommand::Stage { customer, upload: 951, part: 0, entries };
+    let commit = RecipientsCommand::Commit { domain: "d7.test".to_owned(), upload: 951, parts: 1 };
+    for (index, command) in [(950, stage), (951, commit)] {
+        state.apply(index, &request(index.into(), Command::Recipients(command))).unwrap();
+    }
+    assert_eq!(state.domains().version("d7.test"), 951);
     let remove = Command::Recipients(RecipientsCommand::Remove { domain: "d7.test".to_owned() });
     let late = state.apply(1000, &request(1000, remove.clone()).expecting(9));
     assert!(matches!(late, Err(CommandError::Conflict(_))), "{late:?}");
-    assert_eq!(state.apply(1001, &request(1001, remove).expecting(903)), Ok(1));
+    assert_eq!(state.apply(1001, &request(1001, remove).expecting(951)), Ok(1));
     let commit = Command::Recipients(RecipientsCommand::Commit {
         domain: "x.test".to_owned(),
         upload: 1,

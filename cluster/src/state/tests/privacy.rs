@@ -50,5 +50,5 @@ fn erasing_a_person_leaves_no_address_not_even_in_the_audit_log() {
     }
     assert!(mentions(&state, "u401@d401.test"));
     assert_eq!(state.audit().next().unwrap().what, "forget an address");
-    assert!(state.apply(2010, &request(2010, forget("nobody"))).is_err());
+    assert_eq!(state.apply(2010, &request(2010, forget("nobody@d401.test"))), Ok(0));
 }

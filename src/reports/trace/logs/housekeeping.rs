@@ -112,7 +112,7 @@ impl TraceLogs {
             total -= size;
             METRICS.trace_files_evicted_total.inc();
             tracing::warn!(
-                "the trace_logs of the trace are full, so {} was deleted early \
+                "the trace logs are full, so {} was deleted early \
                  (limits.trace_bytes_max)",
                 days::name(*day_us)
             );

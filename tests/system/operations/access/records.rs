@@ -56,7 +56,7 @@ fn an_outdated_version_changes_no_option_and_no_list() {
 fn calls_beyond_a_role_are_refused_and_recorded() {
     let node = Node::start();
     node.serve("acme.test", "192.0.2.1:25");
-    node.serve("bolt.test", "192.0.2.2:25");
+    node.serve("bolt.test", "198.51.100.2:25");
     let overlap = json!({"name": "it.acme.test", "alias_of": "bolt.test", "allow_overlap": true});
     for (role, call, body, status) in [
         ("support", "domain/recipients", json!({"name": "acme.test", "remove": ["jane"]}), 403),
@@ -99,13 +99,13 @@ fn forget_erases_every_spelling_of_an_address() {
     run(&node, "domain set acme.test --blacklist-threshold 2");
     run(&node, "domain add alias.test --alias-of acme.test");
     run(&node, "domain add gone.test --alias-of acme.test");
-    for to in ["jane@gone.test", "Jane+news@acme.test", "\"jane\"@alias.test", "john@acme.test"] {
+    for to in ["jane@gone.test", "Jane+lists@acme.test", "\"jane\"@alias.test", "john@acme.test"] {
         node.client().deliver("JANE+out@alias.test", &[to], b"\r\nhello\r\n");
     }
     node.await_empty_queue(SOON);
     eventually("a listing", SOON, || run(&node, "blacklist list").contains("jane"));
     run(&node, "domain remove gone.test --yes");
-    run(&node, "trace --to jane+news@acme.test");
+    run(&node, "trace --to jane+lists@acme.test");
     run(&node, "forget jane@alias.test --yes");
     let all = ["trace", "blacklist list", "cluster audit"]
         .map(|line| run(&node, &format!("{line} --output json")))

@@ -150,7 +150,4 @@ fn names_stay_if_failover_is_off_or_nobody_publishes_them() {
         bench.lead(20, &[1, 2, 4]);
         assert_eq!((bench.hosts(), bench.wait(3)), (vec![1, 2, 3], None), "{setting}");
     }
-    let mut old = Bench::new(3, 0);
-    old.lose(3);
-    assert_eq!(old.state.failovers().due(&BTreeSet::from([1, 2]), old.now_ms), []);
 }

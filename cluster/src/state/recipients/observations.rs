@@ -74,13 +74,14 @@ pub(in crate::state) fn record(
                 record_known(state, address, *at_ms);
             }
             RecipientObservation::Answered { address, is_known, version, at_ms, reply } => {
-                if state.recipients().is_current(domain_of(address), *version) {
-                    let at_ms = (*at_ms).min(now_ms);
+                let at_ms = (*at_ms).min(now_ms);
+                let is_current = state.recipients().is_current(domain_of(address), *version);
+                if is_current {
                     let answer = RecipientAnswer::new(*is_known, *version, at_ms, reply);
                     state.answers.put(address, answer);
-                    if *is_known == Some(true) {
-                        confirm(state, address, at_ms);
-                    }
+                }
+                if *is_known == Some(true) {
+                    confirm(state, address, at_ms, is_current);
                 }
             }
             RecipientObservation::CatchAll { domain, is_catch_all, version, at_ms } => {
@@ -97,13 +98,17 @@ pub(in crate::state) fn record(
 
 /// A recipient is known and leaves the blacklist, because its server accepts it. Domains with VERP
 /// return paths are excluded: their servers accept any recipient at RCPT, and report failures
-/// later.
-fn confirm(state: &mut State, address: &str, at_ms: u64) {
-    if !state.domains.uses_verp(domain_of(address)) {
+/// later. `is_current`: the domain has not changed since the callout.
+fn confirm(state: &mut State, address: &str, at_ms: u64, is_current: bool) {
+    if state.domains.uses_verp(domain_of(address)) {
+        return;
+    }
+    if is_current {
         let now_ms = state.request_ms;
         let (policies, blacklist) = state.blacklist_mut();
         blacklist.correct(policies, address, at_ms, now_ms);
-        // The delivery that follows at once is not reported while this answer is on its way.
-        record_known(state, address, at_ms);
     }
+    // The delivery that follows at once is not reported while this answer is on its way. So the
+    // answer counts in its place, whatever has changed meanwhile.
+    record_known(state, address, at_ms);
 }

@@ -4,9 +4,9 @@ use std::borrow::Cow;
 
 use super::RecipientsView;
 use crate::duration::DAY_MS;
-use crate::state::State;
 use crate::state::settings::{outage, recipient};
 use crate::state::text::ADDRESS_BYTES_MAX;
+use crate::state::{State, domain_of};
 
 /// Mail for a known recipient is recorded again after this part of `outage.known_lifetime`, a day
 /// by default. Records last that much longer.
@@ -72,6 +72,9 @@ fn is_due(state: &State, address: &str, now_ms: u64) -> bool {
 
 /// The server of an address accepted it, in a delivery or a callout.
 pub(in crate::state) fn record_known(state: &mut State, address: &str, at_ms: u64) {
+    if at_ms < state.domains.former.ended_ms(domain_of(address)) {
+        return; // it was on its way while the domain left its owner
+    }
     let now_ms = state.request_ms;
     if let Some((domain, recipient)) =
         key(state, address).filter(|_| is_due(state, address, now_ms))

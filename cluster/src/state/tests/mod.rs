@@ -333,6 +333,30 @@ fn uploading_a_list_changes_the_version_of_its_domain() {
 }
 
 #[test]
+fn a_callout_that_is_applied_late_makes_its_recipient_known_only_to_the_same_owner() {
+    let mut state = populated();
+    state.apply(1000, &request(1000, customer("bolt"))).unwrap();
+    let transfer = DomainChange { customer: Some("bolt".to_owned()), ..DomainChange::default() };
+    let cases = [(1, DomainChange::option("verify", "callout"), true), (2, transfer, false)];
+    for (n, change, is_known) in cases {
+        let (name, address) = (format!("d{n}.test"), format!("jane@d{n}.test"));
+        let observations = vec![RecipientObservation::Answered {
+            address: address.clone(),
+            is_known: Some(true),
+            version: state.domains().version(&name),
+            at_ms: 2000,
+            reply: String::new(),
+        }];
+        let set = Command::Domain(DomainCommand::Set { name, change });
+        for (index, command) in (1000 + 10 * n..).zip([set, Command::Observations { observations }])
+        {
+            state.apply(index, &request(index.into(), command)).unwrap();
+        }
+        assert_eq!(state.recipients().is_known(&address, 3000), is_known, "{address}");
+    }
+}
+
+#[test]
 fn the_fleets_clock_never_goes_back() {
     let mut state = State::default();
     state.apply(1, &Request::new(1, "ops", 5000, Command::Tick)).unwrap();

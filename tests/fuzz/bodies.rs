@@ -1,5 +1,5 @@
 //! The checks of most fuzz targets. `tests/fuzz/run` searches for new inputs, and
-//! `tests/system/fuzz_twins.rs` runs the same checks with bounded input.
+//! `tests/process/fuzz_twins.rs` runs the same checks with bounded input.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

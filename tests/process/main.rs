@@ -6,46 +6,93 @@
 #[path = "../support/mod.rs"]
 pub mod support;
 
+mod fuzz_twins;
+mod harness;
+
 mod blacklist {
     mod broken_directory;
     mod listing;
 }
 
 mod customers {
+    mod availability;
+    mod customer_page;
     mod incidents;
     mod mail_search;
     mod notifications;
+    mod status_page;
 }
 
 mod delivery {
+    mod backup_mx;
+    mod bounces;
     mod classification;
+    mod delivery_log;
     mod encrypt;
     mod misbehaving_servers;
+    mod mx_routes;
+    mod outgoing;
+    mod shared_servers;
+    mod unreachable_server;
+    mod wildcards;
 }
 
 mod fleet {
-    mod audit;
+    mod commands;
+    mod copies;
+    mod domain_changes;
+    mod marks;
+    mod membership;
+    mod restarts;
+    mod second_copy;
 }
 
 mod mx {
     mod commands;
+    mod dns_command;
 }
 
 mod operations {
     mod admin_api;
+    mod apply;
+    mod command_line;
     mod explain;
+    mod http_api;
     mod http_limits;
+    mod monitoring;
     mod operator_mistakes;
     mod provisioning;
-    mod queues;
+    mod records;
     mod reference;
+    mod releases;
+    mod shipped_files;
     mod stop;
+    mod supervision;
 }
 
 mod smtp {
+    mod addresses;
     mod callout;
     mod dialogs;
     mod etrn;
+    mod hostile {
+        mod chunking;
+        mod dialog;
+        mod flood;
+        mod limits;
+        mod recipients;
+        mod returns;
+        mod smuggling;
+        mod timeouts;
+    }
+    mod load_balancer;
     mod outage;
     mod recipient_list;
+    mod results;
+    mod senders;
+    mod tls;
+}
+
+mod spool {
+    mod crash;
 }

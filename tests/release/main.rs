@@ -7,5 +7,7 @@ pub mod support;
 
 mod ansible;
 mod chaos;
+mod octodns;
 mod packages;
+mod tour;
 mod upgrade;

@@ -4,7 +4,6 @@
 
 pub mod browser;
 pub mod ca;
-pub mod chaos;
 pub mod dane;
 pub mod directory;
 pub mod disk;
@@ -12,6 +11,7 @@ pub mod dkim;
 pub mod dns;
 pub mod exim;
 pub mod filters;
+pub mod fixtures;
 pub mod fleet;
 pub mod hosts;
 pub mod load;

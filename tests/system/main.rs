@@ -6,7 +6,6 @@
 #[path = "../support/mod.rs"]
 pub mod support;
 
-mod fuzz_twins;
 mod harness;
 
 mod adoption {
@@ -18,6 +17,7 @@ mod adoption {
 }
 
 mod blacklist {
+    mod broken_directory;
     mod dictionary_attack;
     mod learning;
     mod slow_outbox;
@@ -26,6 +26,8 @@ mod blacklist {
 mod customers {
     mod availability;
     mod customer_page;
+    mod incidents;
+    mod notifications;
     mod onboarding;
     mod probe;
     mod probe_fleet;
@@ -47,7 +49,7 @@ mod delivery {
 }
 
 mod fleet {
-    mod chaos;
+    mod audit;
     mod commands;
     mod connection_limit;
     mod copies;
@@ -69,8 +71,12 @@ mod fleet {
 mod mx {
     mod acme;
     mod certificates;
+    mod commands;
     mod dns;
-    mod dns_command;
+    mod dns_command {
+        mod faults;
+        mod providers;
+    }
     mod drain;
     mod failover;
     mod keys;
@@ -83,6 +89,7 @@ mod mx {
 
 mod operations {
     mod access;
+    mod admin_api;
     mod apply;
     mod command_line;
     mod console;
@@ -92,10 +99,11 @@ mod operations {
     mod local_store;
     mod monitoring;
     mod operator_mail;
+    mod operator_mistakes;
+    mod queues;
     mod releases;
     mod shipped_files;
     mod supervision;
-    mod tour;
     mod trace;
     mod trace_record;
 }
@@ -103,12 +111,20 @@ mod operations {
 mod smtp {
     mod addresses;
     mod authentication;
+    mod callout;
     mod directories;
     mod dns_lists;
+    mod etrn;
     mod filters;
-    mod hostile;
+    mod hostile {
+        mod attacks;
+        mod flood;
+        mod returns;
+    }
     mod load_balancer;
     mod milters;
+    mod outage;
+    mod recipient_list;
     mod results;
     mod senders;
     mod tls;

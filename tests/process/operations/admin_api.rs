@@ -6,7 +6,6 @@ use std::net::TcpStream;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
-use crate::support::fleet::Fleet;
 use crate::support::node::{CALL, Node, http_get};
 
 const JSON: &str = "Content-Type: application/json\r\n";
@@ -159,16 +158,4 @@ fn control_characters_are_rejected() {
     }
     assert_eq!(node.json(&["customer", "list"]), serde_json::json!([]));
     assert_eq!(node.json(&["notice", "list"]), serde_json::json!([]));
-}
-
-#[test]
-fn without_a_quorum_a_change_fails_and_can_be_retried() {
-    let mut fleet = Fleet::start(3);
-    fleet.nodes[1].kill();
-    fleet.nodes[2].kill();
-    let (head, words) = fleet.nodes[0].post(JSON, customer("Acme"));
-    assert_eq!(status(&head), 503, "{words}");
-    assert!(head.to_ascii_lowercase().contains("\r\nretry-after: "), "{head}");
-    let (head, words) = fleet.nodes[0].post(JSON, b"{\"call\":\"customer_list\"}");
-    assert_eq!((status(&head), words.as_str()), (200, "[]"), "reading goes on");
 }

@@ -1,7 +1,6 @@
 //! Operator mistakes get a clear message and a failing exit code, and change nothing.
 
-use crate::support::node::{Node, PROGRAM, Setup};
-use crate::support::process::attempt_with;
+use crate::support::node::{Node, Setup};
 use crate::support::{SOON, eventually, next_year};
 
 /// Arguments, exit code, and text of the error.
@@ -19,17 +18,6 @@ fn assert_refused(node: &Node, cases: &[Case<'_>]) {
         assert!(output.stdout.is_empty(), "{arguments:?}: words are for standard error");
     }
     assert_eq!(tables(node), before, "nothing was changed");
-}
-
-#[test]
-fn a_short_queue_lifetime_needs_a_confirmation() {
-    let node = Node::start();
-    let socket = node.socket();
-    let command = format!("{PROGRAM} --admin {} settings set queue.lifetime 1s", socket.display());
-    let words = ["script", "-qec", &command, "/dev/null"].map(str::to_owned);
-    let shown = String::from_utf8(attempt_with(&words, "n\n").stdout).unwrap();
-    assert!(shown.contains("Continue?") && shown.contains("nothing was changed"), "{shown}");
-    assert_eq!(node.admin(&["settings", "get", "queue.lifetime"]).trim(), "5d");
 }
 
 #[test]

@@ -5,100 +5,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use parking_lot::Mutex;
-
-use crate::support::fleet::Fleet;
+use crate::support::fixtures::callout::{callout, rcpt, server, times};
 use crate::support::node::{Node, Setup};
 use crate::support::sink::{Action, Sink, Step};
 use crate::support::{SOON, eventually};
-
-/// An internal host name in a server's reply, which must not be revealed.
-const SECRET: &str = "mail-7.internal.acme.test";
-
-/// Recipients of all RCPT commands, from callouts and deliveries.
-type Asked = Arc<Mutex<Vec<String>>>;
-
-/// A server that accepts only `known`.
-fn server(known: impl Fn(&str) -> bool + Send + Sync + 'static) -> (Sink, Asked) {
-    let asked = Asked::default();
-    let seen = Arc::clone(&asked);
-    let sink = Sink::scripted(move |step| match step {
-        Step::Rcpt(to) => {
-            let local = to.trim_start_matches('<').split('@').next().unwrap().to_lowercase();
-            seen.lock().push(local.clone());
-            if known(&local) {
-                return Action::Default;
-            }
-            Action::Reply(format!("550 5.1.1 <{local}>: {SECRET} says: User unknown"))
-        }
-        _ => Action::Default,
-    });
-    (sink, asked)
-}
-
-fn callout(node: &Node, sink: &Sink) {
-    node.admin(&["customer", "add", "acme", "--contact", "ops@acme.test"]);
-    let route = sink.route();
-    let add = ["domain", "add", "acme.test", "--customer", "acme", "--route", &route];
-    node.admin(&[&add[..], &["--verify", "callout"]].concat());
-}
-
-fn rcpt(node: &Node, to: &str) -> String {
-    node.client().envelope("a@sender.test", &[to])[1].line()
-}
-
-fn times(asked: &Asked, local: &str) -> usize {
-    asked.lock().iter().filter(|asked| *asked == local).count()
-}
-
-#[test]
-fn one_callout_makes_every_node_reject_an_unknown_recipient() {
-    let (sink, asked) = server(|local| local == "jane");
-    let fleet = Fleet::start(3);
-    callout(&fleet.nodes[0], &sink);
-    for node in &fleet.nodes {
-        let verify = || node.json(&["domain", "list"])[0]["verify"] == "callout";
-        eventually("the domain at every node", SOON, verify);
-    }
-    let [first, second, third] = &fleet.nodes[..] else { panic!("three nodes") };
-    let refused = "550 5.1.1 <Bob@ACME.test>... no such user here";
-    assert_eq!(rcpt(first, "Bob@ACME.test"), refused);
-    assert!(rcpt(first, "jane@acme.test").starts_with("250 "));
-    assert!(rcpt(first, "postmaster@acme.test").starts_with("250 "), "a postmaster is known");
-    for node in [second, third] {
-        eventually("what was answered at every node", SOON, || {
-            let check = |to| node.json(&["explain", "rcpt", to])["check"].clone();
-            check("bob@acme.test") == "callout" && check("jane@acme.test") == "all"
-        });
-        assert_eq!(rcpt(node, "Bob@ACME.test"), refused);
-        assert!(rcpt(node, "jane@acme.test").starts_with("250 "));
-    }
-    assert_eq!((times(&asked, "bob"), times(&asked, "jane")), (1, 1), "asked once");
-    assert_eq!(times(&asked, "postmaster"), 0);
-    let probes = || asked.lock().iter().filter(|l| l.ends_with("-nobody")).count();
-    eventually("a name that nobody has", SOON, || probes() == 1);
-    // The rejection does not list the recipient, and an operator can repeat the callout.
-    assert_eq!(
-        second.json(&["blacklist", "show", "bob@acme.test"])["rejections"],
-        serde_json::json!([])
-    );
-    second.admin(&["blacklist", "remove", "bob@acme.test"]);
-    eventually("a question", SOON, || {
-        third.json(&["explain", "rcpt", "bob@acme.test"])["accepted"] == true
-    });
-    assert_eq!(rcpt(third, "Bob@ACME.test"), refused);
-    assert_eq!(times(&asked, "bob"), 2);
-    // Deliveries continue.
-    let text = b"Subject: hello\r\n\r\nhello\r\n";
-    assert_eq!(third.client().deliver("a@sender.test", &["jane@acme.test"], text).code, 250);
-    sink.await_count(1, SOON);
-    assert_eq!(sink.count(), 1, "questions are no messages");
-    // A change of the domain discards the results of callouts.
-    second.admin(&["domain", "set", "acme.test", "--verify", "off"]);
-    for node in &fleet.nodes {
-        eventually("no questions", SOON, || rcpt(node, "bob@acme.test").starts_with("250 "));
-    }
-}
 
 #[test]
 fn a_server_that_accepts_every_recipient_gets_no_more_callouts() {

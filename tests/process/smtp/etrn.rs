@@ -1,46 +1,11 @@
 //! A customer's server asks for its mail with ETRN.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 
-use crate::support::fleet::Fleet;
+use crate::support::fixtures::etrn::{closed_server, defer, log};
 use crate::support::node::{Node, Setup};
 use crate::support::sink::{Action, Sink, Step};
 use crate::support::{SOON, eventually};
-
-/// A server that defers all recipients until the flag is set.
-fn closed_server() -> (Sink, Arc<AtomicBool>) {
-    let is_open = Arc::new(AtomicBool::new(false));
-    let flag = Arc::clone(&is_open);
-    let server = Sink::scripted(move |step| match step {
-        Step::Rcpt(_) if !flag.load(Ordering::SeqCst) => Action::Reply("450 4.2.0 later".into()),
-        _ => Action::Default,
-    });
-    (server, is_open)
-}
-
-/// Queue a message that is not retried within the test.
-fn defer(node: &Node) {
-    let reply = node.client().deliver("a@sender.test", &["jane@acme.test"], b"\r\nhello\r\n");
-    assert_eq!(reply.code, 250);
-    eventually("a deferral", SOON, || log(node).contains("status=deferred"));
-}
-
-fn log(node: &Node) -> String {
-    std::fs::read_to_string(node.delivery_log()).unwrap_or_default()
-}
-
-#[test]
-fn etrn_at_one_host_delivers_the_mail_of_all_hosts() {
-    let (mut fleet, (server, is_open)) = (Fleet::start(2), closed_server());
-    fleet.nodes[0].serve("acme.test", &server.route());
-    fleet.nodes[0].admin(&["settings", "set", "queue.retry_min", "1h"]);
-    fleet.await_same_state();
-    fleet.nodes.iter().for_each(defer);
-    is_open.store(true, Ordering::SeqCst);
-    assert_eq!(fleet.nodes[1].client().command("ETRN acme.test").code, 250);
-    server.await_count(2, SOON);
-}
 
 #[test]
 fn many_requests_cause_one_retry_and_their_client_is_refused() {

@@ -1,31 +1,11 @@
 //! Outages appear on the status page by themselves.
 
-use std::time::{Duration, Instant};
-
 use serde_json::Value;
 
 use crate::support::eventually;
+use crate::support::fixtures::availability::{TIMEOUT, await_status, down_ms};
 use crate::support::fleet::Fleet;
 use crate::support::node::{Node, http_get};
-
-const TIMEOUT: Duration = Duration::from_secs(90);
-/// The shortest `host.lost_after`.
-const LOST_AFTER: Duration = Duration::from_secs(10);
-
-fn await_status(node: &Node, what: &str, is_right: impl Fn(&Value) -> bool) -> Value {
-    let mut status = Value::Null;
-    eventually(what, TIMEOUT, || {
-        status = serde_json::from_str(&http_get(node.http(), "/api/v1/status").unwrap().1).unwrap();
-        is_right(&status)
-    });
-    status
-}
-
-fn down_ms(availability: &Value) -> u64 {
-    let days = availability["days"].as_array().unwrap();
-    assert_eq!((days.len(), &days[0]["known_ms"]), (90, &0.into()));
-    days.iter().map(|day| day["down_ms"].as_u64().unwrap()).sum()
-}
 
 #[test]
 fn a_lost_host_is_an_outage_of_that_host_only() {
@@ -56,25 +36,4 @@ fn a_lost_host_is_an_outage_of_that_host_only() {
         assert_eq!(down_ms(&server["availability"]) > 0, server["name"] == *name);
     }
     assert!(page(&fleet.nodes[leader], "/history").contains(&format!("{name} was down")));
-}
-
-#[test]
-fn a_time_without_any_host_is_not_available_but_a_restart_is_no_outage() {
-    let mut node = Node::start();
-    node.admin(&["settings", "set", "host.lost_after", "1h"]);
-    node.terminate();
-    node.restart();
-    let status = await_status(&node, "data", |status| status["availability"]["percent"] == "100");
-    assert_eq!(status["outages"], serde_json::json!([]));
-    node.admin(&["settings", "set", "host.lost_after", "10s"]);
-    node.kill();
-    let killed = Instant::now();
-    std::thread::sleep(LOST_AFTER);
-    let stopped = killed.elapsed();
-    node.restart();
-    let status = await_status(&node, "the outage", |status| status["outages"][0].is_object());
-    assert_eq!(status["outages"][0]["title"], "The service was interrupted");
-    for availability in [&status["availability"], &status["servers"][0]["availability"]] {
-        assert!(u128::from(down_ms(availability)) >= stopped.as_millis(), "{availability}");
-    }
 }

@@ -1,20 +1,20 @@
 //! The customer page: its link is mailed, every node serves it, and it shows only the customer's
 //! data.
 
-use std::io::{Read as _, Write as _};
-use std::net::{SocketAddr, TcpStream};
+use std::net::SocketAddr;
 use std::time::{Duration, Instant};
+
+use serde_json::Value;
 
 use crate::support::browser::{Browser, SCREENS, inspect, picture};
 use crate::support::dns::{NameServer, Software};
+use crate::support::fixtures::customer_page::{post, see};
 use crate::support::fleet::{Fleet, on_loopback};
 use crate::support::maildir::Maildir;
 use crate::support::node::{Node, Setup, http_get};
 use crate::support::postfix::Postfix;
-use crate::support::process::stderr;
 use crate::support::sink::{Action, Sink, Step};
 use crate::support::{SOON, eventually, free_address};
-use serde_json::Value;
 
 const TEXT: &[u8] = b"Subject: hello\r\n\r\nhello\r\n";
 /// Until every node accepts mail again; it takes some 50 ms, and a second is promised.
@@ -71,34 +71,6 @@ fn fleet(dns: &NameServer, acme: SocketAddr, bolt: &Sink) -> Fleet {
     let known = |node: &Node| node.try_admin(&["domain", "show", "bolt.test"]).status.success();
     eventually("the domains at every node", SOON, || fleet.nodes.iter().all(known));
     fleet
-}
-
-/// Status, header and body of a request.
-fn ask(server: SocketAddr, head: &str, body: &str) -> (u16, String, String) {
-    let mut stream = TcpStream::connect(server).unwrap();
-    stream.set_read_timeout(Some(SOON)).unwrap();
-    write!(
-        stream,
-        "{head} HTTP/1.1\r\nHost: {server}\r\nConnection: close\r\n\
-         Content-Type: application/x-www-form-urlencoded\r\nContent-Length: {}\r\n\r\n{body}",
-        body.len()
-    )
-    .unwrap();
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).unwrap();
-    let (head, body) = answer.split_once("\r\n\r\n").unwrap();
-    (head[9..12].parse().unwrap(), head.to_lowercase(), body.to_owned())
-}
-
-fn post(node: &Node, path: &str, body: &str) -> (u16, String) {
-    let (status, _, page) = ask(node.http(), &format!("POST {path}"), body);
-    (status, page)
-}
-
-fn see(node: &Node, path: &str) -> String {
-    let (status, page) = http_get(node.http(), path).unwrap();
-    assert_eq!(status, 200, "{path}: {page}");
-    page
 }
 
 fn rcpt(node: &Node, to: &str) -> u16 {
@@ -327,79 +299,6 @@ fn notifications_are_limited_and_links_end_with_their_customer() {
     }
     eventually("notifications that are away", SOON, || fleet.nodes.iter().all(|n| n.queued() == 0));
     assert_eq!(notifications(&mailbox).len(), 4, "no further ones");
-}
-
-#[test]
-fn invalid_requests_and_links_get_a_plain_message() {
-    let node = Node::start();
-    node.serve("acme.test", "mail.acme.test:25");
-    let page = see(&node, "/customer");
-    assert!(page.contains("Login links cannot be sent") && !page.contains("<form"), "{page}");
-    let (status, page) = post(&node, "/customer", "of=acme.test");
-    assert_eq!((status, page.contains("site.url")), (503, true), "{page}");
-    let printed = node.json(&["customer", "link", "acme"]);
-    assert!(printed["link"].as_str().unwrap().starts_with("/customer/"), "{printed}");
-    let good = printed["link"].as_str().unwrap().to_owned();
-    let done = node.try_admin(&["customer", "link", "acme"]);
-    assert!(stderr(&done).contains("prepend the address of a status page"), "{}", stderr(&done));
-    let done = node.try_admin(&["customer", "link", "nobody"]);
-    assert_eq!(done.status.code(), Some(1), "{}", stderr(&done));
-    assert!(stderr(&done).contains("there is no customer nobody"), "{}", stderr(&done));
-    node.admin(&["settings", "set", "site.url", "https://status.relay.example"]);
-    assert!(see(&node, "/customer").contains("<form"));
-    is_refused(&node, &good);
-    let (status, _, page) = ask(node.http(), "POST /customer", "of=acme.test");
-    assert_eq!(status, 200, "{page}");
-    // The tools' turns hold for the form, too.
-    for _ in 0..5 {
-        post(&node, "/customer", "of=acme.test");
-    }
-    let (status, page) = post(&node, "/customer", "of=acme.test");
-    assert_eq!((status, page.contains("Please try again in a minute.")), (429, true), "{page}");
-    node.admin(&["settings", "set", "customer.link_lifetime", "1s"]);
-    eventually("the end of the link", SOON, || http_get(node.http(), &good).unwrap().0 == 404);
-}
-
-/// Everything that is asked badly, with a link that is good.
-fn is_refused(node: &Node, good: &str) {
-    let zeros = format!("/customer/{}", "0".repeat(40));
-    let none = "This link is invalid or has expired.";
-    let long = format!("of={}", "x".repeat(10_000));
-    for (head, body, status, words) in [
-        (format!("GET {zeros}"), "", 404, none),
-        (format!("GET {}x", good), "", 404, none),
-        (format!("GET {}", good.to_uppercase().replace("/CUSTOMER", "/customer")), "", 404, none),
-        ("GET /customer/%3Cscript%3E".into(), "", 404, none),
-        ("GET /customer/..%2f..%2fetc".into(), "", 404, none),
-        (format!("GET {zeros}/tools/mx?domain=acme.test"), "", 404, none),
-        (format!("GET {zeros}/unblock"), "", 404, none),
-        (format!("POST {zeros}/unblock"), "address=a%40acme.test", 404, none),
-        (format!("POST {zeros}/end"), "", 404, none),
-        (
-            format!("GET {good}/tools/mx?domain=127.0.0.1"),
-            "",
-            404,
-            "This is not one of your domains.",
-        ),
-        (format!("GET {good}/tools/ping"), "", 404, "This is not one of your domains."),
-        (format!("GET {good}/tools/shell?domain=acme.test"), "", 404, "Tool not found."),
-        (format!("GET {good}/unblock"), "", 303, ""),
-        (format!("POST {good}"), "", 405, "This page does not accept forms."),
-        (format!("POST {good}/unblock"), "", 400, "Please fill in the form."),
-        (format!("POST {good}/unblock"), &long, 413, "The form is too long."),
-        ("POST /customer".into(), "", 400, "Please fill in the form."),
-        ("POST /customer".into(), &long, 413, "The form is too long."),
-        ("POST /customer".into(), "of=%3Cscript%3E", 422, "not a valid domain or email address"),
-        ("POST /customer".into(), "of=a%0d%0ab%40c.test", 422, "not a valid domain"),
-    ] {
-        let (got, header, page) = ask(node.http(), &head, body);
-        assert_eq!(got, status, "{head}: {page}");
-        assert!(page.contains(words) && !page.contains("<script"), "{head}: {page}");
-        for guard in ["cache-control: no-store", "referrer-policy: no-referrer", "default-src"] {
-            assert!(header.contains(guard), "{head}: {header}");
-        }
-        assert!(!header.contains("set-cookie"), "{header}");
-    }
 }
 
 /// A server that knows nobody who is gone.

@@ -7,7 +7,7 @@ use crate::support::dns::{NameServer, Software};
 use crate::support::fleet::{Fleet, on_loopback};
 use crate::support::node::{Node, Setup, http_get};
 use crate::support::proxy::Proxy;
-use crate::support::sink::{Action, Sink, SinkOptions, Step};
+use crate::support::sink::{Sink, SinkOptions};
 use crate::support::{SOON, eventually, free_address};
 
 const TEXT: &[u8] = b"Subject: hello\r\n\r\nhello\r\n";
@@ -78,28 +78,6 @@ fn mail_that_would_reach_another_host_through_a_load_balancer_waits() {
         assert_eq!(text.matches("Received: ").count(), 1, "{text}");
     }
     assert_eq!(worse.connections(), 0, "a backup MX delivers only to better hosts");
-}
-
-#[test]
-fn a_server_that_imitates_our_greeting_stops_only_its_own_mail() {
-    let greeting = |text: &'static str| {
-        Sink::scripted(move |step| match step {
-            Step::Connect => Action::Reply(format!("220 {text}")),
-            _ => Action::Default,
-        })
-    };
-    let node = Node::start();
-    for (domain, text, expected) in [
-        ("copy.test", "mx1.relay.example ESMTP mxfleet", "dsn=4.4.6"),
-        ("similar.test", "mx1.relay.example.org ESMTP mxfleet", "status=sent"),
-        ("filter.test", "mx1.relay.example ESMTP Postfix", "status=sent"),
-    ] {
-        let server = greeting(text);
-        node.serve(domain, &server.route());
-        send(&node, &format!("jane@{domain}"));
-        let line = node.await_log(&format!("to=<jane@{domain}>"));
-        assert!(line.contains(expected), "{line}");
-    }
 }
 
 #[test]

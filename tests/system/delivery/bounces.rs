@@ -2,25 +2,21 @@
 //! DKIM records, and Python parses the bounces.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::Mutex;
+use serde_json::Value;
 
 use crate::support::dkim::Signer;
 use crate::support::dns::{NameServer, Software};
-use crate::support::node::{Node, Setup, http_get};
+use crate::support::fixtures::bounces::{TEXT, rejecting};
+use crate::support::node::{Node, Setup};
 use crate::support::postfix::Postfix;
 use crate::support::process::attempt_with;
-use crate::support::sink::{Action, Received, Sink, Step};
+use crate::support::sink::{Received, Sink};
 use crate::support::{Rng, SOON, eventually};
-use serde_json::Value;
 
 const ALLOWED: &str = "@ TXT \"v=spf1 ip4:127.0.0.1 -all\"";
 const DENIED: &str = "@ TXT \"v=spf1 -all\"";
-
-const TEXT: &str = "From: Boss <boss@acme.test>\r\nTo: <x@bravo.test>\r\nSubject: a question\r\n\
-    Date: Mon, 24 Nov 2025 16:00:01 +0000\r\nMessage-ID: <1@acme.test>\r\n\r\nthe body\r\n";
 
 /// Customers that send mail: acme.test (SPF), signed.test (DKIM only), closed.test (SPF fails).
 /// bravo.test is a customer whose Postfix knows only `user`, and stranger.test is no customer but
@@ -267,87 +263,6 @@ fn only_customers_get_delay_notifications() {
     assert!(block["Will-Retry-Until"].is_string(), "{report}");
     assert_eq!(world.notified("boss@acme.test"), ["delayed -"]);
     assert_eq!(world.notified("boss@closed.test"), Vec::<String>::new());
-}
-
-/// A customer's server with this reply at one step, until the reply is removed.
-fn rejecting(at: &'static str, answer: &str) -> (Sink, Arc<Mutex<Option<String>>>) {
-    let answer = Arc::new(Mutex::new(Some(answer.to_owned())));
-    let reply = Arc::clone(&answer);
-    let sink = Sink::scripted(move |step| {
-        let name = match step {
-            Step::Mail(_) => "mail",
-            Step::Rcpt(_) => "rcpt",
-            Step::Data => "data",
-            Step::Dot => "dot",
-            _ => "",
-        };
-        // After a rejected MAIL a server accepts no recipient.
-        let is_rejected = name == at || (at, name) == ("mail", "rcpt");
-        match reply.lock().clone().filter(|_| is_rejected) {
-            Some(answer) => Action::Reply(answer),
-            None => Action::Default,
-        }
-    });
-    (sink, answer)
-}
-
-#[test]
-fn a_server_that_rejects_us_for_a_while_gets_every_message_once() {
-    const MESSAGES: usize = 8;
-    let limits = [("probe_pause_min", "\"50ms\""), ("probe_pause_max", "\"200ms\"")]
-        .map(|(a, b)| (a, b.into()));
-    let node = Node::with(&Setup { limits: limits.to_vec(), ..Setup::default() });
-    node.admin(&["settings", "set", "filter.authentication", "needed"]);
-    // The first retry must come after all senders have been rejected.
-    node.admin(&["settings", "set", "queue.retry_min", "3s"]);
-    node.admin(&["settings", "set", "incident.after", "1s"]);
-    let blocked = "550 5.7.1 Service unavailable; client host blocked using our blocklist";
-    let servers = [
-        ("blocked.test", rejecting("rcpt", blocked)),
-        ("mail.test", rejecting("mail", "554 5.7.1 Rejected")),
-        ("rcpt.test", rejecting("rcpt", "550 Command rejected")),
-        ("data.test", rejecting("data", "554 Transaction failed")),
-        ("dot.test", rejecting("dot", "554 5.0.0 No")),
-    ];
-    for (domain, (sink, _)) in &servers {
-        node.serve(domain, &sink.route());
-        for number in 0..MESSAGES {
-            let (from, to) = (format!("s{number}@client.test"), format!("jane@{domain}"));
-            let reply = node.client().deliver(&from, &[&to], TEXT.as_bytes());
-            assert_eq!(reply.code, 250, "{reply:?}");
-        }
-    }
-    for (domain, (sink, answer)) in &servers {
-        let state = || {
-            let summary = node.json(&["queue", "summary"]);
-            let rows = summary["destinations"].as_array().unwrap();
-            rows.iter().find(|row| row["domain"] == *domain).map(|row| row["state"].clone())
-        };
-        eventually(&format!("{domain} is known to reject us"), SOON, || {
-            state() == Some("rejected".into())
-        });
-        let series = format!(
-            "customer=\"{}\",domain=\"{domain}\",problem=\"rejects_relay\"}}",
-            domain.split('.').next().unwrap()
-        );
-        eventually(&series, SOON, || {
-            let (_, metrics) = http_get(node.metrics(), "/metrics").unwrap();
-            metrics.contains(&series)
-        });
-        assert_eq!(sink.count(), 0);
-        *answer.lock() = None;
-    }
-    node.await_empty_queue(SOON);
-    for (domain, (sink, _)) in &servers {
-        let mut senders: Vec<String> =
-            sink.received().iter().map(|received| received.from().to_owned()).collect();
-        senders.sort();
-        let all: Vec<String> = (0..MESSAGES).map(|n| format!("s{n}@client.test")).collect();
-        assert_eq!(senders, all, "{domain}");
-    }
-    let (_, metrics) = http_get(node.metrics(), "/metrics").unwrap();
-    let looked_up = "mxfleet_authentication_checks_total{";
-    assert!(!metrics.contains(looked_up), "mail that is delivered costs no lookup:\n{metrics}");
 }
 
 #[test]

@@ -1,70 +1,25 @@
 //! Messages are copied to a second host before they are acknowledged, and survive the first one.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use super::partition::Site;
 use crate::support::disk::Disk;
+use crate::support::fixtures::copies::{
+    MESSAGES, count, deferring, deliver, deliveries, queued, sum,
+};
 use crate::support::fleet::{Fleet, on_loopback};
 use crate::support::load::{Load, Plan, tally};
 use crate::support::node::{Node, Setup};
-use crate::support::sink::{Action, Sink, SinkOptions, Step};
-use crate::support::{Rng, SOON, eventually, message};
-
-pub(super) const MESSAGES: u64 = 40;
-/// Larger than the messages that are passed on in memory.
-const LARGE: usize = 200_000;
-
-pub(super) fn count(node: &Node, event: &str) -> f64 {
-    node.metric(&format!("mxfleet_message_copies_total{{event=\"{event}\"}}"))
-}
-
-/// The sum over hosts. A busy host may store copies on more than one other.
-pub(super) fn sum(nodes: &[&Node], value: impl Fn(&Node) -> f64) -> f64 {
-    nodes.iter().map(|node| value(node)).sum()
-}
-
-pub(super) fn queued(nodes: &[&Node]) -> u64 {
-    nodes.iter().map(|node| node.queued()).sum()
-}
-
-pub(super) fn deliver(node: &Node, number: u64, to: &[&str]) {
-    let bytes = if number.is_multiple_of(10) { LARGE } else { 600 };
-    let text = message::text(number, bytes);
-    let reply = node.client().deliver(&message::sender(number), to, &text);
-    assert_eq!(reply.code, 250, "{reply:?}");
-}
+use crate::support::sink::{Action, Sink, Step};
+use crate::support::{Rng, SOON, eventually};
 
 /// The first queue ID in a text.
 fn queue_id(text: &str) -> Option<&str> {
     let is_id = |word: &&str| word.len() == 13 && word.bytes().all(|b| b.is_ascii_alphanumeric());
     text.split([' ', '\t', '\r', '\n', ';', ':']).find(is_id)
-}
-
-/// A server that defers all recipients but `early`, while this is set.
-pub(super) fn deferring(is_down: &Arc<AtomicBool>) -> SinkOptions {
-    let is_down = Arc::clone(is_down);
-    let script = move |step: &Step<'_>| match step {
-        Step::Rcpt(to) if !to.contains("early") && is_down.load(Ordering::Relaxed) => {
-            Action::Reply("450 4.2.1 later".into())
-        }
-        _ => Action::Default,
-    };
-    SinkOptions { script: Some(Box::new(script)), ..SinkOptions::default() }
-}
-
-/// How often each message reached each recipient.
-pub(super) fn deliveries(server: &Sink) -> BTreeMap<(Option<u64>, String), u32> {
-    std::thread::sleep(Duration::from_secs(1)); // a second delivery would follow at once
-    let mut received = BTreeMap::new();
-    server.each(|message| {
-        for to in message.to() {
-            *received.entry((message.number(), to.to_owned())).or_insert(0) += 1;
-        }
-    });
-    received
 }
 
 #[test]
@@ -393,30 +348,4 @@ fn copies_go_to_a_host_with_much_more_free_space() {
         std::thread::sleep(Duration::from_millis(500));
         count(&fleet.nodes[2], "released") > 0.0
     });
-}
-
-#[test]
-fn a_copy_is_deleted_after_delivery() {
-    let (server, fleet) = (Sink::start(), Fleet::start(2));
-    let [one, two] = &fleet.nodes[..] else { panic!("two nodes") };
-    one.serve("acme.test", &server.route());
-    one.admin(&["settings", "set", "spool.copies", "prefer"]);
-    (1..=MESSAGES).for_each(|number| deliver(one, number, &["info@acme.test"]));
-    assert!(count(one, "stored") >= MESSAGES as f64);
-    eventually("all copies are deleted", SOON, || count(two, "released") >= MESSAGES as f64);
-    eventually("none is left", SOON, || two.metric("mxfleet_message_copies") == 0.0);
-    assert_eq!(server.count() as u64, MESSAGES);
-}
-
-#[test]
-fn without_a_second_host_mail_is_accepted_only_if_copies_are_optional() {
-    let (server, node) = (Sink::start(), Node::start());
-    node.serve("acme.test", &server.route());
-    node.admin(&["settings", "set", "spool.copies", "require"]);
-    let refused = node.client().deliver("a@sender.test", &["info@acme.test"], b"Subject: x\r\n");
-    assert_eq!(refused.code, 451, "{refused:?}");
-    node.admin(&["settings", "set", "spool.copies", "prefer"]);
-    deliver(&node, 1, &["info@acme.test"]);
-    node.await_empty_queue(SOON);
-    assert_eq!(server.received().iter().filter_map(|m| m.number()).collect::<Vec<_>>(), [1]);
 }

@@ -1,17 +1,16 @@
 //! Leaders are killed and the quorum is lost. Acknowledged changes survive, and mail continues.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use crate::support::fleet::{Fleet, assert_fails};
-use crate::support::message;
 use crate::support::node::Node;
 use crate::support::process::{stderr, with_clock_shifted_by};
 use crate::support::sink::{Action, Sink, Step};
 use crate::support::smtp::Reply;
 use crate::support::writer::{Writer, customers};
-use crate::support::{SOON, await_listening, eventually};
+use crate::support::{SOON, eventually, message};
 
 const KILLS: usize = 6;
 
@@ -121,25 +120,6 @@ fn the_last_node_of_three_relays_mail_and_rejects_changes() {
 }
 
 #[test]
-fn a_domain_that_was_added_while_a_host_was_down_is_accepted_there_at_once() {
-    let mut fleet = Fleet::start(3);
-    let leader = fleet.await_leader();
-    let host = (leader + 1) % 3;
-    for domain in ["new1.test", "new2.test", "new3.test"] {
-        fleet.nodes[host].kill();
-        fleet.nodes[leader].serve(domain, "192.0.2.1:25");
-        fleet.nodes[host].begin();
-        // The node accepts connections before it is ready.
-        await_listening(fleet.nodes[host].smtp());
-        let reply = rcpt(&fleet.nodes[host], &format!("user@{domain}"));
-        assert_eq!(reply.code, 250, "{reply:?}");
-        fleet.nodes[host].await_ready();
-    }
-    let reply = rcpt(&fleet.nodes[host], "user@elsewhere.test");
-    assert!(reply.is(550, "5.7.1"), "{reply:?}");
-}
-
-#[test]
 fn a_clock_that_is_ten_days_ahead_after_a_restart_expires_nothing() {
     let is_busy = Arc::new(AtomicBool::new(true));
     let busy = Arc::clone(&is_busy);
@@ -197,45 +177,6 @@ fn a_new_route_applies_on_every_node() {
     }
     new.await_count(3, SOON);
     assert_eq!(old.count(), 0);
-}
-
-#[test]
-fn waiting_mail_is_delivered_as_soon_as_its_domain_has_another_server() {
-    let defers = |step: &Step<'_>| match step {
-        Step::Rcpt(_) => Action::Reply("450 4.2.1 later".into()),
-        _ => Action::Default,
-    };
-    let (old, new, node) = (Sink::scripted(defers), Sink::start(), Node::start());
-    node.serve("acme.test", &old.route());
-    let reply = node.client().deliver("a@b.test", &["user@acme.test"], b"Subject: x\r\n\r\n");
-    assert_eq!(reply.code, 250, "{reply:?}");
-    node.await_log("4.2.1 later");
-    node.admin(&["domain", "set", "acme.test", "--route", &new.route()]);
-    new.await_count(1, SOON);
-}
-
-#[test]
-fn waiting_mail_is_tried_again_after_a_change_of_its_delivery() {
-    let attempts = Arc::new(AtomicUsize::new(0));
-    let counted = Arc::clone(&attempts);
-    let server = Sink::scripted(move |step| match step {
-        Step::Rcpt(_) => {
-            counted.fetch_add(1, Ordering::SeqCst);
-            Action::Reply("450 4.2.1 later".into())
-        }
-        _ => Action::Default,
-    });
-    let node = Node::start();
-    node.serve("acme.test", &server.route());
-    let reply = node.client().deliver("a@b.test", &["user@acme.test"], b"Subject: x\r\n\r\n");
-    assert_eq!(reply.code, 250, "{reply:?}");
-    for (number, extensions) in ["pipelining", "none"].iter().enumerate() {
-        eventually("an attempt", SOON, || attempts.load(Ordering::SeqCst) == number + 1);
-        node.admin(&["domain", "set", "acme.test", "--without", extensions]);
-    }
-    eventually("the last attempt", SOON, || attempts.load(Ordering::SeqCst) == 3);
-    node.admin(&["domain", "set", "acme.test", "--tls", "require"]);
-    node.await_log("the server does not offer STARTTLS");
 }
 
 #[test]

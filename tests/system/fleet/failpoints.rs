@@ -3,7 +3,8 @@
 
 use std::time::Duration;
 
-use super::copies::deliver;
+use crate::support::fixtures::copies::deliver;
+use crate::support::fixtures::restarts::{configure, restart};
 use crate::support::fleet::{Fleet, assert_fails, on_loopback};
 use crate::support::load::{Load, Plan, tally};
 use crate::support::node::{Node, Setup, http_get};
@@ -16,19 +17,6 @@ const HELD: &str = "held as a poison message";
 fn with_failpoint(name: &str, failpoint: &str) -> Setup {
     let wrapper = vec!["env".into(), format!("MXFLEET_FAILPOINT={failpoint}")];
     Setup { wrapper, ..on_loopback(name) }
-}
-
-/// Set a flag in the configuration file, or remove it.
-fn configure(node: &Node, section: &str, flag: &str, is_set: bool) {
-    let (without, with) = (format!("[{section}]\n"), format!("[{section}]\n{flag} = true\n"));
-    let (from, to) = if is_set { (without, with) } else { (with, without) };
-    let text = std::fs::read_to_string(node.config()).unwrap();
-    std::fs::write(node.config(), text.replace(&from, &to)).unwrap();
-}
-
-fn restart(node: &mut Node) {
-    assert!(node.terminate().success());
-    node.restart();
 }
 
 /// Three hosts with a failpoint, each of which receives mail for acme.test all the time.
@@ -210,42 +198,6 @@ fn the_holder_of_a_poison_message_continues_the_count() {
     assert_only_poison(&others[holder], &id);
     others[holder].admin(&["queue", "delete", &id, "--yes", "--host", others[holder].name()]);
     busy.await_flow(&[1, 2]);
-}
-
-#[test]
-fn kills_hold_no_message_that_waits_for_its_server() {
-    let silent = std::net::TcpListener::bind(free_address()).unwrap();
-    let (mut node, server) = (Node::start(), Sink::start());
-    node.serve("acme.test", &silent.local_addr().unwrap().to_string());
-    deliver(&node, 1, &["jane@acme.test"]);
-    for _ in 0..5 {
-        let _connection = silent.accept().unwrap();
-        assert_eq!(node.metric("mxfleet_spool_messages{state=\"held\"}"), 0.0);
-        node.kill();
-        node.restart();
-    }
-    drop(silent);
-    node.admin(&["domain", "set", "acme.test", "--route", &server.route()]);
-    node.deliver_all(SOON);
-    assert_eq!(server.count(), 1);
-}
-
-#[test]
-fn a_paused_node_queues_mail_for_its_operator() {
-    let (mut node, server) = (Node::stopped(&Setup::default()), Sink::start());
-    configure(&node, "delivery", "paused", true);
-    node.restart();
-    node.serve("acme.test", &server.route());
-    node.serve("bolt.test", &server.route());
-    deliver(&node, 1, &["jane@acme.test"]);
-    restart(&mut node);
-    deliver(&node, 2, &["joe@bolt.test"]);
-    node.admin(&["queue", "hold", "--domain", "acme.test"]);
-    assert_eq!((node.metric("mxfleet_delivery_paused"), server.connections()), (1.0, 0));
-    configure(&node, "delivery", "paused", false);
-    restart(&mut node);
-    assert_eq!(server.await_count(1, SOON)[0].to(), ["joe@bolt.test"]);
-    assert_eq!(node.metric("mxfleet_spool_messages{state=\"held\"}"), 1.0);
 }
 
 #[test]

@@ -5,8 +5,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use super::copies::{deferring, deliver, deliveries};
 use crate::support::dns::{NameServer, Software};
+use crate::support::fixtures::copies::{deferring, deliver, deliveries};
 use crate::support::fleet::{Fleet, on_loopback};
 use crate::support::node::{Node, Setup};
 use crate::support::process::output;

@@ -2,77 +2,16 @@
 
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
-use super::copies::{MESSAGES, count, deferring, deliver, deliveries, queued, sum};
+use crate::support::fixtures::copies::{
+    MESSAGES, Queue, await_line, count, data, deliver, queued, sum,
+};
 use crate::support::fleet::Fleet;
 use crate::support::node::Node;
 use crate::support::process::output;
-use crate::support::sink::{Action, Sink, Step};
 use crate::support::{SOON, eventually, free_address};
 
-const MARK: &str = "may have delivered it already";
 const ROLLBACKS: &str = "mxfleet_disk_rollbacks_total";
-
-/// A fleet, and a server that defers mail while it is down.
-pub(super) struct Queue {
-    pub(super) fleet: Fleet,
-    server: Sink,
-    is_down: Arc<AtomicBool>,
-}
-
-impl Queue {
-    pub(super) fn start(hosts: usize) -> Self {
-        let is_down = Arc::new(AtomicBool::new(true));
-        let (server, mut fleet) = (Sink::with(deferring(&is_down)), Fleet::start(hosts));
-        fleet.nodes[0].serve("acme.test", &server.route());
-        fleet.nodes[0].admin(&["settings", "set", "spool.copies", "require"]);
-        fleet.nodes[0].admin(&["settings", "set", "queue.retry_min", "1h"]);
-        fleet.await_same_state();
-        Self { fleet, server, is_down }
-    }
-
-    /// Let a host accept these messages, which wait.
-    pub(super) fn send(&self, host: usize, numbers: impl Iterator<Item = u64>) {
-        numbers.for_each(|number| deliver(&self.fleet.nodes[host], number, &["late@acme.test"]));
-    }
-
-    pub(super) fn nodes(&self, hosts: &[usize]) -> Vec<&Node> {
-        hosts.iter().map(|host| &self.fleet.nodes[*host]).collect()
-    }
-
-    pub(super) fn await_copies(&self, hosts: &[usize], copies: u64) {
-        eventually("the copies", SOON, || {
-            sum(&self.nodes(hosts), |node| node.metric("mxfleet_message_copies")) == copies as f64
-        });
-    }
-
-    pub(super) fn begin(&mut self, host: usize) {
-        self.fleet.nodes[host].begin();
-        self.fleet.nodes[host].await_ready();
-    }
-
-    pub(super) fn open(&self) {
-        self.is_down.store(false, Ordering::Relaxed);
-    }
-
-    /// Let these hosts deliver their mail, and check that each message has arrived once.
-    pub(super) fn deliver_once(&self, hosts: &[usize], messages: u64) {
-        self.open();
-        eventually("all messages", SOON, || {
-            self.nodes(hosts).into_iter().for_each(Node::retry_all);
-            self.server.count() as u64 >= messages && queued(&self.nodes(hosts)) == 0
-        });
-        let all = (1..=messages).map(|number| ((Some(number), "late@acme.test".to_owned()), 1));
-        assert_eq!(deliveries(&self.server), all.collect(), "each message once");
-        self.is_down.store(true, Ordering::Relaxed);
-    }
-}
-
-fn data(node: &Node) -> PathBuf {
-    node.folder().join("data")
-}
 
 /// An image of a running host's disk, as a hypervisor takes it.
 fn snapshot(node: &mut Node) -> PathBuf {
@@ -89,20 +28,11 @@ fn revert(node: &mut Node, image: &Path) {
     std::fs::rename(image, data(node)).unwrap();
 }
 
-/// Wait for a line in the log of a node.
-pub(super) fn await_line(node: &Node, words: &str) {
-    eventually(words, SOON, || std::fs::read_to_string(node.log()).unwrap().contains(words));
-}
-
 /// Drain a host until it is retired.
 fn drain(queue: &Queue, name: &str, through: usize) {
     let node = &queue.fleet.nodes[through];
     eventually("a leader", SOON, || node.try_admin(&["host", "drain", name]).status.success());
     eventually("the drain", 2 * SOON, || node.json(&["host", "show", name])["state"] == "retired");
-}
-
-fn marks(node: &Node) -> usize {
-    std::fs::read_to_string(node.delivery_log()).unwrap().matches(MARK).count()
 }
 
 #[test]
@@ -185,46 +115,6 @@ fn a_holder_that_was_away_deletes_what_has_ended_although_the_owner_has_restarte
     eventually("the release", SOON, || count(&queue.fleet.nodes[1], "released") == MESSAGES as f64);
     queue.deliver_once(&[0, 1], MESSAGES);
     assert_eq!(queue.fleet.nodes[0].metric(ROLLBACKS), 0.0);
-}
-
-#[test]
-fn after_a_crash_only_messages_that_were_being_sent_are_marked() {
-    let hangs = Arc::new(AtomicBool::new(true));
-    let hanging = Arc::clone(&hangs);
-    let server = Sink::scripted(move |step| {
-        while matches!(step, Step::Dot) && hanging.load(Ordering::Relaxed) {
-            std::thread::sleep(std::time::Duration::from_millis(20));
-        }
-        Action::Default
-    });
-    let mut node = Node::start();
-    node.serve("acme.test", &server.route());
-    node.serve("down.test", &free_address().to_string());
-    (2..=5).for_each(|number| deliver(&node, number, &["jane@down.test"]));
-    deliver(&node, 1, &["jane@acme.test"]);
-    let running = data(&node).join("copies/running.json");
-    let recorded = || std::fs::read_to_string(&running).unwrap();
-    eventually("both attempts", SOON, || server.open() == 1 && recorded().contains("down.test"));
-    std::thread::sleep(std::time::Duration::from_secs(3)); // the journal is shortened meanwhile
-    for (crashes, has_rebooted) in [(1, false), (2, true)] {
-        node.kill();
-        if has_rebooted {
-            let boot = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap();
-            std::fs::write(&running, recorded().replace(boot.trim(), "earlier")).unwrap();
-            for journal in ["sending.0", "sending.1"] {
-                std::fs::remove_file(data(&node).join("copies").join(journal)).unwrap();
-            }
-        }
-        node.begin();
-        node.await_ready();
-        eventually("the mark", SOON, || marks(&node) >= crashes);
-        assert_eq!(count(&node, "possible_duplicate"), 1.0);
-        eventually("the next attempt", SOON, || recorded().contains("down.test"));
-    }
-    hangs.store(false, Ordering::Relaxed);
-    let id = node.json(&["queue", "list", "--domain", "down.test"])[0]["id"].clone();
-    assert!(!node.admin(&["trace", id.as_str().unwrap()]).contains(MARK));
-    assert_eq!(marks(&node), 2);
 }
 
 #[test]

@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use super::copies::{MESSAGES, count, queued, sum};
-use super::rollback::{Queue, await_line};
+use crate::support::fixtures::copies::{MESSAGES, Queue, await_line, count, lose, queued, sum};
 use crate::support::fleet::assert_fails;
 use crate::support::node::Node;
 use crate::support::{SOON, eventually};
@@ -12,13 +11,6 @@ const UNCOPIED: &str = "mxfleet_messages_accepted_without_copy_total";
 
 fn ok_to_stop(through: &Node, name: &str) {
     through.admin(&["host", "ok-to-stop", name, "--wait", "30s"]);
-}
-
-/// Destroy a host, and let the others deliver its mail.
-fn lose(queue: &mut Queue, host: usize, through: usize) {
-    queue.fleet.nodes[host].kill();
-    let retire = ["host", "retire", queue.fleet.nodes[host].name(), "--force"];
-    eventually("a leader", SOON, || queue.fleet.nodes[through].try_admin(&retire).status.success());
 }
 
 #[test]
@@ -85,27 +77,6 @@ fn a_host_that_was_frozen_asks_the_fleet_before_it_delivers() {
     queue.fleet.nodes[0].process().signal("CONT");
     await_line(&queue.fleet.nodes[0], "this host has returned");
     queue.deliver_once(&[0, 1, 2], 10);
-}
-
-#[test]
-fn what_an_operator_holds_or_deletes_stays_so_if_the_host_is_lost_at_once() {
-    let mut queue = Queue::start(3);
-    queue.send(0, 1..=3);
-    let one = &queue.fleet.nodes[0];
-    let list = one.json(&["queue", "list"]);
-    let [held, deleted] = [1, 2].map(|at| list[at]["id"].as_str().unwrap().to_owned());
-    eventually("the deletion", SOON, || {
-        one.try_admin(&["queue", "delete", &deleted]).status.success()
-    });
-    one.admin(&["queue", "hold", &held]);
-    lose(&mut queue, 0, 1);
-    let two = &queue.fleet.nodes[1];
-    eventually("the takeover", SOON, || queued(&queue.nodes(&[1, 2])) == 2);
-    assert_eq!(two.json(&["queue", "show", &held])["held"], true);
-    eventually("its release", SOON, || {
-        two.try_admin(&["queue", "release", &held]).status.success()
-    });
-    queue.deliver_once(&[1, 2], 2);
 }
 
 #[test]

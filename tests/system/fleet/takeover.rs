@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use super::copies::{MESSAGES, count, deferring, deliver, deliveries, queued, sum};
+use crate::support::fixtures::copies::{
+    MESSAGES, count, deferring, deliver, deliveries, queued, sum,
+};
 use crate::support::fleet::Fleet;
 use crate::support::node::{Node, http_get};
 use crate::support::sink::{Action, Sink, Step};

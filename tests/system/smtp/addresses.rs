@@ -1,17 +1,13 @@
 //! Address extensions and alias domains, with a real Postfix as the customer's server.
 
-use std::sync::Arc;
-
-use parking_lot::Mutex;
 use serde_json::json;
 
 use crate::support::dns::{NameServer, Software};
-use crate::support::fleet::assert_fails;
 use crate::support::node::{Node, Setup};
 use crate::support::postfix::Postfix;
-use crate::support::sink::{Action, Sink, SinkOptions, Step};
+use crate::support::sink::Sink;
 use crate::support::smtp::Smtp;
-use crate::support::{SOON, eventually, free_address};
+use crate::support::{SOON, eventually};
 
 const TEXT: &[u8] = b"Subject: hello\r\n\r\nhello\r\n";
 
@@ -84,32 +80,6 @@ fn extensions_blacklist_only_a_mailbox_that_does_not_exist() {
 }
 
 #[test]
-fn a_mailbox_that_accepts_any_extension_needs_no_more_callouts() {
-    let asked = Arc::new(Mutex::new(Vec::new()));
-    let seen = Arc::clone(&asked);
-    let sink = Sink::scripted(move |step| {
-        let Step::Rcpt(to) = step else { return Action::Default };
-        seen.lock().push((*to).to_owned());
-        match ["<jane+", "<bob@", "<bob+one@"].iter().any(|start| to.starts_with(start)) {
-            true => Action::Default,
-            false => Action::Reply("550 5.1.1 User unknown".to_owned()),
-        }
-    });
-    let node = Node::start();
-    node.serve("acme.test", &sink.route());
-    node.admin(&["domain", "set", "acme.test", "--verify", "callout"]);
-    for (local, code) in [("bob+x", "550"), ("bob", "250"), ("bob+one", "250"), ("jane+1", "250")] {
-        assert!(rcpt(&node, &format!("{local}@acme.test")).starts_with(code), "{local}");
-    }
-    eventually("the answer about any extension", SOON, || {
-        node.json(&["explain", "rcpt", "jane+2@acme.test"])["check"] == "all"
-    });
-    assert!(rcpt(&node, "jane+2@acme.test").starts_with("250 "));
-    assert!(rcpt(&node, "bob+y@acme.test").starts_with("550 "));
-    assert!(!asked.lock().iter().any(|to| to.contains("jane+2")));
-}
-
-#[test]
 fn mail_to_an_alias_is_delivered_to_its_target_and_keeps_the_original_address() {
     let (postfix, senders) = (Postfix::start("acme.test", &["jane"]), Sink::start());
     // Only a sender that passes SPF gets a bounce.
@@ -159,41 +129,4 @@ fn postfix_reports_the_address_in_the_alias_domain_as_the_original_recipient() {
     send(&node, &["bob+a@eu.other.test"]);
     let bounce = String::from_utf8(reports.await_count(1, SOON).remove(0).text).unwrap();
     assert!(bounce.contains("Original-Recipient: rfc822;bob+a@eu.other.test"), "{bounce}");
-}
-
-#[test]
-fn mail_that_waits_while_its_domain_becomes_an_alias_is_rewritten() {
-    let keywords = vec!["PIPELINING"];
-    let (sink, node) = (Sink::with(SinkOptions { keywords, ..Default::default() }), Node::start());
-    node.serve("acme.test", &sink.route());
-    let nowhere = free_address().to_string();
-    node.admin(&["domain", "add", "other.test", "--customer", "acme", "--route", &nowhere]);
-    send(&node, &["jane@other.test"]);
-    node.await_log("status=deferred");
-    node.admin(&["domain", "set", "other.test", "--alias-of", "acme.test"]);
-    assert_eq!(sink.await_count(1, SOON)[0].rcpt, ["<jane@acme.test>"], "no DSN, no ORCPT");
-}
-
-#[test]
-fn an_alias_moves_to_another_customer_only_together_with_its_target() {
-    let node = Node::start();
-    node.serve("z.test", "192.0.2.1:25");
-    node.admin(&["customer", "add", "bolt", "--contact", "it@example.test"]);
-    node.admin(&["domain", "add", "a.test", "--alias-of", "z.test"]);
-    assert_fails(&node.try_admin(&["domain", "remove", "z.test"]), "remove a.test first");
-    let moved = node.try_admin(&["domain", "set", "z.test", "--customer", "bolt"]);
-    assert_fails(&moved, "without its aliases");
-    let file = node.folder().join("fleet.toml");
-    let apply = |text: &str, options: &[&str]| {
-        std::fs::write(&file, text).unwrap();
-        node.try_admin(&[&["apply", file.to_str().unwrap()], options].concat())
-    };
-    assert_fails(&apply("[domains.'z.test']\ncustomer = 'bolt'\n", &[]), "add a.test to the file");
-    let wanted = node.admin(&["export"]).replace("customer = \"z\"", "customer = \"bolt\"");
-    let shown = String::from_utf8(apply(&wanted, &["--dry-run"]).stdout).unwrap();
-    assert!(shown.contains("a.test") && shown.contains("z.test"), "{shown}");
-    assert!(apply(&wanted, &[]).status.success());
-    assert_eq!(node.admin(&["export"]), wanted);
-    assert!(apply("", &["--prune", "--yes", "--force"]).status.success());
-    assert_eq!(node.json(&["domain", "list"]), json!([]));
 }

@@ -1,12 +1,13 @@
 //! Commands that hang, fail or do nothing, and hosts that have none.
 
-use std::fs::Permissions;
-use std::os::unix::fs::PermissionsExt as _;
-
-use super::{NAME, Provider, await_host, await_words, reload, show, text};
-use crate::support::node::{Node, PROGRAM, Setup};
-use crate::support::process::{attempt, stderr};
+use crate::support::fixtures::dns_command::{NAME, Provider, await_host, await_words, show, text};
+use crate::support::fleet::Fleet;
+use crate::support::node::Setup;
 use crate::support::{SOON, eventually, free_address};
+
+fn reload(fleet: &mut Fleet) {
+    fleet.nodes.iter_mut().for_each(|node| node.process().signal("HUP"));
+}
 
 const LIST: &[&str] = &["name", "list"];
 
@@ -90,29 +91,4 @@ fn a_leader_without_a_command_is_named_and_gets_one_by_a_reload() {
     node.admin(&["settings", "set", "mx.dns_servers", &provider.server.address().to_string()]);
     await_host(node, NAME, "mx1");
     assert!(text(&node.log()).contains("effective now: dns.command\n"));
-}
-
-#[test]
-fn check_config_refuses_a_command_that_cannot_run() {
-    let folder = crate::support::scratch();
-    let file = |name: &str, mode| {
-        let path = folder.path().join(name);
-        std::fs::write(&path, "#!/bin/sh\n").unwrap();
-        std::fs::set_permissions(&path, Permissions::from_mode(mode)).unwrap();
-        path.display().to_string()
-    };
-    for (program, problem) in [
-        (file("good", 0o755), None),
-        ("sh".to_owned(), None),
-        (file("text", 0o644), Some("is not an executable file")),
-        (file("open", 0o777), Some("everybody can change it")),
-        ("/no/such/program".to_owned(), Some("No such file")),
-        ("no-such-program".to_owned(), Some("is not in PATH")),
-        ("./program".to_owned(), Some("must begin with the absolute path")),
-    ] {
-        let node = Node::stopped(&Setup { dns_command: vec![program], ..Setup::default() });
-        let done = attempt(PROGRAM, &["check-config", node.config().to_str().unwrap()]);
-        assert_eq!(done.status.success(), problem.is_none(), "{}", stderr(&done));
-        assert!(stderr(&done).contains(problem.unwrap_or_default()), "{}", stderr(&done));
-    }
 }

@@ -1,77 +1,15 @@
 //! The adapters that are shipped, and providers with limits.
 
-use super::{ADAPTERS, NAME, Provider, ZONE, await_host, await_words, show, text};
-use crate::support::dane::{served_certificate, tlsa};
-use crate::support::powerdns::{API_KEY, api};
-use crate::support::{SOON, eventually, unpacked};
-
-fn life_of_names(provider: &Provider, command: Vec<String>) {
-    let (server, before) = (&provider.server, provider.server.records());
-    assert!(before.iter().any(|record| record.contains("another; client")), "{before:?}");
-    let mut fleet = provider.fleet(3, &provider.setup(command));
-    let node = &fleet.nodes[1];
-    let (under_wildcard, taken) = ("mx-b.relay.test", "www.relay.test");
-    node.admin(&["settings", "set", "mx.tlsa", "publish"]);
-    node.admin(&["name", "add", taken, "--host", "mx1"]);
-    await_words(node, &["name", "list"], "records of www.relay.test that are not the fleet's");
-    node.admin(&["name", "remove", taken]);
-    eventually("it is forgotten", SOON, || !node.admin(&["name", "list"]).contains(taken));
-
-    let pebble = provider.certify(node);
-    let root = pebble.root(provider.folder.path());
-    for name in [NAME, under_wildcard] {
-        node.admin(&["name", "add", name, "--host", "mx1"]);
-    }
-    for name in [NAME, under_wildcard] {
-        await_host(node, name, "mx1");
-        assert_eq!([server.ask(name, "A"), server.ask(name, "AAAA")], ["127.0.0.11", "::1"]);
-        eventually("its certificate", SOON, || served_certificate(node, &root, name).is_some());
-        let (_, hash) = served_certificate(node, &root, name).unwrap();
-        assert_eq!(tlsa(server, name), [hash]);
-    }
-    // A new leader knows nothing of the earlier runs.
-    let leader = fleet.await_leader();
-    fleet.nodes[leader].terminate();
-    fleet.await_leader();
-    // The challenge of a renewal that the stop has interrupted stays.
-    let mut left = server.records();
-    left.retain(|record| record.starts_with("_acme-challenge.") && !before.contains(record));
-    fleet.nodes[leader].restart();
-    let node = &fleet.nodes[1];
-    eventually("a move", SOON, || node.try_admin(&["name", "point", NAME, "mx2"]).status.success());
-    await_host(node, NAME, "mx2");
-    assert_eq!([server.ask(NAME, "A"), server.ask(NAME, "AAAA")], ["127.0.0.12", ""]);
-    eventually("the usual TTL", SOON * 2, || server.ttl(NAME) == Some(2));
-    for name in [NAME, under_wildcard] {
-        node.admin(&["name", "remove", name, "--force"]);
-        eventually("it is gone", SOON * 2, || show(node, name)["state"] == "removed");
-    }
-    eventually("only the records of others are left", SOON, || {
-        server.records().iter().filter(|record| !left.contains(record)).eq(&before)
-    });
-    assert!(fleet.nodes.iter().all(|node| !text(&node.log()).contains(API_KEY)));
-}
+use crate::support::dane::tlsa;
+use crate::support::fixtures::dns_command::{
+    NAME, Provider, ZONE, await_host, await_words, life_of_names, show,
+};
+use crate::support::{SOON, eventually};
 
 #[test]
 fn names_are_added_certified_moved_and_removed_through_the_api_of_powerdns() {
     let provider = Provider::start();
     life_of_names(&provider, provider.adapter());
-}
-
-#[test]
-fn names_are_added_certified_moved_and_removed_through_octodns() {
-    let provider = Provider::start();
-    let (api, config) = (api(provider.server.address()), provider.file("octodns.yaml"));
-    let yaml = format!(
-        "providers:\n  provider:\n    class: octodns_powerdns.PowerDnsProvider\n    host: {}\n    \
-         port: {}\n    api_key: {API_KEY}\nzones:\n  {ZONE}.:\n    targets: [provider]\n",
-        api.ip(),
-        api.port()
-    );
-    std::fs::write(&config, yaml).unwrap();
-    let words =
-        [unpacked("octodns").join("bin/python"), [ADAPTERS, "octodns"].iter().collect(), config];
-    life_of_names(&provider, words.map(|path| path.display().to_string()).to_vec());
 }
 
 /// The seconds until the date at the end of a text.

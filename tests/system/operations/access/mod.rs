@@ -12,6 +12,7 @@ use std::net::SocketAddr;
 
 use serde_json::Value;
 
+use crate::support::fixtures::access::{run, text};
 use crate::support::node::Node;
 use crate::support::process::output;
 
@@ -59,15 +60,6 @@ fn log_in(node: &Node, link: &str) -> String {
 fn operator(node: &Node, name: &str, role: &str) -> (String, String) {
     let added = node.json(&["operator", "add", name, "--role", role]);
     ["token", "link"].map(|field| added[field].as_str().unwrap_or_default().to_owned()).into()
-}
-
-/// Run a command whose arguments have no spaces.
-fn run(node: &Node, line: &str) -> String {
-    node.admin(&line.split(' ').collect::<Vec<_>>())
-}
-
-fn text(row: &Value, field: &str) -> String {
-    row[field].as_str().unwrap_or_else(|| panic!("no {field} in {row}")).to_owned()
 }
 
 /// The path of a customer's page, made with a token.

@@ -5,11 +5,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::scope;
 use std::time::{Duration, Instant};
 
-use super::{Node, SOON, Setup, Sink};
 use crate::smtp::filters::{EICAR, client_from};
 use crate::support::dns::{NameServer, Software};
 use crate::support::filters::{ClamAv, Rspamd};
-use crate::support::{eventually, is_long_run, scratch};
+use crate::support::node::{Node, Setup};
+use crate::support::sink::Sink;
+use crate::support::{SOON, eventually, is_long_run, scratch};
 
 /// What the guide promises for a few sessions with any input.
 const RESIDENT_BYTES_MAX: u64 = 256 << 20;

@@ -10,12 +10,14 @@ use std::time::{Duration, Instant};
 
 use socket2::{Domain, Socket, Type};
 
-use super::{CONTROL, Relay, SOON, Setup, Sink, USER, message};
 use crate::support::disk::Disk;
+use crate::support::fixtures::hostile::{CONTROL, Relay, USER};
 use crate::support::network::Network;
-use crate::support::node::{Node, http_get};
+use crate::support::node::{Node, Setup, http_get};
 use crate::support::process::raise_open_files;
+use crate::support::sink::Sink;
 use crate::support::smtp::{Smtp, stuffed};
+use crate::support::{SOON, message};
 
 const MIB: usize = 1024 * 1024;
 /// HTTP requests whose body is never sent.
@@ -195,29 +197,4 @@ fn unread_postmaster_mail_does_not_fill_the_disk() {
     assert!([452, 552].contains(&reply.code), "{reply:?}");
     let reply = relay.client().deliver("s@client.test", &[USER], &large);
     assert_eq!(reply.code, 250, "customers get theirs: {reply:?}");
-}
-
-#[test]
-fn an_envelope_with_long_parameters_uses_little_memory() {
-    let mut relay = Relay::start();
-    let before = relay.node.process().resident_bytes();
-    let parameter = "y".repeat(490);
-    let mut clients: Vec<Smtp> = (0..100).map(|_| relay.client()).collect();
-    for client in &mut clients {
-        client.command("MAIL FROM:<s@client.test>");
-        let long = |n: usize| format!("RCPT TO:<u{n}@customer.test> ORCPT=rfc822;{parameter}\r\n");
-        for group in 0..20 {
-            let lines: String = (0..50).map(|n| long(50 * group + n)).collect();
-            client.send(lines.as_bytes());
-            for _ in 0..50 {
-                let reply = client.reply();
-                assert!(reply.code == 250 || reply.is(452, "4.5.3"), "{reply:?}");
-            }
-        }
-    }
-    let grown = relay.node.process().resident_bytes().saturating_sub(before);
-    let each = grown / clients.len() as u64;
-    assert!(each < 350 * 1024, "a session takes {each} bytes");
-    drop(clients);
-    relay.assert_nothing_arrives();
 }

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use super::{CONTROL, Relay, USER, assert_in_step, message};
+use crate::support::fixtures::hostile::{CONTROL, Relay, USER, assert_in_step};
+use crate::support::message;
 use crate::support::smtp::Smtp;
 
 /// Sequences that only some servers accept as the end of data (CVE-2023-51764 to 51766).

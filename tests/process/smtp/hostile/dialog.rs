@@ -1,6 +1,6 @@
 //! Commands out of order, other protocols, and invalid host names.
 
-use super::{CONTROL, Relay, USER, assert_in_step};
+use crate::support::fixtures::hostile::{CONTROL, Relay, USER, assert_in_step};
 use crate::support::smtp::Smtp;
 use crate::support::{SOON, eventually};
 

@@ -1,6 +1,7 @@
 //! BDAT (RFC 3030) transfers bytes without interpreting them.
 
-use super::{CONTROL, Relay, USER, assert_in_step, message};
+use crate::support::fixtures::hostile::{CONTROL, Relay, USER, assert_in_step, assert_refused};
+use crate::support::message;
 
 #[test]
 fn chunks_are_joined_unchanged() {
@@ -116,7 +117,7 @@ fn a_chunked_text_without_a_last_line_end_still_ends_cleanly() {
             b"Subject: a\r\n\r\nno line end\r\n",
         );
     } else {
-        super::assert_refused("an open last line", &reply);
+        assert_refused("an open last line", &reply);
         relay.assert_nothing_arrives();
     }
 }

@@ -2,8 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use super::{Relay, assert_refused};
 use crate::support::SOON;
+use crate::support::fixtures::hostile::{Relay, USER, assert_refused};
 use crate::support::node::Setup;
 use crate::support::sink::Sink;
 use crate::support::smtp::Smtp;
@@ -65,7 +65,7 @@ fn a_stalled_message_times_out_and_is_not_delivered() {
 fn a_slowly_sent_chunk_times_out() {
     let relay = Relay::limited(LIMITS);
     let mut client = relay.client();
-    client.envelope("s@client.test", &[super::USER]);
+    client.envelope("s@client.test", &[USER]);
     client.send(b"BDAT 1000000 LAST\r\n");
     assert_cut(&mut client, || b"line\r\n".to_vec());
     relay.assert_nothing_arrives();

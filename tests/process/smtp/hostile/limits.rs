@@ -1,9 +1,11 @@
 //! Limits on sizes, lines, recipients, errors, sessions and hops.
 
-use super::{CONTROL, Received, Relay, Setup, Sink, USER, assert_in_step, assert_refused, message};
-use crate::support::node::PROGRAM;
+use crate::support::fixtures::hostile::{CONTROL, Relay, USER, assert_in_step, assert_refused};
+use crate::support::node::{PROGRAM, Setup};
 use crate::support::process::output;
+use crate::support::sink::{Received, Sink};
 use crate::support::smtp::Smtp;
+use crate::support::{SOON, message};
 
 const MIB: usize = 1024 * 1024;
 
@@ -166,7 +168,7 @@ fn one_network_cannot_use_all_sessions() {
     let busy = banners.iter().filter(|&&code| code == 421).count();
     assert_eq!((welcome, busy), (64, 56), "the default is 64 sessions for each network");
     drop(clients);
-    crate::support::eventually("room again", super::SOON, || {
+    crate::support::eventually("room again", SOON, || {
         Smtp::open(relay.node.smtp()).unwrap().reply().code == 220
     });
 }

@@ -1,6 +1,6 @@
 //! Addresses that try to relay, to inject or to confuse.
 
-use super::{CONTROL, Relay, USER, assert_in_step, assert_refused};
+use crate::support::fixtures::hostile::{CONTROL, Relay, USER, assert_in_step, assert_refused};
 
 /// Ways to address a recipient of another domain.
 const ELSEWHERE: &[&str] = &[

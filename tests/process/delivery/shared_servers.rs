@@ -1,0 +1,58 @@
+//! Customers whose domains are on one server do not affect each other.
+
+use crate::support::fixtures::shared_servers::{make_fail, node_without_probes, send};
+use crate::support::node::{Node, Setup};
+use crate::support::sink::{Action, Sink, SinkOptions, Step};
+use crate::support::{SOON, eventually};
+
+#[test]
+fn no_fault_of_one_domain_delays_another() {
+    let server = Sink::scripted(|step| match step {
+        Step::Rcpt(to) if to.contains("@busy.test") => Action::Reply("421 4.3.2 not now".into()),
+        Step::Rcpt(to) if to.contains("@cut.test") => Action::Drop,
+        Step::Rcpt(to) if to.contains("@vague.test") => Action::Reply("554 no".into()),
+        _ => Action::Default,
+    });
+    let node = node_without_probes();
+    node.serve("good.test", &server.route());
+    for (sent, (domain, options)) in (1..).zip([
+        ("busy.test", &[][..]),
+        ("cut.test", &[]),
+        ("vague.test", &[]),
+        ("tls.test", &["--tls", "require"]),
+        ("proxy.test", &["--proxy-protocol", "on"]),
+    ]) {
+        node.serve(domain, &server.route());
+        if !options.is_empty() {
+            node.admin(&[&["domain", "set", domain], options].concat());
+        }
+        make_fail(&node, domain);
+        send(&node, 0, &format!("user{sent}@good.test"));
+        let line = node.await_log(&format!("to=<user{sent}@good.test>"));
+        assert!(line.contains("status=sent"), "beside {domain}: {line}");
+    }
+    // A suspended domain is tried again as soon as its options change.
+    node.admin(&["domain", "set", "tls.test", "--tls", "opportunistic"]);
+    let has_arrived = || server.received().iter().any(|mail| mail.to() == ["jane@tls.test"]);
+    eventually("the mail for tls.test", SOON, has_arrived);
+}
+
+#[test]
+fn a_changed_option_applies_to_the_next_message() {
+    let script = |step: &Step<'_>| match step {
+        Step::Mail(from) if from.contains("sender1@") && from.contains("SIZE=") => {
+            Action::Reply("451 4.0.0 this has the old options".into())
+        }
+        _ => Action::Default,
+    };
+    let server = Sink::with(SinkOptions { script: Some(Box::new(script)), ..Default::default() });
+    let limits = vec![("connection_idle_timeout", "\"1m\"".to_owned())];
+    let node = Node::with(&Setup { limits, ..Setup::default() });
+    node.serve("acme.test", &server.route());
+    send(&node, 0, "first@acme.test");
+    node.await_log("to=<first@acme.test>");
+    node.admin(&["domain", "set", "acme.test", "--without", "size"]);
+    send(&node, 1, "second@acme.test");
+    let line = node.await_log("to=<second@acme.test>");
+    assert!(line.contains("status=sent") && server.connections() == 2, "{line}");
+}

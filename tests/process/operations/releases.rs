@@ -1,0 +1,30 @@
+//! The export of a development build can be applied.
+
+use std::path::Path;
+
+use crate::support::fleet::assert_fails;
+use crate::support::node::Node;
+
+fn file(release: &Path, name: &str) -> String {
+    release.join(name).display().to_string()
+}
+
+/// What the last development build has stored and exported.
+fn development(name: &str) -> String {
+    file(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/development"), name)
+}
+
+#[test]
+fn the_export_of_a_development_build_is_applied_and_renamed_keys_are_explained() {
+    let node = Node::start();
+    node.admin(&["apply", "--yes", &development("export.toml")]);
+    node.admin(&["apply", "--dry-run", "--prune", &development("export.toml")]);
+    for (old, hint) in [
+        ("[settings]\n\"service.letters\" = \"off\"", "is now service.notifications"),
+        ("[letters.login]\ntemplate = \"Subject: x\"", "is now notifications"),
+    ] {
+        let path = file(node.folder(), "old.toml");
+        std::fs::write(&path, old).unwrap();
+        assert_fails(&node.try_admin(&["apply", "--yes", &path]), hint);
+    }
+}

@@ -1,0 +1,113 @@
+//! Customers' servers that fail: the fleet names them, notifies their customers, and keeps their
+//! mail.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use crate::support::fixtures::incidents::{hurry, incident, see, send, setup, subjects};
+use crate::support::fleet::Fleet;
+use crate::support::node::{Node, http_get};
+use crate::support::sink::{Action, Sink, SinkOptions, Step};
+use crate::support::{SOON, eventually, free_address};
+
+#[test]
+fn failing_servers_are_named_everywhere_and_their_customers_notified() {
+    let fleet = Fleet::with(&["mx1", "mx2"].map(setup));
+    let node = &fleet.nodes[0];
+    hurry(node);
+    let (notifications, well, down) = (Sink::start(), Sink::start(), free_address());
+    let blocks = Arc::new(AtomicBool::new(true));
+    let is_blocking = Arc::clone(&blocks);
+    let blocking = Sink::scripted(move |step| match step {
+        Step::Rcpt(_) if is_blocking.load(Ordering::SeqCst) => {
+            Action::Reply("550 5.7.1 Client host blocked, call us".into())
+        }
+        _ => Action::Default,
+    });
+    node.serve("office.test", &notifications.route());
+    node.serve("well.test", &well.route());
+    for (name, route) in [("down", down.to_string()), ("blocking", blocking.route())] {
+        let (inside, outside) = (format!("it@{name}.test"), format!("{name}@office.test"));
+        node.admin(&["customer", "add", name, "--contact", &inside, "--contact", &outside]);
+        let domain = format!("{name}.test");
+        node.admin(&["domain", "add", &domain, "--customer", name, "--route", &route]);
+    }
+    let known = |node: &Node| node.try_admin(&["domain", "show", "blocking.test"]).status.success();
+    eventually("the domains at every node", SOON, || fleet.nodes.iter().all(known));
+    for node in &fleet.nodes {
+        for to in ["jane@well.test", "jane@down.test", "jane@blocking.test"] {
+            send(node, to);
+        }
+    }
+    for node in &fleet.nodes {
+        eventually("both incidents", SOON, || {
+            incident(node, "down.test").as_deref() == Some("down server")
+                && incident(node, "blocking.test").as_deref() == Some("rejects_relay server")
+        });
+        assert_eq!(incident(node, "well.test"), None);
+        let (_, metrics) = http_get(node.metrics(), "/metrics").unwrap();
+        let series = "{cause=\"server\",customer=\"down\",domain=\"down.test\",problem=\"down\"}";
+        assert!(metrics.contains(series), "{metrics}");
+    }
+    let link = node.admin(&["customer", "link", "blocking"]);
+    let (_, page) = http_get(node.http(), link.trim()).unwrap();
+    assert!(page.contains("550 5.7.1 Client host blocked, call us"), "{page}");
+    notifications.await_count(2, SOON);
+    let expected = [
+        "<blocking@office.test> Action required: your mail server rejects your mail",
+        "<down@office.test> Action required: we cannot reach your mail server",
+    ];
+    assert_eq!(subjects(&notifications), expected);
+    blocks.store(false, Ordering::SeqCst);
+    let back = Sink::with(SinkOptions { listen: Some(down), ..SinkOptions::default() });
+    back.await_count(2, SOON);
+    blocking.await_count(2, SOON);
+    notifications.await_count(4, SOON);
+    let ended = "<down@office.test> Your mail server is working again";
+    assert!(
+        subjects(&notifications).iter().any(|subject| subject == ended),
+        "{:?}",
+        subjects(&notifications)
+    );
+    assert_eq!(incident(node, "down.test"), None);
+}
+
+#[test]
+fn an_outage_is_remembered_with_the_mail_of_all_hosts_counted_once() {
+    let mut fleet = Fleet::with(&["mx1", "mx2", "mx3"].map(setup));
+    let down = free_address();
+    hurry(&fleet.nodes[0]);
+    fleet.nodes[0].serve("acme.test", &down.to_string());
+    fleet.nodes[0].serve("bolt.test", &down.to_string());
+    let [acme, bolt] = ["acme", "bolt"].map(|id| fleet.nodes[0].admin(&["customer", "link", id]));
+    fleet.await_same_state();
+    let outages = |node: &Node, link: &str| {
+        let page = see(node, &format!("{}/domains/acme.test", link.trim()));
+        let card = page.split_once("Outages of your server").map_or("", |(_, rest)| rest);
+        card.split("</section>").next().unwrap().to_owned()
+    };
+    let shows = |node: &Node, messages: &str, is_ongoing: bool| {
+        // Pages are limited in rate.
+        std::thread::sleep(std::time::Duration::from_millis(200));
+        let table = outages(node, &acme);
+        table.contains(&format!(">{messages}<")) && table.contains("ongoing") == is_ongoing
+    };
+    for (node, messages) in fleet.nodes.iter().zip([3, 4, 5]) {
+        (0..messages).for_each(|_| send(node, "jane@acme.test"));
+    }
+    let (first, second) = (&fleet.nodes[0], &fleet.nodes[1]);
+    eventually("the outage", SOON, || shows(first, "12 messages", true));
+    first.admin(&["host", "drain", "mx3"]);
+    eventually("the transfer", SOON, || first.queued() + second.queued() == 12);
+    (0..2).for_each(|_| send(second, "jane@acme.test"));
+    eventually("the later mail", SOON, || shows(first, "14 messages", true));
+    let back = Sink::with(SinkOptions { listen: Some(down), ..SinkOptions::default() });
+    back.await_count(14, SOON);
+    eventually("its end", SOON, || shows(second, "14 messages", false));
+    let table = outages(second, &acme);
+    assert_eq!(table.matches("server down").count(), 1, "{table}");
+    assert!(table.contains(&down.port().to_string()), "the reply is kept: {table}");
+    assert_eq!(outages(first, &bolt), "", "it is not bolt's domain");
+    first.admin(&["domain", "set", "acme.test", "--customer", "bolt"]);
+    assert!(outages(first, &bolt).contains("No outage was recorded"));
+}

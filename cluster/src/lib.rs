@@ -68,6 +68,8 @@ pub use node::ClusterConfig;
 pub use node::peers::{PeerHandler, PeerTail};
 pub use node::propose::ProposeError;
 pub use raft::apply::OnFailure;
+#[cfg(any(test, feature = "testing"))]
+pub use raft::log::testing::check_log_on_a_full_disk;
 pub use raft::replica::Difference;
 pub use raft::time::Clock;
 pub use random::random_id;

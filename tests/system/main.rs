@@ -60,6 +60,7 @@ mod fleet {
     mod monitoring;
     mod partition;
     mod power_loss;
+    mod raft_log;
     mod reverted;
     mod rollback;
     mod second_copy;

@@ -60,7 +60,7 @@ pub use blacklist::{
     MessageKey, RecipientEvent, RejectedRecipient, RejectionNote,
 };
 pub use certificates::{Certificate, CertificateCommand, CertificatesView, NextCertificate};
-#[cfg(test)]
+#[cfg(any(test, feature = "testing"))]
 pub(crate) use collections::mix;
 pub use command::{Command, Edit, Request};
 pub use connections::{

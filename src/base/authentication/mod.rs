@@ -18,7 +18,6 @@ mod header;
 mod silence;
 mod spf;
 mod tags;
-#[cfg(feature = "system-tests")]
 #[cfg(test)]
 mod tests;
 

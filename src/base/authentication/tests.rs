@@ -1,8 +1,6 @@
-//! Messages signed by dkimpy, with a local DNS server.
+//! Messages that dkimpy has signed, with a local DNS server.
 
 use std::collections::HashMap;
-use std::io::Write as _;
-use std::process::Stdio;
 use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
@@ -89,18 +87,7 @@ fn on_the_wire(text: &str) -> String {
     text.replace("\r\n.", "\r\n..")
 }
 
-/// Signs standard input. The arguments are a key, a domain, and options in Python.
-const SIGN: &str = r#"
-import sys, dkim
-key, domain, options = sys.argv[1].encode(), sys.argv[2].encode(), eval(f"dict({sys.argv[3]})")
-more, selector = options.pop("more", []), options.pop("selector", b"s")
-class Signer(dkim.DKIM):
-    def gen_header(self, tags, *others, **named):
-        return super().gen_header(tags[:-1] + more + tags[-1:], *others, **named)
-signer = Signer(sys.stdin.buffer.read(), signature_algorithm=b"ed25519-sha256")
-signer.should_not_sign = set()
-sys.stdout.buffer.write(signer.sign(selector, domain, key, **options))
-"#;
+/// Options of dkimpy.
 const RELAXED: &str = "canonicalize=(b'relaxed', b'relaxed')";
 const SIMPLE: &str = "canonicalize=(b'simple', b'simple')";
 const SEED: [u8; 32] = [7; 32];
@@ -111,20 +98,18 @@ fn key(tags: &str) -> Zone {
     txt(&format!("v=DKIM1; k=ed25519; {tags} p={}", BASE64.encode(pair.public_key().as_ref())))
 }
 
-/// The field with a signature of `domain`.
-fn signature(domain: &str, message: &str, options: &str) -> String {
-    let mut python = std::process::Command::new("/usr/bin/python3");
-    python.args(["-c", SIGN, &BASE64.encode(&SEED), domain, options]);
-    let mut python = python.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
-    python.stdin.take().unwrap().write_all(message.as_bytes()).unwrap();
-    let done = python.wait_with_output().unwrap();
-    assert!(done.status.success(), "dkimpy has failed: run `tests/run tools`");
-    String::from_utf8(done.stdout).unwrap()
+/// The field with a signature of [`MESSAGE`] that dkimpy has made for `domain` with these options.
+fn signature(domain: &str, options: &str) -> String {
+    let samples = include_str!("../../../tests/data/dkim/signatures.json");
+    let samples: serde_json::Value = serde_json::from_str(samples).unwrap();
+    assert_eq!(samples["message"], MESSAGE);
+    let field = samples["signatures"][format!("{domain} {options}")].as_str();
+    field.expect("a signature that tests/data/dkim/sign.py has made").to_owned()
 }
 
 /// The message with a signature of acme.test.
 fn signed(options: &str) -> String {
-    signature("acme.test", MESSAGE, options) + MESSAGE
+    signature("acme.test", options) + MESSAGE
 }
 
 fn acme_key() -> (String, Zone) {
@@ -226,7 +211,7 @@ async fn signatures_of_the_author_and_the_sender_are_verified_first() {
     let domains = ["other.test", "list.test", "acme.test"];
     let keys = domains.map(|domain| (format!("s._domainkey.{domain}"), key("")));
     let world = World::new(keys.to_vec()).await;
-    let [other, list, acme] = domains.map(|domain| signature(domain, MESSAGE, RELAXED));
+    let [other, list, acme] = domains.map(|domain| signature(domain, RELAXED));
     let message = format!("DKIM-Signature: nonsense\r\n{}{list}{acme}{MESSAGE}", other.repeat(20));
     let found = world.check(&on_the_wire(&message), "192.0.2.9", "a@list.test").await;
     assert_eq!(found.dkim.len(), Limits::default().authentication_signatures_max);
@@ -237,7 +222,7 @@ async fn signatures_of_the_author_and_the_sender_are_verified_first() {
 
 #[tokio::test]
 async fn a_key_that_is_late_concerns_only_its_signature() {
-    let message = signature("esp.test", MESSAGE, RELAXED) + &signed(RELAXED);
+    let message = signature("esp.test", RELAXED) + &signed(RELAXED);
     for authentication_parallel_keys_max in [0, 1] {
         let zones = vec![acme_key(), ("s._domainkey.esp.test".into(), Zone::Silent)];
         let limits = Limits { authentication_parallel_keys_max, ..Limits::default() };

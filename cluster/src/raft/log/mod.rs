@@ -13,6 +13,8 @@ mod newest;
 mod segment;
 mod segments;
 mod space;
+#[cfg(any(test, feature = "testing"))]
+pub(crate) mod testing;
 #[cfg(test)]
 mod tests;
 

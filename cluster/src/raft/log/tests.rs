@@ -1,38 +1,21 @@
 //! Tests of durability, bounds and damage.
 
 mod conformance;
-#[cfg(feature = "system-tests")]
-mod full_disk;
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use openraft::RaftLogReader;
 use openraft::storage::RaftLogStorageExt;
 use openraft::testing::{blank_ent, log_id};
-use openraft::{EntryPayload, RaftLogReader};
 
+use super::testing::{entry, log_at};
 use super::*;
-use crate::raft::Batch;
 use crate::raft::machine::Machine;
 use crate::raft::snapshot::SnapshotDir;
-use crate::state::{Command, Request, mix};
 
 fn machine(dir: &tempfile::TempDir) -> Machine {
     Machine::open(SnapshotDir::open(dir.path().join("snapshots"), 1, None).unwrap()).unwrap()
-}
-
-fn log_at(dir: &std::path::Path) -> LogStore {
-    let disk = Arc::new(FileDisk::open(dir).unwrap());
-    LogStore::open(disk, Some(Guard::open(&dir.join("guard")).unwrap())).unwrap()
-}
-
-fn entry(index: u64, bytes: usize) -> Entry {
-    // Text that does not compress.
-    let actor = (0..bytes as u64).map(|n| char::from(b' ' + mix(n).to_le_bytes()[0] % 94));
-    let actor = actor.collect::<String>();
-    let request = Request::new(index.into(), actor, 0, Command::Tick);
-    let payload = EntryPayload::Normal(Batch::new(&[request]).unwrap());
-    Entry { log_id: log_id(1, 1, index), payload }
 }
 
 #[tokio::test]

@@ -7,7 +7,7 @@ mod staging;
 
 pub(crate) use pieces::in_pieces;
 pub(crate) use ring::Ring;
-#[cfg(test)]
+#[cfg(any(test, feature = "testing"))]
 pub(crate) use sharded::mix;
 pub(crate) use sharded::{Row, Sharded, hash};
 pub(crate) use staging::{Staged, Staging};

@@ -4,7 +4,6 @@ mod macros;
 mod record;
 #[cfg(test)]
 mod tests;
-#[cfg(feature = "system-tests")]
 #[cfg(test)]
 mod tests_openspf;
 

@@ -1,8 +1,7 @@
-//! The test suite of OpenSPF for RFC 7208. It comes with pyspf, and `tests/run tools` unpacks it.
+//! The test suite of OpenSPF for RFC 7208.
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
-use std::path::PathBuf;
 
 use hickory_proto::op::{Message, ResponseCode};
 use hickory_proto::rr::rdata::{CNAME, MX, PTR, TXT};
@@ -15,9 +14,7 @@ use crate::config::Limits;
 use crate::resolver::testing::{Protocol, Zone, serve_by};
 use crate::resolver::{Dns, name};
 
-const SUITE: &str = "python3-spf/usr/share/doc/python3-spf/rfc7208-tests.yml.gz";
-const TO_JSON: &str = "import gzip, json, sys, yaml\n\
-    json.dump(list(yaml.load_all(gzip.open(sys.argv[1]), yaml.BaseLoader)), sys.stdout)";
+const SUITE: &str = include_str!("../../../../tests/data/spf/rfc7208-tests.json");
 
 #[derive(Deserialize)]
 struct Scenario {
@@ -32,17 +29,6 @@ struct Case {
     mailfrom: String,
     /// One result, or a list of those that are right.
     result: Value,
-}
-
-fn scenarios() -> Vec<Scenario> {
-    let cache = std::env::var_os("MXFLEET_TEST_CACHE").map_or_else(
-        || PathBuf::from(std::env::var_os("HOME").unwrap()).join(".cache/mxfleet-test"),
-        PathBuf::from,
-    );
-    let mut python = std::process::Command::new("/usr/bin/python3");
-    let done = python.args(["-c", TO_JSON]).arg(cache.join(SUITE)).output().unwrap();
-    assert!(done.status.success(), "cannot read {SUITE}: run `tests/run tools`");
-    serde_json::from_slice(&done.stdout).unwrap()
 }
 
 fn data(kind: &str, value: &Value) -> RData {
@@ -109,7 +95,7 @@ fn respond(zones: &HashMap<String, Zone>, query: Message, _: Protocol) -> Option
 #[tokio::test]
 async fn all_cases_of_the_openspf_suite_pass() {
     let (limits, mut count, mut wrong) = (Limits::default(), 0, Vec::new());
-    for scenario in scenarios() {
+    for scenario in serde_json::from_str::<Vec<Scenario>>(SUITE).unwrap() {
         let dns = Dns::new(&[serve_by(zones(&scenario.zonedata), respond).await.0], &limits);
         for (title, Case { helo, host, mailfrom, result }) in &scenario.tests {
             // Sections 2.4 and 4.3.

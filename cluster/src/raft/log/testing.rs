@@ -1,66 +1,34 @@
-//! The log on a small file system that becomes full at random moments.
+//! Helpers for tests of the log, and its check on a disk that becomes full at random moments.
+#![allow(clippy::unwrap_used, reason = "only tests use this")]
 
-use std::fs::File;
-use std::io::Write as _;
-use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
+use openraft::storage::{RaftLogStorage as _, RaftLogStorageExt as _};
 use openraft::testing::log_id;
+use openraft::{EntryPayload, RaftLogReader as _};
 
-use super::*;
-use crate::state::mix;
+use super::{FileDisk, Guard, LogStore};
+use crate::raft::{Batch, Entry, Vote};
+use crate::state::{Command, Request, mix};
 
 const ROUNDS: u64 = 4;
-const DISK_MEBIBYTES: u64 = 40;
 /// A write that takes longer waits for space.
 const WRITE_TIMEOUT: Duration = Duration::from_millis(250);
 
-/// An ext4 file system in a file; unmounted when dropped.
-struct Disk {
-    folder: tempfile::TempDir,
+pub(super) fn log_at(dir: &Path) -> LogStore {
+    let disk = Arc::new(FileDisk::open(dir).unwrap());
+    LogStore::open(disk, Some(Guard::open(&dir.join("guard")).unwrap())).unwrap()
 }
 
-fn run(program: &str, arguments: &[&str]) {
-    let output = Command::new(program).args(arguments).output().unwrap();
-    assert!(output.status.success(), "{program}: {}", String::from_utf8_lossy(&output.stderr));
-}
-
-impl Disk {
-    fn new() -> Self {
-        let disk = Self { folder: tempfile::tempdir().unwrap() };
-        let image = disk.folder.path().join("image").display().to_string();
-        File::create(&image).unwrap().set_len(DISK_MEBIBYTES << 20).unwrap();
-        std::fs::create_dir(disk.path()).unwrap();
-        run("mkfs.ext4", &["-q", "-m", "0", &image]);
-        run("mount", &["-o", "loop", &image, &disk.path().display().to_string()]);
-        disk
-    }
-
-    fn path(&self) -> PathBuf {
-        self.folder.path().join("mnt")
-    }
-
-    /// Fill the disk except for `bytes`.
-    fn leave(&self, bytes: u64) {
-        let mut filler = File::create(self.path().join("filler")).unwrap();
-        for block in [1 << 20, 4 << 10] {
-            while filler.write_all(&vec![1; block]).is_ok() {}
-        }
-        let size = filler.metadata().unwrap().len();
-        filler.set_len(size.saturating_sub(bytes)).unwrap();
-        let _ = filler.sync_all(); // makes the freed space available
-    }
-
-    fn free(&self) {
-        let _ = std::fs::remove_file(self.path().join("filler")); // there may be none
-    }
-}
-
-impl Drop for Disk {
-    fn drop(&mut self) {
-        let _ = Command::new("umount").arg("-l").arg(self.path()).status();
-    }
+pub(super) fn entry(index: u64, bytes: usize) -> Entry {
+    // Text that does not compress.
+    let actor = (0..bytes as u64).map(|n| char::from(b' ' + mix(n).to_le_bytes()[0] % 94));
+    let actor = actor.collect::<String>();
+    let request = Request::new(index.into(), actor, 0, Command::Tick);
+    let payload = EntryPayload::Normal(Batch::new(&[request]).unwrap());
+    Entry { log_id: log_id(1, 1, index), payload }
 }
 
 /// What the log reported as durable.
@@ -106,10 +74,12 @@ fn size(index: u64) -> usize {
     usize::try_from(mix(index) % 60_000).unwrap()
 }
 
-#[tokio::test]
-async fn on_a_full_disk_the_log_opens_and_keeps_everything_acknowledged() {
-    let disk = Disk::new();
-    let place: &Path = &disk.path().join("raft");
+/// Write to a log in the folder `place` while its disk is full, and panic if the log does not open
+/// or loses what it has acknowledged.
+///
+/// The disk needs 40 MiB. `fill` must use all its space except the given number of bytes, until the
+/// value that it returns is dropped.
+pub async fn check_log_on_a_full_disk<Filler>(place: &Path, fill: impl Fn(u64) -> Filler) {
     let mut acked = Acknowledged::default();
     for round in 0..ROUNDS {
         let mut log = log_at(place);
@@ -118,7 +88,7 @@ async fn on_a_full_disk_the_log_opens_and_keeps_everything_acknowledged() {
         if acked.entries > 100 {
             log.purge(log_id(1, 1, acked.entries - 50)).await.unwrap();
         }
-        disk.leave(mix(round + 1000) % (6 << 20));
+        let filler = fill(mix(round + 1000) % (6 << 20));
         acked.write(&mut log, 150).await;
         drop(log);
         for _ in 0..3 {
@@ -126,7 +96,7 @@ async fn on_a_full_disk_the_log_opens_and_keeps_everything_acknowledged() {
             acked.check(&mut log).await;
             acked.write(&mut log, 20).await;
         }
-        disk.free();
+        drop(filler);
     }
     let mut log = log_at(place);
     acked.check(&mut log).await;

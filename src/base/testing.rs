@@ -17,6 +17,11 @@ use tokio_rustls::TlsAcceptor;
 use crate::smtp::{Address, BodyType, Envelope, Origin, Recipient};
 use crate::system::clock::wall_ms;
 
+/// A PEM file with a root certificate that has signed nothing. Tests trust it instead of the
+/// machine's certificates, which may be missing.
+pub const UNRELATED_ROOT: &str =
+    concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/data/unrelated-root.pem");
+
 /// An envelope from `sender@example.test` to these recipients.
 pub fn envelope(recipients: &[&str]) -> Envelope {
     let recipient = |text: &&str| Recipient::new(Address::parse(text, true).unwrap());

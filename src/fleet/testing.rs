@@ -78,7 +78,7 @@ impl World {
             spool: spool.clone(),
             router: Router::new(cluster.clone(), dns, HostIdentity::default(), 25, &limits)
                 .with_verification(false),
-            client: Client::new(HOSTNAME.into(), Arc::clone(&limits), &Roots::System).unwrap(),
+            client: Client::new(HOSTNAME.into(), Arc::clone(&limits), &Roots::unrelated()).unwrap(),
             cluster: cluster.clone(),
             reporter: Arc::new(ResultReporter {
                 notifier: Arc::clone(&notifier),

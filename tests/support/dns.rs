@@ -1,8 +1,12 @@
 //! Real name servers, BIND, Knot and PowerDNS, that answer for a test's zones on a loopback port.
 
+use std::collections::HashMap;
 use std::fmt::Write as _;
 use std::net::{SocketAddr, UdpSocket};
 use std::path::Path;
+use std::sync::{LazyLock, mpsc};
+
+use mxfleet_base::resolver::testing::serve;
 
 use super::process::Process;
 use super::{SOON, eventually, free_address, scratch};
@@ -36,6 +40,23 @@ pub struct DnsOptions {
     pub key: Option<String>,
     /// The primary of its zones. They are transferred only at the start.
     pub copies: Option<SocketAddr>,
+}
+
+/// A name server inside this process that answers NXDOMAIN to every question. Nodes use it instead
+/// of the machine's resolver, whose answers and delays differ from one machine to the next.
+pub fn empty_name_server() -> SocketAddr {
+    static SERVER: LazyLock<SocketAddr> = LazyLock::new(|| {
+        let (sender, address) = mpsc::channel();
+        std::thread::spawn(move || {
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+            runtime.unwrap().block_on(async {
+                sender.send(serve(HashMap::new()).await.0).unwrap();
+                std::future::pending::<()>().await;
+            });
+        });
+        address.recv().unwrap()
+    });
+    *SERVER
 }
 
 /// A new TSIG key, as written by `tsig-keygen`.

@@ -117,7 +117,7 @@ pub fn unpacked(package: &str) -> PathBuf {
         PathBuf::from,
     );
     let folder = cache.join(package);
-    assert!(folder.is_dir(), "{} is missing: run `tests/run tools`", folder.display());
+    assert!(folder.is_dir(), "{} is missing: use `tests/run`", folder.display());
     folder
 }
 

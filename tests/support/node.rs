@@ -9,8 +9,10 @@ use std::process::{ExitStatus, Output};
 use std::time::{Duration, Instant};
 
 use mxfleet_base::telemetry::metrics::NAMES;
+use mxfleet_base::testing::UNRELATED_ROOT;
 use serde_json::{Value, json};
 
+use super::dns::empty_name_server;
 use super::process::{Process, attempt, attempt_with};
 use super::smtp::Smtp;
 use super::{SOON, eventually, free_address, scratch};
@@ -34,7 +36,7 @@ pub struct Setup {
     pub limits: Vec<(&'static str, String)>,
     /// Certificate and key files.
     pub certificates: Vec<(PathBuf, PathBuf)>,
-    /// The name server.
+    /// The name server. The default one knows no name.
     pub dns: Option<SocketAddr>,
     /// The TSIG key for DNS updates, as written by `tsig-keygen`.
     pub tsig_key: Option<String>,
@@ -44,7 +46,7 @@ pub struct Setup {
     pub acme_ca: Option<PathBuf>,
     /// The port of servers found through MX records.
     pub mx_port: Option<u16>,
-    /// Root certificates for customers' servers.
+    /// Root certificates for customers' servers. The default ones verify none.
     pub ca_file: Option<PathBuf>,
     /// The file with the URL of the webhook, and the root certificate of its server.
     pub webhook: Option<(PathBuf, PathBuf)>,
@@ -150,9 +152,8 @@ impl Node {
         if let Some(port) = setup.mx_port {
             writeln!(text, "mx_port = {port}").unwrap();
         }
-        if let Some(file) = &setup.ca_file {
-            writeln!(text, "ca_file = \"{}\"", file.display()).unwrap();
-        }
+        let ca_file = setup.ca_file.as_deref().unwrap_or(Path::new(UNRELATED_ROOT));
+        writeln!(text, "ca_file = \"{}\"", ca_file.display()).unwrap();
         if let Some((url_file, ca_file)) = &setup.webhook {
             let (url_file, ca_file) = (url_file.display(), ca_file.display());
             write!(
@@ -179,10 +180,8 @@ impl Node {
     }
 
     fn dns_configuration(&self, setup: &Setup) -> String {
-        let mut text = "[dns]\n".to_owned();
-        if let Some(server) = setup.dns {
-            writeln!(text, "servers = [\"{server}\"]").unwrap();
-        }
+        let server = setup.dns.unwrap_or_else(empty_name_server);
+        let mut text = format!("[dns]\nservers = [\"{server}\"]\n");
         if let Some(key) = &setup.tsig_key {
             std::fs::write(self.tsig_key(), key).unwrap();
             writeln!(text, "tsig_key_file = \"{}\"", self.tsig_key().display()).unwrap();

@@ -19,18 +19,19 @@ pub struct Process {
 impl Process {
     /// Start a command whose output is appended to `log`.
     ///
-    /// `setpriv` makes the kernel kill it when the thread that started it ends, also when a test
-    /// run is cancelled.
+    /// On a machine that has `setpriv`, the kernel kills it when the thread that started it ends,
+    /// so nothing is left behind even if the test program itself is killed.
     pub fn start(words: &[String], log: &Path) -> Self {
         let out = File::options().create(true).append(true).open(log).unwrap();
-        let child = Command::new("setpriv")
-            .args(["--pdeathsig", "KILL", "--"])
-            .args(words)
+        let prefix = ["/usr/bin/setpriv", "--pdeathsig", "KILL", "--"].map(str::to_owned);
+        let words = if Path::new(&prefix[0]).exists() { &[&prefix, words].concat() } else { words };
+        let child = Command::new(&words[0])
+            .args(&words[1..])
             .stdin(Stdio::null())
             .stdout(out.try_clone().unwrap())
             .stderr(out)
             .spawn()
-            .unwrap();
+            .unwrap_or_else(|error| panic!("{words:?}: {error}: run `tests/run tools`"));
         Self { child, log: log.to_owned() }
     }
 
@@ -43,7 +44,7 @@ impl Process {
     /// go on until the one that takes the signal is scheduled.
     pub fn signal(&self, name: &str) {
         // The shell's own command, since a minimal system has no other.
-        output("sh", &["-c", &format!("kill -s {name} {}", self.id())]);
+        output("/bin/sh", &["-c", &format!("kill -s {name} {}", self.id())]);
         if name == "STOP" {
             eventually("the process stops", SOON, || !self.has_active_thread());
         }

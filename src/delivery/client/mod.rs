@@ -95,6 +95,14 @@ pub enum Roots {
     File(PathBuf),
 }
 
+#[cfg(any(test, feature = "testing"))]
+impl Roots {
+    /// Roots that are the same on every machine, and verify no server.
+    pub fn unrelated() -> Self {
+        Self::File(mxfleet_base::testing::UNRELATED_ROOT.into())
+    }
+}
+
 /// Why a client cannot be created.
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {

@@ -209,7 +209,7 @@ pub(crate) fn client_with(roots: &Roots, limits: Limits) -> Client {
 
 /// A client with the default limits.
 pub(crate) fn client() -> Client {
-    client_with(&Roots::System, Limits::default())
+    client_with(&Roots::unrelated(), Limits::default())
 }
 
 /// `text` for these recipients of `envelope`.

@@ -21,7 +21,7 @@ fn script(rest: &str) -> String {
 async fn deliver(server: &Server, limits: Limits) -> Vec<String> {
     let envelope = envelope(&["a@example.test", "b@example.test"]);
     let mut connection =
-        match client_with(&Roots::System, limits).connect(&server.hop(Opportunistic)).await {
+        match client_with(&Roots::unrelated(), limits).connect(&server.hop(Opportunistic)).await {
             Ok(connection) => connection,
             Err(response) => return short(&[Response::Failed(response)]),
         };
@@ -233,8 +233,10 @@ async fn a_text_after_the_reply_to_ehlo_is_skipped() {
 #[tokio::test]
 async fn a_message_whose_final_dot_was_not_sent_can_go_elsewhere() {
     let server = Server::start(&[&script(&format!("{ACCEPTING}reset"))]).await;
-    let mut connection =
-        client_with(&Roots::System, quick()).connect(&server.hop(Opportunistic)).await.unwrap();
+    let mut connection = client_with(&Roots::unrelated(), quick())
+        .connect(&server.hop(Opportunistic))
+        .await
+        .unwrap();
     let pieces = (0..200).map(|_| Ok(Some(Bytes::from("x\r\n".repeat(20_000))))).collect();
     let envelope = envelope(&["a@example.test"]);
     let text = Text::Pieces(Box::new(Pieces(pieces)));
@@ -389,8 +391,10 @@ async fn a_rejection_during_the_text_is_read() {
     // The server stops reading, so the text cannot be written completely.
     let refusing = script(&format!("{ACCEPTING}> 552 5.3.4 too big\nreset"));
     let server = Server::start(&[&refusing]).await;
-    let mut connection =
-        client_with(&Roots::System, quick()).connect(&server.hop(Opportunistic)).await.unwrap();
+    let mut connection = client_with(&Roots::unrelated(), quick())
+        .connect(&server.hop(Opportunistic))
+        .await
+        .unwrap();
     let pieces = (0..200).map(|_| Ok(Some(Bytes::from("x\r\n".repeat(20_000))))).collect();
     let envelope = envelope(&["a@example.test"]);
     let text = Text::Pieces(Box::new(Pieces(pieces)));

@@ -174,6 +174,13 @@ impl Router {
         Self { cluster, dns, own, mx_port, bounds, alias_lifetime, has_route, verifies: true }
     }
 
+    /// The same router on a machine that has a route to every address.
+    #[cfg(any(test, feature = "testing"))]
+    #[must_use]
+    pub fn with_default_route(self) -> Self {
+        Self { has_route: |_| true, ..self }
+    }
+
     /// The servers to try for a destination, in order. There is at least one. Generated mail may go
     /// to any domain.
     pub async fn hops(&self, destination: &Destination) -> Result<Vec<Hop>, RouteFailure> {

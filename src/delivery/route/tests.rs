@@ -66,9 +66,7 @@ async fn router(
         allowed: AllowedAddresses { networks: vec!["10.1.0.0/16".parse().unwrap()], is_test: true },
         ..HostIdentity::default()
     };
-    let mut router = Router::new(cluster, dns, own, 25, &limits);
-    router.has_route = |_| true;
-    (router, asked, dir)
+    (Router::new(cluster, dns, own, 25, &limits).with_default_route(), asked, dir)
 }
 
 async fn hops(route: &str, zones: &[(&str, Zone)]) -> Result<Vec<String>, RouteFailure> {

@@ -163,7 +163,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("webhook");
         std::fs::write(&file, url).unwrap();
-        Ok((Webhook::open(&file, &Roots::System)?, dir))
+        Ok((Webhook::open(&file, &Roots::unrelated())?, dir))
     }
 
     #[test]

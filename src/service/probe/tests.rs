@@ -37,12 +37,12 @@ async fn prober(route: &str) -> Prober {
         ..HostIdentity::default()
     };
     let parts = Parts {
-        router: Router::new(cluster.clone(), dns.clone(), own, 25, &limits),
+        router: Router::new(cluster.clone(), dns.clone(), own, 25, &limits).with_default_route(),
         cluster,
         dns,
         hostname: "mx1.relay.test",
         limits: &limits,
-        roots: &Roots::System,
+        roots: &Roots::unrelated(),
         allow_loopback: false,
     };
     Prober::new(parts).unwrap()

@@ -16,7 +16,7 @@ const TAKE: &str = "< MAIL\n> 250 m\n< RCPT\n> 250 r\n< DATA\n> 354 go\n<.\n> 25
 fn client() -> Client {
     let short = Duration::from_millis(300);
     let limits = Limits { reply_timeout: short, data_reply_timeout: short, ..Limits::default() };
-    client_with(&Roots::System, limits)
+    client_with(&Roots::unrelated(), limits)
 }
 
 /// Deliver messages on one connection. Returns the responses, and what the client has learned.

@@ -252,7 +252,7 @@ async fn a_message_whose_text_broke_over_tls_is_sent_in_plaintext_next_time() {
         [vec![&*breaking, &secured, &clear], vec![&*breaking, &secured, &insisting, &working]]
     {
         let server = Server::with_tls(&scripts, Some(self_signed("mx.test").into())).await;
-        let client = client_with(&Roots::System, Limits::default());
+        let client = client_with(&Roots::unrelated(), Limits::default());
         let (hop, envelope) = (server.hop(Opportunistic), envelope(&["a@example.test"]));
         let mut first = client.connect(&hop).await.unwrap();
         let responses = first.deliver(outgoing(&envelope, &[0], "x\r\n")).await;

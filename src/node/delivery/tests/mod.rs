@@ -146,7 +146,7 @@ impl World {
         let authenticator =
             Authenticator::new(cluster.clone(), dns.clone(), "mx1.relay.test", Arc::clone(&limits));
         let client =
-            Client::new("mx1.relay.test".into(), Arc::clone(&limits), &Roots::System).unwrap();
+            Client::new("mx1.relay.test".into(), Arc::clone(&limits), &Roots::unrelated()).unwrap();
         let blacklist = blacklist(&dir, &spool, &limits);
         let returns = dir.path().join("returns");
         let verp_records = VerpRecords::open(&returns, Arc::new(wall_ms));
@@ -159,7 +159,7 @@ impl World {
             cluster: cluster.clone(),
             blacklist: blacklist.clone(),
             trace: trace.clone(),
-            webhook: Webhook::open(&dir.path().join(WEBHOOK_FILE), &Roots::System).ok(),
+            webhook: Webhook::open(&dir.path().join(WEBHOOK_FILE), &Roots::unrelated()).ok(),
             store: store.clone(),
             verp_records: verp_records.clone(),
             holders: Arc::new(Absent),

@@ -50,7 +50,7 @@ impl Bench {
         let (cluster, dns) =
             (world.cluster.clone(), Dns::new(&[([127, 0, 0, 1], 1).into()], &limits()));
         let router = Router::new(cluster.clone(), dns.clone(), Default::default(), 25, &limits());
-        let (tls, allowed) = (client::verified(&Roots::System).unwrap(), Default::default());
+        let (tls, allowed) = (client::verified(&Roots::unrelated()).unwrap(), Default::default());
         let surveyor = Surveyor::new(cluster.clone(), router, PolicyReader { dns, tls, allowed });
         let notifier = MigrationNotifier { cluster, mailer, surveyor };
         let bench = Self { world, notifier };

@@ -33,15 +33,16 @@ jobs:
           fetch-depth: 0 # the upgrade test builds the tag of the last release
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: tests/run
+      # Nightly and for a release, each tier runs even if an earlier one has failed.
       - run: tests/run system
-        if: env.IS_THOROUGH == 'true'
+        if: ${{ !cancelled() && env.IS_THOROUGH == 'true' }}
       - uses: mamba-org/setup-micromamba@v2
-        if: env.IS_THOROUGH == 'true'
+        if: ${{ !cancelled() && env.IS_THOROUGH == 'true' }}
         with:
           micromamba-binary-path: /usr/local/bin/micromamba
           init-shell: none
       - run: tests/run release
-        if: env.IS_THOROUGH == 'true'
+        if: ${{ !cancelled() && env.IS_THOROUGH == 'true' }}
 
   release:
     runs-on: ubuntu-24.04

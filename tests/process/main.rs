@@ -1,5 +1,5 @@
-//! Quick tests of real nodes on loopback. They need neither root nor other programs, so
-//! `cargo test` runs them.
+//! Tests of one real node on loopback, and a dozen of small fleets. They need neither root nor other
+//! programs, so `cargo test` runs them.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test may panic")]
 #![allow(unreachable_pub, reason = "a test program has no interface")]
 

@@ -1,4 +1,5 @@
-//! Packages, containers, upgrades and long random runs. `tests/run release` runs them.
+//! Packages, containers, upgrades, the fault injector, and tests with programs that Debian lacks.
+//! `tests/run release` runs them.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test may panic")]
 #![allow(unreachable_pub, reason = "a test program has no interface")]
 

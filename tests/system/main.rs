@@ -1,5 +1,5 @@
-//! Tests of nodes and fleets that need root, real mail servers, name servers or disks, or much
-//! time. `tests/run` runs them.
+//! Tests that need several nodes, root, or programs of Debian, such as mail servers and name
+//! servers. `tests/run system` runs them.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test may panic")]
 #![allow(unreachable_pub, reason = "a test program has no interface")]
 

@@ -10,8 +10,8 @@ incidents, and then with a host that is down. The days pass under libfaketime.
 The exit code is 0 if people reach their goals (flows.py), the graphs show what the test's senders
 and servers have counted (graphs.py), and no page has a fault in any theme or width (inspection.py).
 
-Needs root and `tests/run tools`. Everything runs in namespaces of its own; only the logs in --dir
-remain. MXFLEET is the binary to test, by default the release build.
+Needs root and `tests/run tools release`. Everything runs in namespaces of its own; only the logs in
+--dir remain. MXFLEET is the binary to test, by default the release build.
 """
 import argparse
 import os

@@ -169,7 +169,7 @@ fn a_message_that_a_lost_host_may_have_delivered_is_named() {
     }
 }
 
-/// `MXFLEET_LOSSES=100 tests/run is_lost_with_any_host` destroys 100 hosts.
+/// `MXFLEET_LOSSES=100 tests/run system is_lost_with_any_host` destroys 100 hosts.
 #[test]
 fn no_acknowledged_message_is_lost_with_any_host() {
     let losses = std::env::var("MXFLEET_LOSSES").map_or(2, |text| text.parse().unwrap());

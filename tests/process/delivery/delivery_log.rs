@@ -2,10 +2,11 @@
 
 use std::path::Path;
 
+use rustix::fs::{CWD, Mode, mkfifoat};
+
 use crate::support::ca::Ca;
 use crate::support::load::{Load, Plan};
 use crate::support::node::{Node, Setup};
-use crate::support::process::output;
 use crate::support::sink::Sink;
 use crate::support::smtp::Smtp;
 use crate::support::{SOON, eventually};
@@ -136,7 +137,7 @@ fn a_stalled_log_reader_loses_lines_but_delays_neither_mail_nor_shutdown() {
     let limits = limits.map(|(name, value)| (name, value.to_owned())).to_vec();
     let mut node = Node::stopped(&Setup { limits, ..Setup::default() });
     // Nothing reads from this pipe.
-    output("mkfifo", &[node.delivery_log().to_str().unwrap()]);
+    mkfifoat(CWD, node.delivery_log(), Mode::RUSR | Mode::WUSR).unwrap();
     node.begin();
     node.await_ready();
     node.serve("acme.test", &sink.route());

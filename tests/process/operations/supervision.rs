@@ -31,7 +31,7 @@ fn systemd_is_notified_of_every_state_and_gets_watchdog_messages() {
     let supervisor = Supervisor { socket: UnixDatagram::bind(&place).unwrap() };
     supervisor.socket.set_read_timeout(Some(SOON)).unwrap();
     let notify = format!("NOTIFY_SOCKET={}", place.display());
-    let wrapper = ["env", &notify, "WATCHDOG_USEC=600000"].map(str::to_owned).to_vec();
+    let wrapper = ["/usr/bin/env", &notify, "WATCHDOG_USEC=600000"].map(str::to_owned).to_vec();
     let mut node = Node::with(&Setup { wrapper, ..Setup::default() });
     supervisor.await_words("READY=1\nSTATUS=accepting mail");
     supervisor.await_words("WATCHDOG=1");

@@ -1,7 +1,6 @@
 //! Tests of the test harness: a fault that is not made proves nothing.
 
-use std::time::Duration;
-
+use crate::support::SOON;
 use crate::support::message;
 use crate::support::node::Node;
 use crate::support::sink::{Action, Sink, Step};
@@ -19,7 +18,7 @@ fn the_sink_keeps_the_exact_text_and_follows_its_script() {
     assert_eq!(replies[1].line(), "450 4.2.1 busy");
     client.command("RSET");
     assert_eq!(client.deliver("a@b.test", &["user@acme.test"], &text).code, 250);
-    let received = sink.await_count(1, Duration::from_secs(5));
+    let received = sink.await_count(1, SOON);
     message::assert_same("the text", &received[0].text, &text);
 }
 

@@ -55,7 +55,7 @@ fn a_rotated_log_is_reopened_on_sighup_without_losing_a_line() {
 #[test]
 fn rejections_have_lines_with_their_reasons() {
     let mut node = Node::start();
-    node.serve("acme.test", "192.0.2.1:25");
+    node.serve("acme.test", "127.0.0.1:9");
     // This must come first, because a client that has waited once is not tested again.
     let mut early = Smtp::open(node.smtp()).unwrap();
     early.send(b"EHLO early.test\r\n");

@@ -48,7 +48,7 @@ fn a_refused_request_stays_refused_when_another_one_has_set_its_values() {
 fn a_change_beyond_the_budget_is_refused_before_it_is_proposed() {
     let fleet = Fleet::start(1);
     let node = &fleet.nodes[0];
-    node.serve("acme.test", "192.0.2.1");
+    node.serve("acme.test", "127.0.0.1:9");
     node.admin(&["settings", "set", "customer.budget_mib", "1"]);
     let file = node.folder().join("recipients");
     let lines: Vec<String> = (0..30_000).map(|n| format!("{n:050}@acme.test")).collect();

@@ -21,7 +21,7 @@ fn a_domain_that_was_added_while_a_host_was_down_is_accepted_there_at_once() {
     let host = (leader + 1) % 3;
     for domain in ["new1.test", "new2.test", "new3.test"] {
         fleet.nodes[host].kill();
-        fleet.nodes[leader].serve(domain, "192.0.2.1:25");
+        fleet.nodes[leader].serve(domain, "127.0.0.1:9");
         fleet.nodes[host].begin();
         // The node accepts connections before it is ready.
         await_listening(fleet.nodes[host].smtp());

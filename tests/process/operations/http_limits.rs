@@ -14,7 +14,7 @@ fn limited(limits: &[(&'static str, &str)]) -> Node {
 
 fn connect(server: SocketAddr, count: usize, word: &[u8]) -> Vec<TcpStream> {
     let one = |_| {
-        let mut stream = TcpStream::connect(server).unwrap();
+        let mut stream = TcpStream::connect(server).expect("`ulimit -Hn` allows 4096 open files");
         // It may have been closed already, to make room.
         let _ = stream.write_all(word);
         stream

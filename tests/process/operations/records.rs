@@ -14,13 +14,13 @@ fn audit(node: &Node, kind: &str) -> Vec<Value> {
 #[test]
 fn each_changed_row_has_one_record_with_all_differences() {
     let node = Node::start();
-    node.serve("acme.test", "192.0.2.1:25");
+    node.serve("acme.test", "127.0.0.1:9");
     let (file, start) = (node.folder().join("file.toml"), audit(&node, "change").len());
     let senders = json!((0..99).map(|n| format!("s{n}.test")).collect::<Vec<_>>());
     for host in [7, 8] {
         let row = |n| {
             format!(
-                "[domains.'d{n}.test']\ncustomer = 'acme'\nroute = '192.0.2.{host}:25'\n\
+                "[domains.'d{n}.test']\ncustomer = 'acme'\nroute = '127.0.0.{host}:9'\n\
                  recipients = ['jane']\nblocked_senders = {senders}\n"
             )
         };
@@ -30,8 +30,8 @@ fn each_changed_row_has_one_record_with_all_differences() {
     let records = audit(&node, "change");
     assert_eq!(records.len(), start + 300);
     for (changed, added) in records.iter().zip(&records[150..300]) {
-        assert!(text(changed, "what").ends_with(".test --route 192.0.2.8:25"), "{changed}");
-        assert_eq!(changed["before"], "--route 192.0.2.7:25");
+        assert!(text(changed, "what").ends_with(".test --route 127.0.0.8:9"), "{changed}");
+        assert_eq!(changed["before"], "--route 127.0.0.7:9");
         assert_eq!(text(added, "what").matches("--block-sender").count(), 99);
     }
 }
@@ -39,7 +39,7 @@ fn each_changed_row_has_one_record_with_all_differences() {
 #[test]
 fn an_outdated_version_changes_no_option_and_no_list() {
     let node = Node::start();
-    node.serve("acme.test", "192.0.2.1:25");
+    node.serve("acme.test", "127.0.0.1:9");
     let (show, list) = (|| node.json(&["domain", "show", "acme.test"]), node.folder().join("list"));
     std::fs::write(&list, "jane").unwrap();
     for option in ["--queue-lifetime 9d", "--return-path verp", "--mta-sts testing"] {

@@ -63,7 +63,7 @@ fn mail_that_waits_while_its_domain_becomes_an_alias_is_rewritten() {
 #[test]
 fn an_alias_moves_to_another_customer_only_together_with_its_target() {
     let node = Node::start();
-    node.serve("z.test", "192.0.2.1:25");
+    node.serve("z.test", "127.0.0.1:9");
     node.admin(&["customer", "add", "bolt", "--contact", "it@example.test"]);
     node.admin(&["domain", "add", "a.test", "--alias-of", "z.test"]);
     assert_fails(&node.try_admin(&["domain", "remove", "z.test"]), "remove a.test first");

@@ -1,7 +1,6 @@
 //! STARTTLS in both directions, and plaintext injected around it.
 
 use std::io::Write as _;
-use std::time::Duration;
 
 use crate::support::ca::Ca;
 use crate::support::fixtures::tls::{NAMES, TEXT, USER, relay, sending_node};
@@ -232,7 +231,7 @@ fn a_server_cannot_inject_replies_before_the_tls_handshake() {
     let route = listener.local_addr().unwrap().to_string();
     let server = std::thread::spawn(move || {
         let (mut stream, _) = listener.accept().unwrap();
-        stream.set_read_timeout(Some(Duration::from_secs(5))).unwrap();
+        stream.set_read_timeout(Some(SOON)).unwrap();
         let mut received = Vec::new();
         let mut piece = [0; 4096];
         stream.write_all(b"220 trap.test\r\n").unwrap();

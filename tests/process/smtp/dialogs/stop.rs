@@ -3,9 +3,13 @@
 use std::time::Duration;
 
 use mxfleet_base::config::Limits;
+use tokio::time::Instant;
 
 use super::client::Client;
 use super::server::{Server, Setup};
+
+/// No busy machine takes this long, and a client gives up on a reply before it.
+const LONG_TIMEOUT: Duration = Duration::from_secs(30);
 
 async fn greeted(server: &Server) -> Client {
     let mut client = Client::connect(server.address).await;
@@ -22,6 +26,18 @@ async fn in_data(server: &Server) -> Client {
         assert!(client.line().await.unwrap().starts_with(code));
     }
     client
+}
+
+/// Send these bytes again and again, with short pauses, for a little longer than [`LONG_TIMEOUT`].
+/// The time is simulated.
+async fn drip(client: &mut Client, bytes: &[u8]) {
+    tokio::time::pause();
+    let end = Instant::now() + LONG_TIMEOUT + Duration::from_millis(300);
+    while Instant::now() < end {
+        client.send(bytes).await;
+        tokio::time::advance(Duration::from_millis(20)).await;
+    }
+    tokio::time::resume();
 }
 
 #[tokio::test]
@@ -81,47 +97,32 @@ async fn a_stopping_node_accepts_no_new_connection() {
 
 #[tokio::test]
 async fn a_client_that_sends_a_command_too_slowly_is_disconnected() {
-    let limits = Limits { command_timeout: Duration::from_millis(300), ..Limits::default() };
+    let limits = Limits { command_timeout: LONG_TIMEOUT, ..Limits::default() };
     let server = Server::start(Setup { limits, ..Setup::default() }).await;
     let mut client = greeted(&server).await;
-    let started = std::time::Instant::now();
-    while started.elapsed() < Duration::from_millis(500) {
-        client.send(b"x").await;
-        // Each pause is shorter than the timeout.
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    drip(&mut client, b"x").await;
     assert_eq!(client.line().await.unwrap(), "421 4.4.2 Timed out");
 }
 
 #[tokio::test]
 async fn a_client_that_sends_a_message_too_slowly_is_disconnected() {
     let limits = Limits {
-        data_timeout: Duration::from_millis(300),
-        data_idle_timeout: Duration::from_millis(5000),
+        data_timeout: LONG_TIMEOUT,
+        data_idle_timeout: 10 * LONG_TIMEOUT,
         ..Limits::default()
     };
     let server = Server::start(Setup { limits, ..Setup::default() }).await;
     let mut client = in_data(&server).await;
-    let started = std::time::Instant::now();
-    while started.elapsed() < Duration::from_millis(500) {
-        client.send(b"x").await;
-        // Each pause is shorter than the timeout.
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    drip(&mut client, b"x").await;
     assert_eq!(client.line().await.unwrap(), "421 4.4.2 Timed out");
 }
 
 #[tokio::test]
 async fn a_slow_client_that_never_pauses_can_send_a_large_message() {
-    let timeout = Duration::from_secs(1);
-    let limits = Limits { data_timeout: timeout, ..Limits::default() };
+    let limits = Limits { data_timeout: LONG_TIMEOUT, ..Limits::default() };
     let server = Server::start(Setup { limits, ..Setup::default() }).await;
     let mut client = in_data(&server).await;
-    let started = std::time::Instant::now();
-    while started.elapsed() < timeout + Duration::from_millis(300) {
-        client.send(&[b'x'; 100]).await;
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    drip(&mut client, &[b'x'; 100]).await;
     client.send(b"\r\n.\r\n").await;
     assert!(client.line().await.unwrap().starts_with("250 "));
 }

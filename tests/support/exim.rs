@@ -1,4 +1,4 @@
-//! A real Exim as a customer's server, from the folder where `tests/run` unpacked it: Debian's
+//! A real Exim as a customer's server, from the folder where `tests/install` unpacked it: Debian's
 //! package conflicts with Postfix.
 
 use std::net::SocketAddr;

@@ -110,14 +110,14 @@ pub fn scratch() -> tempfile::TempDir {
     tempfile::Builder::new().prefix("mxfleet-test-").tempdir().unwrap()
 }
 
-/// The folder of a package that `tests/run` unpacked, because it conflicts with another one.
+/// The folder of a package that `tests/install` unpacked, because it conflicts with another one.
 pub fn unpacked(package: &str) -> PathBuf {
     let cache = std::env::var_os("MXFLEET_TEST_CACHE").map_or_else(
         || PathBuf::from(std::env::var_os("HOME").unwrap()).join(".cache/mxfleet-test"),
         PathBuf::from,
     );
     let folder = cache.join(package);
-    assert!(folder.is_dir(), "{} is missing: use `tests/run`", folder.display());
+    assert!(folder.is_dir(), "{} is missing: run `tests/run tools release`", folder.display());
     folder
 }
 

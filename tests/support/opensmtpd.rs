@@ -1,7 +1,7 @@
 //! A real OpenSMTPD as a customer's server.
 //!
 //! Debian's package conflicts with Postfix, and its paths are compiled in. It runs from the folder
-//! where `tests/run` unpacked it, in a mount namespace with these paths.
+//! where `tests/install` unpacked it, in a mount namespace with these paths.
 
 use std::net::SocketAddr;
 use std::time::Duration;

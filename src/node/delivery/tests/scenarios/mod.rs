@@ -133,6 +133,9 @@ impl Scenario {
             tokio::task::spawn_blocking(|| std::thread::sleep(Duration::from_micros(200)))
                 .await
                 .unwrap();
+            // On a busy machine the sleep may be over before it is awaited. Then only this lets
+            // tokio look at its timers and sockets.
+            tokio::task::yield_now().await;
             let queue = &self.world.deliveries;
             let running: u32 =
                 queue.schedule(|all| schedule::summary(all).map(|row| row.running).sum());
@@ -140,6 +143,8 @@ impl Scenario {
             let silent = self.activity.silent();
             quiet = if running as usize == silent && busy == silent { quiet + 1 } else { 0 };
         }
+        // The next attempt must find the results of this one, although no real time passes.
+        self.world.spool.flush().await.unwrap();
         self.output.collect(&self.world, &self.activity);
     }
 }

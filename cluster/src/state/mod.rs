@@ -248,12 +248,8 @@ impl State {
                 Ok(changed)
             }
             Command::Blacklist(command) => command.apply(self),
-            Command::Cluster(command) => {
-                self.all_or_nothing(|state| state.change_hosts(|state| command.apply(state)))
-            }
-            Command::Host(command) => {
-                self.all_or_nothing(|state| state.change_hosts(|state| command.apply(state)))
-            }
+            Command::Cluster(command) => self.change_fleet(|state| command.apply(state)),
+            Command::Host(command) => self.change_fleet(|state| command.apply(state)),
             Command::Name(command) => self.all_or_nothing(|state| command.apply(state)),
             Command::Certificate(command) => self.all_or_nothing(|state| command.apply(state, at)),
             Command::Migration(command) => self.all_or_nothing(|state| command.apply(state)),
@@ -286,6 +282,13 @@ impl State {
                 Ok(0)
             }
         }
+    }
+
+    /// Apply a command about hosts. The reports of one that has left keep no outage going.
+    fn change_fleet(&mut self, change: impl FnOnce(&mut Self) -> Outcome) -> Outcome {
+        let changed = self.all_or_nothing(|state| state.change_hosts(change))?;
+        incidents::outages::follow(self);
+        Ok(changed)
     }
 
     /// Apply a command that consists of several steps. If one fails, all are undone.

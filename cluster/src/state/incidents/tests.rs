@@ -6,7 +6,7 @@ use super::*;
 use crate::clocks::AgreedTime;
 use crate::state::{
     ClusterCommand, Command, Customer, CustomerCommand, CustomerStatus, Domain, DomainChange,
-    DomainCommand, HostId, NewHost, Request, State,
+    DomainCommand, HostCommand, HostId, NewHost, Request, State,
 };
 
 const MINUTE: u64 = 60_000;
@@ -269,6 +269,15 @@ fn a_late_report_of_an_outage_begins_no_second_one() {
     fleet.now_ms = 9 * MINUTE;
     fleet.apply(Command::Tick);
     assert_eq!(fleet.outages(), [(9, None, 0), (1, Some(7), 0)], "unless the problem stays");
+}
+
+#[test]
+fn an_outage_ends_when_the_last_host_that_reports_it_is_retired() {
+    let mut fleet = Fleet::new(2, 1);
+    fleet.report(2, 0..1, &fails(ProblemKind::Down));
+    fleet.now_ms = 2 * MINUTE;
+    fleet.apply(HostCommand::Retire { name: "mx2".to_owned(), force: true, moves: Vec::new() });
+    assert_eq!(fleet.outages(), [(1, Some(2), 0)]);
 }
 
 #[test]

@@ -139,7 +139,9 @@ fn carefully(
 fn describe(request: &Request) -> String {
     let actor = request.actor.escape_debug();
     match panics::contain(|| request.command.summary()) {
-        Ok(Some(summary)) => format!("`{:.200}` of {actor}", summary.escape_debug().to_string()),
+        Ok(Some(summary)) => {
+            format!("`{:.200}` of {actor}", summary.replace(char::is_control, " "))
+        }
         Ok(None) | Err(_) => format!("an automatic command of {actor}"),
     }
 }

@@ -230,7 +230,11 @@ impl Node {
             hostname,
             Arc::clone(&limits),
         );
-        let queues = QueueHandler { queue: queue.clone(), copies: copies.clone() };
+        let queues = QueueHandler {
+            queue: queue.clone(),
+            copies: copies.clone(),
+            is_paused: config.delivery.paused,
+        };
         let queues = QueryAll::new(cluster.clone(), name, queues);
         let inbound = Inbound::new(connection::Parts {
             hostname: hostname.clone(),

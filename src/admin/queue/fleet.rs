@@ -34,6 +34,32 @@ pub struct QueueHandler {
     pub queue: QueueManager,
     /// Notifies the holders of copies of changes.
     pub copies: Copies,
+    /// The option `delivery.paused`.
+    pub is_paused: bool,
+}
+
+impl QueueHandler {
+    /// What the value of a call would conceal.
+    fn caveat(&self, call: &QueueCall) -> Option<String> {
+        let suspended = self.copies.suspended();
+        match call {
+            QueueCall::Show { .. } => None,
+            QueueCall::Retry(_) => self
+                .is_paused
+                .then(|| "it delivers nothing while delivery.paused is set".to_owned()),
+            QueueCall::Summary
+            | QueueCall::List { .. }
+            | QueueCall::Hold(_)
+            | QueueCall::Release(_)
+            | QueueCall::Delete { .. }
+            | QueueCall::Bounce { .. } => (suspended > 0).then(|| {
+                format!(
+                    "{suspended} of its messages are left out, since they wait for contact with \
+                     the fleet, at most for spool.isolation_wait"
+                )
+            }),
+        }
+    }
 }
 
 /// A call from another host.
@@ -60,9 +86,13 @@ pub fn retry_for_clients(queues: QueryAll<QueueHandler>) -> Retry {
 #[serde(rename_all = "snake_case")]
 pub enum QueueAnswer {
     /// The value that the call returns.
-    Value(Value),
-    /// The beginning of a list that was too long.
-    Beginning(Value),
+    Value {
+        value: Value,
+        /// It is the beginning of a list that was too long.
+        is_cut: bool,
+        /// What else is missing from it, for people.
+        caveat: Option<String>,
+    },
     /// The call failed.
     Error(ApiError),
 }
@@ -78,9 +108,10 @@ impl QueryHandler for QueueHandler {
             QueueQuery::Call { call, actor } => (call, actor),
             QueueQuery::Etrn { domain, client } => {
                 queue.retry_for_client(&domain, &format!("ETRN from {client}"));
-                return Ok(QueueAnswer::Value(Value::Null));
+                return Ok(QueueAnswer::Value { value: Value::Null, is_cut: false, caveat: None });
             }
         };
+        let caveat = self.caveat(&call);
         let answer = tokio::spawn(async move {
             if call == QueueCall::Summary {
                 let mut summary = local::summary(&queue).await?;
@@ -90,27 +121,24 @@ impl QueryHandler for QueueHandler {
             local::answer(call, &queue, &copies, &actor).await
         });
         Ok(match answer.await.map_err(|error| error.to_string())? {
-            Ok(Value::Array(rows)) => beginning(rows),
-            Ok(value) => QueueAnswer::Value(value),
+            Ok(mut value) => {
+                let is_cut = value.as_array_mut().is_some_and(cut);
+                QueueAnswer::Value { value, is_cut, caveat }
+            }
             Err(error) => QueueAnswer::Error(error),
         })
     }
 }
 
-/// As many rows as fit into an answer, and at least one.
-fn beginning(mut rows: Vec<Value>) -> QueueAnswer {
+/// Keep as many rows as fit into an answer, and at least one. Returns whether they did not all fit.
+fn cut(rows: &mut Vec<Value>) -> bool {
     let mut bytes = 0;
     let fits = |row: &Value| {
         bytes += row.to_string().len();
         bytes <= LIST_BYTES_MAX
     };
-    match rows.iter().map(fits).position(|fits| !fits) {
-        None => QueueAnswer::Value(Value::Array(rows)),
-        Some(end) => {
-            rows.truncate(end.max(1));
-            QueueAnswer::Beginning(Value::Array(rows))
-        }
-    }
+    let end = rows.iter().map(fits).position(|fits| !fits);
+    end.inspect(|end| rows.truncate(1.max(*end))).is_some()
 }
 
 /// The combined answer of several hosts.
@@ -239,8 +267,10 @@ impl Hosts<'_> {
         let (mut values, mut problems) = (Vec::new(), Vec::new());
         for NodeAnswer { node: host, answer } in self.ask(call, timeout).await? {
             let (value, is_cut) = match answer {
-                Ok(QueueAnswer::Value(value)) => (value, false),
-                Ok(QueueAnswer::Beginning(value)) => (value, true),
+                Ok(QueueAnswer::Value { value, is_cut, caveat }) => {
+                    problems.extend(caveat.map(|caveat| format!("{host}: {caveat}")));
+                    (value, is_cut)
+                }
                 Ok(QueueAnswer::Error(error)) if error.kind == ErrorKind::Invalid => {
                     return Err(error);
                 }
@@ -276,7 +306,7 @@ impl Hosts<'_> {
         let mut failed = None;
         for NodeAnswer { node: host, answer } in self.ask(call, QUERY_TIMEOUT).await? {
             match answer {
-                Ok(QueueAnswer::Value(value) | QueueAnswer::Beginning(value)) => {
+                Ok(QueueAnswer::Value { value, .. }) => {
                     let row = serde_json::from_value(value);
                     let row = row.map_err(|error| ApiError::unavailable(error.to_string()))?;
                     return Ok(OnHost { host, row });

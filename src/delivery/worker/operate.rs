@@ -28,8 +28,11 @@ pub enum OperateError {
     /// It is being delivered.
     #[error("message {0} is being delivered; try again in a moment")]
     Running(EntryId),
-    /// It is being transferred.
-    #[error("message {0} is being transferred to another host; try again in a moment")]
+    /// It is being transferred, or another host may have taken it over.
+    #[error(
+        "message {0} is being transferred to another host, or waits until its host has contact \
+         with the fleet; try again later"
+    )]
     InTransfer(EntryId),
     /// It cannot be read.
     #[error(transparent)]
@@ -224,7 +227,12 @@ impl Engine {
             Ok(removed)
         })?;
         if removed.is_empty() {
-            return Err(OperateError::NotFound(id));
+            let is_queued = self.parts.spool.hold_of(id).is_some_and(|hold| !hold.is_copy());
+            return Err(if is_queued {
+                OperateError::InTransfer(id)
+            } else {
+                OperateError::NotFound(id)
+            });
         }
         Ok((message, removed))
     }

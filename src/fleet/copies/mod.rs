@@ -250,6 +250,11 @@ impl Copies {
         self.inner.waiting.lock().extend(ids);
     }
 
+    /// Queued messages that are not scheduled, because others may have taken them over.
+    pub fn suspended(&self) -> usize {
+        self.inner.waiting.lock().len()
+    }
+
     /// Whether a queued message has no copy, although there are other hosts.
     pub fn lacks_copy(&self, id: EntryId) -> bool {
         self.inner.ledger.lock().holders(id).is_empty() && self.inner.has_others()

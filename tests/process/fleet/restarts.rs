@@ -35,6 +35,8 @@ fn a_paused_node_queues_mail_for_its_operator() {
     restart(&mut node);
     deliver(&node, 2, &["joe@bolt.test"]);
     node.admin(&["queue", "hold", "--domain", "acme.test"]);
+    let retry = node.try_admin(&["queue", "retry", "--all"]);
+    assert!(String::from_utf8_lossy(&retry.stderr).contains("delivery.paused"), "{retry:?}");
     assert_eq!((node.metric("mxfleet_delivery_paused"), server.connections()), (1.0, 0));
     configure(&node, "delivery", "paused", false);
     restart(&mut node);

@@ -168,6 +168,7 @@ fn the_last_host_delivers_new_mail_at_once_and_copied_mail_after_the_isolation_w
     one.serve("acme.test", &server.route());
     one.admin(&["settings", "set", "queue.retry_min", "1h"]);
     deliver(one, 1, &["late@acme.test"]);
+    let first = one.json(&["queue", "list"])[0]["id"].as_str().unwrap().to_owned();
     eventually("the result", SOON, || sum(&[two, three], |node| count(node, "updated")) > 0.0);
     one.admin(&["settings", "set", "spool.isolation_wait", "30s"]);
     fleet.nodes[1..].iter_mut().for_each(Node::kill);
@@ -181,6 +182,12 @@ fn the_last_host_delivers_new_mail_at_once_and_copied_mail_after_the_isolation_w
     let numbers = || server.received().iter().filter_map(|one| one.number()).collect::<Vec<_>>();
     server.await_count(1, SOON);
     assert_eq!(numbers(), [2], "the others may be taking over the first one");
+    let complaint = |arguments: &[&str]| {
+        let arguments = [&["queue", "--host", one.name()], arguments].concat();
+        String::from_utf8(one.try_admin(&arguments).stderr).unwrap()
+    };
+    eventually("the suspension", SOON, || complaint(&["list"]).contains("1 of its messages"));
+    assert!(complaint(&["delete", &first]).contains("contact with the fleet"));
     one.deliver_all(Duration::from_secs(90));
     assert_eq!(numbers(), [2, 1]);
     assert_eq!(count(one, "possible_duplicate"), 1.0, "only the first one is marked");
